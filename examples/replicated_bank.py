@@ -13,8 +13,7 @@ from dataclasses import dataclass
 
 import anyio
 
-from coord_client import connect
-from coord_client.recipes import Draft
+from coord_client import Draft, connect
 
 
 @dataclass

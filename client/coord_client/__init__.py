@@ -48,6 +48,9 @@ from coord_client.recipes.lock import Lock
 from coord_client.recipes.partitioner import Partition, Partitioner
 from coord_client.recipes.queue._item import Item
 from coord_client.recipes.queue._queue import Queue
+from coord_client.recipes.replicated._draft import Draft
+from coord_client.recipes.replicated._mapping import Replicated
+from coord_client.recipes.replicated._moment import Snapshot
 from coord_protocol.errors import (
     ApiError,
     AuthFailed,
@@ -147,6 +150,7 @@ __all__ = [
     "Create",
     "DataInconsistency",
     "Delete",
+    "Draft",
     "Election",
     "EphemeralOnLocalSession",
     "EventType",
@@ -194,6 +198,7 @@ __all__ = [
     "QuotaExceeded",
     "ReconfigDisabled",
     "ReconfigInProgress",
+    "Replicated",
     "RequestTimeout",
     "RequestTooLarge",
     "RuntimeInconsistency",
@@ -202,6 +207,7 @@ __all__ = [
     "SessionRequiresSasl",
     "SessionState",
     "Set",
+    "Snapshot",
     "StaleState",
     "StaleToken",
     "Stat",

@@ -19,10 +19,11 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.leases import DEFAULT_TTL, Lease, LeaseKeeper, Leases
+from coord_client._runtime.misuse import made_by
 from coord_client._session.session import Session
 from coord_client.crdt import Crdts
+from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.queueing import Layout
-from coord_client.recipes.codec import BYTES, Codec
 from coord_client.recipes.counter import Counter
 from coord_client.recipes.election import Election
 from coord_client.recipes.holding import Held
@@ -30,16 +31,16 @@ from coord_client.recipes.lock import Lock, LockLayout
 from coord_client.recipes.once import once_per
 from coord_client.recipes.partitioner import Id, Partitioner
 from coord_client.recipes.queue._queue import DEFAULT_MAX_ATTEMPTS, Queue
+from coord_client.recipes.replicated._mapping import Replicated, replicated
 from coord_protocol.records import ACL
 
 if TYPE_CHECKING:
     from cattrs import Converter
 
-    from coord_client.recipes.replicated._mapping import Replicated
-
 V = TypeVar("V")
 
 
+@made_by("connect(hosts)")
 class Client(BaseClient):
     """All operations of one session. `connect` creates a client, which is unusable after the end of that scope.
 
@@ -47,7 +48,7 @@ class Client(BaseClient):
     ZooKeeper.
     """
 
-    def __init__(self, session: Session, default_acl: tuple[ACL, ...]) -> None:
+    def __init__(self, *, session: Session, default_acl: tuple[ACL, ...]) -> None:
         super().__init__(session, default_acl)
         self._lease_keeper = LeaseKeeper(self)
         self.leases: Leases = Leases(self._lease_keeper, session)
@@ -147,19 +148,37 @@ class Client(BaseClient):
     def queue(self, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...) -> Queue[bytes]: ...
     @overload
     def queue(
-        self, path: str, *, codec: Codec[V], max_attempts: int | None = ..., retry_delay: float = ...
+        self,
+        path: str,
+        kind: type[V],
+        *,
+        converter: Converter | None = ...,
+        max_attempts: int | None = ...,
+        retry_delay: float = ...,
     ) -> Queue[V]: ...
+    @overload
     def queue(
         self,
         path: str,
+        kind: object,
         *,
-        codec: Codec[Any] = BYTES,
+        converter: Converter | None = ...,
+        max_attempts: int | None = ...,
+        retry_delay: float = ...,
+    ) -> Queue[Any]: ...
+    def queue(
+        self,
+        path: str,
+        kind: object = bytes,
+        *,
+        converter: Converter | None = None,
         max_attempts: int | None = DEFAULT_MAX_ATTEMPTS,
         retry_delay: float = 1.0,
     ) -> Queue[Any]:
-        """Return a queue of jobs: `await client.queue(path).put(b"job")`; see `coord_client.recipes.queue`.
+        """Return a queue of jobs: `await client.queue(path, Job).put(job)`; see `coord_client.recipes.queue`.
 
-        `path` is the queue's znode. `codec` converts the values of the items to bytes.
+        `path` is the queue's znode. `kind` is the type of the items' values. `replicated` explains `kind` and
+        `converter`.
 
         Two arguments apply to the items that this object takes:
 
@@ -167,6 +186,7 @@ class Client(BaseClient):
         - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
           are 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow alike, up to 30 times.
         """
+        codec = codec_for(path, kind, converter)
         return Queue(client=self, path=path, codec=codec, max_attempts=max_attempts, retry_delay=retry_delay)
 
     def partitions(
@@ -214,6 +234,4 @@ class Client(BaseClient):
         `int` or `list[str]`. `bytes` are stored unchanged, and other types as JSON. `converter` replaces coord's own
         converter of cattrs, for classes that need hooks. Raises `TypeError` for an unsupported type.
         """
-        from coord_client.recipes.replicated._mapping import replicated  # noqa: PLC0415  (it loads slowly)
-
         return replicated(self, path, kind, converter)

@@ -189,7 +189,7 @@ async def open_client(
             session.start_soon(Placement(session).run)
         if wait:
             await wait_for_first_connection(session, target.hosts)
-        yield Client(session, target.acl)
+        yield Client(session=session, default_acl=target.acl)
 
 
 class _Target(NamedTuple):

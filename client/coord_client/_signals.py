@@ -17,7 +17,6 @@ from coord_client._runtime.life_cycle import Phase
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.validity import ValidityScope
-from coord_protocol.arguments import require_type
 
 
 @scope_function
@@ -34,6 +33,9 @@ async def stop_on_signals(client: Client, *others: Client) -> AsyncIterator[None
     The scope replaces the handlers of both signals, and restores them at its end. Do not use it under a server that
     handles signals itself, such as uvicorn. Raises `RuntimeError` outside of the main thread.
     """
+    for each in (client, *others):
+        if not isinstance(each, Client):
+            raise TypeError("this stop_on_signals needs an async client; for threads, import it from coord_client.sync")
     block = ValidityScope("stop_on_signals", anyio.current_time() + NEVER)  # stops like the block of a grant
 
     def interrupt() -> None:
@@ -56,7 +58,6 @@ class Shutdown:
 
     def __init__(self, clients: Sequence[Client], interrupt: Callable[[], object]) -> None:
         for client in clients:
-            require_type("client", client, Client)
             client.session.require_own_loop()
         self._sessions = [client.session for client in clients]
         self._interrupt: Callable[[], object] | None = interrupt

@@ -21,6 +21,7 @@ If a cluster is set up again without its data, its tokens start at 1 again, and 
 needs no connection to coord.
 """
 
+import inspect
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -88,11 +89,13 @@ def admit_in_sql(cursor: Cursor, resource: str, token: int, *, placeholder: str 
     commit: a newer holder waits for the commit, and an older holder is refused after it. Requires `FENCES_TABLE` and a
     database with `ON CONFLICT` (SQLite 3.24, PostgreSQL 9.5). `placeholder`: "%s" for psycopg.
     """
-    cursor.execute(
+    result = cursor.execute(
         f"INSERT INTO fences (resource, token) VALUES ({placeholder}, {placeholder}) ON CONFLICT (resource)"
         " DO UPDATE SET token = excluded.token WHERE fences.token <= excluded.token",
         (resource, token),
     )
+    if inspect.isawaitable(result):  # the statement has not run, and `rowcount` belongs to an earlier statement
+        raise TypeError("admit_in_sql needs a cursor that blocks; with an async driver, call it in a worker thread")
     if cursor.rowcount != 1:
         raise StaleToken(resource, token)
 

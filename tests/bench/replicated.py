@@ -18,8 +18,7 @@ from typing import Final, NamedTuple
 import click
 
 from coord.cli.bench.load import LoadError
-from coord_client import Create, connect
-from coord_client.recipes import Draft, Replicated
+from coord_client import Create, Draft, Replicated, connect
 from coord_protocol.address import Address
 from tests.bench.callers import SESSION_TIMEOUT
 from tests.bench.compare import Results, machine, publish, tell

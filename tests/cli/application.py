@@ -11,8 +11,7 @@ from itertools import count
 
 import trio
 
-from coord_client import Client, Held, Item, connect
-from coord_client.recipes import Draft
+from coord_client import Client, Draft, Held, Item, connect
 from coord_protocol.errors import CoordError
 
 PARTITIONS = 6

@@ -69,7 +69,6 @@ READERS: Final = {"ConfigCache", "TreeCache"}
 VALUES: Final = {
     "Added",
     "ChangeKind",
-    "Codec",
     "ConfigState",
     "Contender",
     "Draft",

@@ -5,8 +5,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
-from coord_client import Client
-from coord_client.recipes import Draft, Replicated
+from coord_client import Client, Draft, Replicated
 
 KEY: Final = "value"
 """The key of the total."""

@@ -15,14 +15,10 @@ from tests.client.opening import client_of
 
 recipes: Any = coord_client.recipes
 
-WITH_CODEC = "create the queue with codec=%s, from coord_client.recipes.codec"
-
 CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "data must be bytes, not str: use data.encode()": lambda client: client.put("/a", "text"),
     "data must be bytes, not dict: use json.dumps(data).encode()": lambda client: client.put("/a", {}),
     "data must be bytes, not list: use json.dumps(data).encode()": lambda client: client.create("/a", []),
-    f"value must be bytes, not dict: {WITH_CODEC % 'JSON'}": lambda client: client.queue("/a").put({}),
-    f"value must be bytes, not str: {WITH_CODEC % 'STR'}": lambda client: client.queue("/a").put_all([""]),
     "data must be bytes, not int": lambda client: client.transaction(Create("/a", 7)),
     "path must be str, not PosixPath": lambda client: client.get(Path("/a")),
     "path must be str, not bytes": lambda client: client.create(b"/a", sequence=True),

@@ -94,6 +94,22 @@ def test_sql_fence_refuses_older_holder(database: Path) -> None:
     assert balance(database) == 130
 
 
+def test_sql_fence_refuses_a_cursor_of_an_async_driver() -> None:
+    """The statement would never run, and the count of an earlier statement would admit the token."""
+
+    class AsyncCursor:
+        rowcount = 1
+
+        def execute(self, operation: str, parameters: object) -> object:
+            return self
+
+        def __await__(self) -> object:
+            raise AssertionError("not awaited")
+
+    with pytest.raises(TypeError, match="worker thread"):
+        admit_in_sql(AsyncCursor(), "accounts", 5)
+
+
 def test_sql_fence_separates_resources(database: Path) -> None:
     with closing(sqlite3.connect(database)) as connection, connection:
         admit_in_sql(connection.cursor(), "other", 100)

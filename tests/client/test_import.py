@@ -22,16 +22,18 @@ def test_import_loads_no_package_of_the_server() -> None:
 
 
 @pytest.mark.ci
-def test_recipe_is_loaded_on_first_use() -> None:
+def test_cattrs_is_loaded_only_for_a_type_that_is_stored_as_json() -> None:
     script = (
-        "import sys\n"
-        "from coord_client.recipes import Queue\n"
-        "print([name for name in ('queue', 'replicated') if f'coord_client.recipes.{name}' in sys.modules])"
+        "import sys, coord_client.sync\n"
+        "with coord_client.sync.connect('127.0.0.1:1', wait=False) as client:\n"
+        "    for kind in bytes, int:\n"
+        "        client.queue('/jobs', kind)\n"
+        "        print('cattrs' in sys.modules)"
     )
 
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
 
-    assert result.stdout == "['queue']\n"
+    assert result.stdout == "False\nTrue\n"
 
 
 @pytest.mark.parametrize("name", recipes.__all__)

@@ -8,8 +8,7 @@ import pytest
 import trio
 
 from coord.testing.local.cluster import running
-from coord_client import connect
-from coord_client.recipes import Draft, Replicated
+from coord_client import Draft, Replicated, connect
 from coord_protocol.errors import HistoryCompacted
 from tests.waiting import WAIT_TIMEOUT, until
 

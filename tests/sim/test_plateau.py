@@ -26,8 +26,7 @@ from coord.testing.sim.servers.server import Server
 from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.timing.scheduler import virtual_time
 from coord.testing.sim.trace import Trace
-from coord_client import Client
-from coord_client.recipes import Draft, Replicated
+from coord_client import Client, Draft, Replicated
 from tests.sim.generator.limits import applied
 
 pytestmark = pytest.mark.ci

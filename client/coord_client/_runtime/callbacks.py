@@ -1,5 +1,6 @@
 """Calls the application's functions from the client's background tasks, which must survive their exceptions."""
 
+import inspect
 import threading
 from collections.abc import Callable
 from typing import TypeVar
@@ -20,9 +21,11 @@ def call_application(function: Callable[[A], R], argument: A) -> R:
     """Return `function(argument)`. An exception such as `SystemExit` or `CancelledError` becomes a `RuntimeError`.
 
     In the main thread, `KeyboardInterrupt` and `SystemExit` pass, because a signal handler may have raised them.
+
+    Raises `TypeError` for an `async def` function or a generator, whose body would never run.
     """
     try:
-        return function(argument)
+        result = function(argument)
     except Exception:
         raise
     except BaseException as error:
@@ -31,6 +34,10 @@ def call_application(function: Callable[[A], R], argument: A) -> R:
         raise RuntimeError(
             f"the application's function has raised {error!r}; let it raise an ordinary exception"
         ) from error
+    if inspect.iscoroutine(result) or inspect.isgenerator(result):
+        result.close()
+        raise TypeError(f"{result.__qualname__} must be a plain function, without `async` and `yield`")
+    return result
 
 
 def call_listener(listener: Callable[[A], object], event: A, path: str) -> None:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from typing import NamedTuple, Self
 
-from coord_client._runtime.callbacks import call_listener
+from coord_client._runtime.callbacks import call_application, call_listener
 from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import waiting
@@ -111,7 +111,7 @@ class Watch:
         """
         self._callbacks.append(callback)
         if self._event is not None:
-            callback(self._event)
+            call_application(callback, self._event)
 
     def cancel(self) -> None:
         """Stop waiting for the change. The watch stays on the server, and its event is ignored."""

@@ -9,22 +9,14 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from coord_client.recipes._subtree import ChangeKind, TreeChange
-    from coord_client.recipes.codec import Codec
     from coord_client.recipes.config_cache import ConfigCache, ConfigState, RejectedData
-    from coord_client.recipes.replicated._draft import Draft
-    from coord_client.recipes.replicated._mapping import Replicated
-    from coord_client.recipes.replicated._moment import Snapshot
     from coord_client.recipes.tree_cache import TreeCache
 
 __all__ = [
     "ChangeKind",
-    "Codec",
     "ConfigCache",
     "ConfigState",
-    "Draft",
     "RejectedData",
-    "Replicated",
-    "Snapshot",
     "TreeCache",
     "TreeChange",
 ]
@@ -32,13 +24,9 @@ __all__ = [
 # Loaded on first use, so that a program that needs only a lock does not import the other recipes.
 _MODULES: Final = {
     "ChangeKind": "_subtree",
-    "Codec": "codec",
     "ConfigCache": "config_cache",
     "ConfigState": "config_cache",
-    "Draft": "replicated._draft",
     "RejectedData": "config_cache",
-    "Replicated": "replicated._mapping",
-    "Snapshot": "replicated._moment",
     "TreeCache": "tree_cache",
     "TreeChange": "_subtree",
 }

@@ -53,8 +53,8 @@ that runs even later, such as a `__del__`, `close()` does nothing, and other cal
 Ctrl-C interrupts a blocking call, and cancels it. Callbacks that the client calls in its event loop's thread cannot
 make calls: these raise `RuntimeError`. In a coroutine of another event loop, a call works, but blocks that loop.
 
-No exception in a function of the application ends the event loop's thread. `SystemExit` in a codec or a callback counts
-as an ordinary error of that function. At worst, an exception closes the function's own client.
+No exception in a function of the application ends the event loop's thread. `SystemExit` in a callback counts as an
+ordinary error of that function. At worst, an exception closes the function's own client.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, Sequence, ValuesView
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, Generic, Literal, NoReturn, Self, overload
@@ -32,6 +32,7 @@ from coord_client import (
     Create,
     DataInconsistency,
     Delete,
+    Draft,
     EphemeralOnLocalSession,
     EventType,
     ExtensionError,
@@ -77,6 +78,7 @@ from coord_client import (
     SessionRequiresSasl,
     SessionState,
     Set,
+    Snapshot,
     StaleState,
     StaleToken,
     Stat,
@@ -98,13 +100,14 @@ from coord_client._runtime.validity import ScopeEnded
 from coord_client.crdt import Texts
 from coord_client.reads import Answer, ReadConsistency
 from coord_client.recipes._common.queueing import Layout
-from coord_client.recipes.codec import Codec
 from coord_client.recipes.counter import Number
 from coord_client.recipes.lock import LockLayout
 from coord_client.recipes.partitioner import Id
 from coord_client.recipes.queue._producer import Producer
+from coord_client.recipes.replicated._mapping import Keys, R
+from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.renewal import Auth, Tls
-from coord_client.sync.recipes import Replicated, _Lockable
+from coord_client.sync.recipes import _Lockable
 from coord_protocol.requests import AddWatchMode
 
 __all__ = [
@@ -134,6 +137,7 @@ __all__ = [
     "Create",
     "DataInconsistency",
     "Delete",
+    "Draft",
     "Election",
     "EphemeralOnLocalSession",
     "EventType",
@@ -181,6 +185,7 @@ __all__ = [
     "QuotaExceeded",
     "ReconfigDisabled",
     "ReconfigInProgress",
+    "Replicated",
     "RequestTimeout",
     "RequestTooLarge",
     "RuntimeInconsistency",
@@ -190,6 +195,7 @@ __all__ = [
     "SessionRequiresSasl",
     "SessionState",
     "Set",
+    "Snapshot",
     "StaleState",
     "StaleToken",
     "Stat",
@@ -386,8 +392,24 @@ class Client(_BaseClient):
     def queue(self, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...) -> Queue[bytes]: ...
     @overload
     def queue(
-        self, path: str, *, codec: Codec[V], max_attempts: int | None = ..., retry_delay: float = ...
+        self,
+        path: str,
+        kind: type[V],
+        *,
+        converter: Converter | None = ...,
+        max_attempts: int | None = ...,
+        retry_delay: float = ...,
     ) -> Queue[V]: ...
+    @overload
+    def queue(
+        self,
+        path: str,
+        kind: object,
+        *,
+        converter: Converter | None = ...,
+        max_attempts: int | None = ...,
+        retry_delay: float = ...,
+    ) -> Queue[Any]: ...
     def partitions(
         self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0
     ) -> Partitioner[Id]:
@@ -554,7 +576,7 @@ class Item(Generic[V]):
 
     @property
     def value(self) -> V:
-        """The item's data, decoded by the queue's codec. Raises `MarshallingError` if the codec refuses the data."""
+        """The item's data as an object of the queue's type. Raises `InvalidRecord` if the data cannot be decoded."""
 
     @property
     def is_over(self) -> bool:
@@ -759,9 +781,6 @@ class Queue(Generic[V]):
     retry_delay: float
     producer: Producer[V]
 
-    def __init__(
-        self, *, client: _BaseClient, path: str, codec: Codec[V], max_attempts: int | None, retry_delay: float
-    ) -> None: ...
     @property
     def dead_letters(self) -> Queue[V]:
         """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
@@ -770,7 +789,10 @@ class Queue(Generic[V]):
         """Add an item with `value`. Returns when it is committed. Creates missing parents.
 
         `priority`: 0 is taken first, 999 last. Raises `ValueError` for another number. `delay`: seconds before the
-        item is due. Time without a leader does not count. `fence`: see `Held.fence`."""
+        item is due. Time without a leader does not count. `fence`: see `Held.fence`.
+
+        A value that a consumer could not read again is not sent: it raises `InvalidRecord`, or `TypeError` in a queue
+        of bytes."""
 
     def put_all(
         self, values: Iterable[V], priority: int = ..., *, delay: float = 0.0, fence: Check | None = None
@@ -812,6 +834,102 @@ class Queue(Generic[V]):
         A planned stop of the client, or of a grant around the call, waits for the body. Later calls get no item.
 
         If the call is just taking an item when its timeout ends, it waits up to one more second for the server."""
+
+class Replicated(Generic[V]):
+    """This process's replica of a mapping from strings to records; see `coord_client.recipes.replicated`.
+
+    `Client.replicated` opens it, and any number of tasks may use it. It supports `replica[key]`, `in`, `len` and
+    iteration. These reads come from memory. Each read of a value returns a new object, so changing that object has no
+    effect. It raises `InvalidRecord` if the record cannot be decoded, and `NoAuth` if the client may not read it.
+
+    Two reads may show different moments, unless one task makes them without a pause. `snapshot`, `keys`, `values` and
+    `items` show one moment.
+
+    The async client's replica raises `RuntimeError` in other threads. Give such a thread a `snapshot`."""
+
+    path: str
+
+    def __init__(self, *, client: _BaseClient, record_type: RecordType[V]) -> None: ...
+    def __getitem__(self, key: str) -> V:
+        """Return the record of `key`. Raises `KeyError`."""
+
+    @overload
+    def get(self, key: str) -> V | None: ...
+    @overload
+    def get(self, key: str, default: R) -> V | R: ...
+    def __contains__(self, key: str) -> bool: ...
+    def __len__(self) -> int: ...
+    def __iter__(self) -> Iterator[str]:
+        """Iterate over a copy of the keys."""
+
+    def snapshot(self) -> Snapshot[V]:
+        """Return all records at this moment. The call copies one reference for each record."""
+
+    def keys(self) -> KeysView[str]:
+        """Return the keys of a new `snapshot`."""
+
+    def values(self) -> ValuesView[V]:
+        """Return the records of a new `snapshot`."""
+
+    def items(self) -> ItemsView[str, V]:
+        """Return the keys and records of a new `snapshot`."""
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the replica gets each change as soon as its server has that change.
+
+        This is False without a connection, and until the replica has all changes that it has missed."""
+
+    def sync(self, *, timeout: float | None = None) -> None:
+        """Wait until the replica shows all writes that were committed before this call, by any client.
+
+        Raises `OperationTimeout` after `timeout` seconds."""
+
+    def wait(self, condition: Callable[[Snapshot[V]], object], *, timeout: float | None = None) -> Snapshot[V]:
+        """Wait until `condition` is true for a snapshot, and return that snapshot. Moments may be skipped.
+
+        Each snapshot has all writes that were committed before this call. The call continues through lost connections.
+
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live then."""
+
+    def changes(self) -> AbstractContextManager[Stream[Keys]]:
+        """`with replica.changes() as changes: for keys in changes: …`
+
+        The first step yields all keys. Each further step waits for changes, and yields the keys that were written or
+        deleted since the previous step. So a slow reader skips moments, and misses no key."""
+
+    def update(
+        self, function: Callable[[Draft[V]], R], *, fence: Check | None = None, timeout: float | None = None
+    ) -> R:
+        """Call `function` with a `Draft`, commit its changes atomically, and return its result.
+
+        The function runs again after a conflict. If it raises an exception, nothing changes, and this call raises that
+        exception. The replica shows the update when the call returns. `fence`: see `Held.fence`.
+
+        Raises `InvalidRecord` for a value that would not be read again as an equal value. Raises `RequestTooLarge` if
+        the changed records and all keys that were read exceed one request, which is 1 MiB by default.
+
+        The call continues through lost connections. It raises `ConnectTimeout` after the client's `retry_timeout`
+        without a server, and `OperationTimeout` after `timeout` seconds. An update takes effect once or not at all
+        after a cancellation, and after an error that is not `definite`."""
+
+    def set(self, key: str, value: V, *, fence: Check | None = None, timeout: float | None = None) -> None:
+        """Create or replace the record of `key` by `value`. `update` explains `fence`, `timeout` and the errors."""
+
+    def delete(self, key: str, *, fence: Check | None = None, timeout: float | None = None) -> bool:
+        """Delete the record of `key`. Return False if it did not exist. `update` explains `fence` and `timeout`."""
+
+    def register(self, key: str, value: V, *, fence: Check | None = None) -> AbstractContextManager[None]:
+        """`with servers.register(name, Server(…)): …`: keep `value` as the record of `key` during the block.
+
+        The record is an ephemeral znode. If the process dies, the servers delete the record when its session expires.
+        A living process creates a deleted record again, with the latest value that this replica has written to `key`.
+        The block is never cancelled, because a registration excludes no other process.
+
+        The call replaces another process's registration of `key`, which is usually from before a restart. Raises
+        `NodeExists` if `key` has an ordinary record, and `ValueError` if this replica has registered `key` already.
+
+        With a `fence` (see `Held.fence`), the record is created only while that grant holds."""
 
 class Stream(Generic[T]):
     """Items that arrive over time, for one reader: `for item in stream: …`. A cancelled step loses no item."""

@@ -18,6 +18,8 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
     block, and the `with` swallows it. In other threads, `run` and `take` raise `SystemExit` too, which ends a thread
     without a message.
     """
+    if not all(isinstance(each, ClientFacade) for each in (client, *others)):
+        raise TypeError("this stop_on_signals needs a client for threads; in async code, import it from coord_client")
     portal, clients = unwrapped(client, *others)
     is_due = is_stopped = False
 

@@ -2,32 +2,19 @@
 
 Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""
 
-from collections.abc import Callable, ItemsView, Iterator, KeysView, ValuesView
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from types import TracebackType
 from typing import Generic, overload
 
-from coord_client._operations.transaction import Check
 from coord_client._znode import Znode
-from coord_client.recipes import ChangeKind, Codec, ConfigState, Draft, RejectedData, Snapshot, TreeChange
+from coord_client.recipes import ChangeKind, ConfigState, RejectedData, TreeChange
 from coord_client.recipes.config_cache import T
-from coord_client.recipes.replicated._mapping import Keys, R, V
-from coord_client.recipes.replicated._record_type import RecordType
+from coord_client.recipes.holding import R
 from coord_client.sync import Stream, _BaseClient
 from coord_protocol.records import Stat
 
-__all__ = [
-    "ChangeKind",
-    "Codec",
-    "ConfigCache",
-    "ConfigState",
-    "Draft",
-    "RejectedData",
-    "Replicated",
-    "Snapshot",
-    "TreeCache",
-    "TreeChange",
-]
+__all__ = ["ChangeKind", "ConfigCache", "ConfigState", "RejectedData", "TreeCache", "TreeChange"]
 
 class ConfigCache(Generic[T]):
     """The parsed data of one znode, kept up to date; see the module docstring.
@@ -85,102 +72,6 @@ class ConfigCache(Generic[T]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None: ...
-
-class Replicated(Generic[V]):
-    """This process's replica of a mapping from strings to records; see `coord_client.recipes.replicated`.
-
-    `Client.replicated` opens it, and any number of tasks may use it. It supports `replica[key]`, `in`, `len` and
-    iteration. These reads come from memory. Each read of a value returns a new object, so changing that object has no
-    effect. It raises `InvalidRecord` if the record cannot be decoded, and `NoAuth` if the client may not read it.
-
-    Two reads may show different moments, unless one task makes them without a pause. `snapshot`, `keys`, `values` and
-    `items` show one moment.
-
-    The async client's replica raises `RuntimeError` in other threads. Give such a thread a `snapshot`."""
-
-    path: str
-
-    def __init__(self, client: _BaseClient, record_type: RecordType[V]) -> None: ...
-    def __getitem__(self, key: str) -> V:
-        """Return the record of `key`. Raises `KeyError`."""
-
-    @overload
-    def get(self, key: str) -> V | None: ...
-    @overload
-    def get(self, key: str, default: R) -> V | R: ...
-    def __contains__(self, key: str) -> bool: ...
-    def __len__(self) -> int: ...
-    def __iter__(self) -> Iterator[str]:
-        """Iterate over a copy of the keys."""
-
-    def snapshot(self) -> Snapshot[V]:
-        """Return all records at this moment. The call copies one reference for each record."""
-
-    def keys(self) -> KeysView[str]:
-        """Return the keys of a new `snapshot`."""
-
-    def values(self) -> ValuesView[V]:
-        """Return the records of a new `snapshot`."""
-
-    def items(self) -> ItemsView[str, V]:
-        """Return the keys and records of a new `snapshot`."""
-
-    @property
-    def is_live(self) -> bool:
-        """Whether the replica gets each change as soon as its server has that change.
-
-        This is False without a connection, and until the replica has all changes that it has missed."""
-
-    def sync(self, *, timeout: float | None = None) -> None:
-        """Wait until the replica shows all writes that were committed before this call, by any client.
-
-        Raises `OperationTimeout` after `timeout` seconds."""
-
-    def wait(self, condition: Callable[[Snapshot[V]], object], *, timeout: float | None = None) -> Snapshot[V]:
-        """Wait until `condition` is true for a snapshot, and return that snapshot. Moments may be skipped.
-
-        Each snapshot has all writes that were committed before this call. The call continues through lost connections.
-
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live then."""
-
-    def changes(self) -> AbstractContextManager[Stream[Keys]]:
-        """`with replica.changes() as changes: for keys in changes: …`
-
-        The first step yields all keys. Each further step waits for changes, and yields the keys that were written or
-        deleted since the previous step. So a slow reader skips moments, and misses no key."""
-
-    def update(
-        self, function: Callable[[Draft[V]], R], *, fence: Check | None = None, timeout: float | None = None
-    ) -> R:
-        """Call `function` with a `Draft`, commit its changes atomically, and return its result.
-
-        The function runs again after a conflict. If it raises an exception, nothing changes, and this call raises that
-        exception. The replica shows the update when the call returns. `fence`: see `Held.fence`.
-
-        Raises `InvalidRecord` for a value that would not be read again as an equal value. Raises `RequestTooLarge` if
-        the changed records and all keys that were read exceed one request, which is 1 MiB by default.
-
-        The call continues through lost connections. It raises `ConnectTimeout` after the client's `retry_timeout`
-        without a server, and `OperationTimeout` after `timeout` seconds. An update takes effect once or not at all
-        after a cancellation, and after an error that is not `definite`."""
-
-    def set(self, key: str, value: V, *, fence: Check | None = None, timeout: float | None = None) -> None:
-        """Create or replace the record of `key` by `value`. `update` explains `fence`, `timeout` and the errors."""
-
-    def delete(self, key: str, *, fence: Check | None = None, timeout: float | None = None) -> bool:
-        """Delete the record of `key`. Return False if it did not exist. `update` explains `fence` and `timeout`."""
-
-    def register(self, key: str, value: V, *, fence: Check | None = None) -> AbstractContextManager[None]:
-        """`with servers.register(name, Server(…)): …`: keep `value` as the record of `key` during the block.
-
-        The record is an ephemeral znode. If the process dies, the servers delete the record when its session expires.
-        A living process creates a deleted record again, with the latest value that this replica has written to `key`.
-        The block is never cancelled, because a registration excludes no other process.
-
-        The call replaces another process's registration of `key`, which is usually from before a restart. Raises
-        `NodeExists` if `key` has an ordinary record, and `ValueError` if this replica has registered `key` already.
-
-        With a `fence` (see `Held.fence`), the record is created only while that grant holds."""
 
 class TreeCache:
     """An in-memory copy of a subtree; see the module docstring.

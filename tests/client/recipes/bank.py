@@ -7,8 +7,7 @@ from typing import Any, Final, NamedTuple
 
 import anyio
 
-from coord_client import Client
-from coord_client.recipes import Draft, Replicated
+from coord_client import Client, Draft, Replicated
 from coord_protocol.requests import OpCode, SetDataRequest
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of

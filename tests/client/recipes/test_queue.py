@@ -11,13 +11,12 @@ import pytest
 import coord
 from coord.core.state.leases import grace_ms
 from coord_client import ACL, Client, Create, Delete, Item, Queue, Set
-from coord_client.recipes.codec import JSON, STR
 from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,
     ExtensionUnavailable,
+    InvalidRecord,
     LockLost,
-    MarshallingError,
     NoAuth,
     QuotaExceeded,
     SessionExpired,
@@ -164,7 +163,7 @@ async def test_concurrent_consumers_process_each_item_once(world: ClientWorld) -
 @in_every_way(extensions=True)
 async def test_dead_letter_has_its_value_and_error_and_can_be_requeued(world: ClientWorld) -> None:
     async with world.connect() as client:
-        queue = client.queue(PATH, codec=JSON, max_attempts=1)
+        queue = client.queue(PATH, dict[str, int], max_attempts=1)
         await queue.put({"size": 7}, delay=0.01)
 
         for _ in range(2):
@@ -219,7 +218,7 @@ async def test_undecodable_item_fails_like_other_items(autojump_clock: object) -
         done.append(item.value)
 
     async with client_of(InlineServer()) as client:
-        queue = client.queue(PATH, codec=STR, max_attempts=2)
+        queue = client.queue(PATH, str, max_attempts=2)
         await client.queue(PATH).put(b"\xff")
         await queue.put("café")
         async with queue.running(work):
@@ -228,8 +227,8 @@ async def test_undecodable_item_fails_like_other_items(autojump_clock: object) -
         assert done == ["café"]
         async with queue.dead_letters.take(timeout=0) as dead:
             assert dead.data == b"\xff"
-            assert "MarshallingError" in str(dead.last_error)
-            with pytest.raises(MarshallingError):
+            assert "InvalidRecord" in str(dead.last_error)
+            with pytest.raises(InvalidRecord):
                 assert dead.value
 
 

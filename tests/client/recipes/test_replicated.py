@@ -14,6 +14,7 @@ from trio.testing import MockClock
 from coord_client import (
     Check,
     ConnectTimeout,
+    Draft,
     ExtensionUnavailable,
     InvalidRecord,
     LockLost,
@@ -23,8 +24,6 @@ from coord_client import (
     RequestTooLarge,
     SessionExpired,
 )
-from coord_client.recipes import Draft
-from coord_client.recipes.codec import JSON
 from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, on_both_backends
@@ -257,7 +256,7 @@ async def test_exception_changes_nothing_and_puts_no_job() -> None:
         raise PermissionError("closed")
 
     async with open_bank(ann=1) as (_, client, accounts):
-        mails = client.queue("/mails", codec=JSON)
+        mails = client.queue("/mails", dict[str, str])
         with pytest.raises(PermissionError, match="closed"):
             await accounts.update(refuse)
 
@@ -270,7 +269,7 @@ async def test_job_is_put_in_the_transaction_of_its_update(world: ClientWorld) -
         draft.put(mails, {"balance": transfer("ann", "bob")(draft)})
 
     async with world.connect() as client, client.replicated(PATH, Account) as accounts:
-        mails = client.queue("/mails", codec=JSON)
+        mails = client.queue("/mails", dict[str, int])
         await accounts.update(pay)
 
         async with mails.take(timeout=5) as item:

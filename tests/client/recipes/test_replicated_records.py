@@ -19,8 +19,7 @@ from cattrs.preconf.json import make_converter
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from coord_client import InvalidRecord
-from coord_client.recipes import Draft
+from coord_client import Draft, InvalidRecord
 from coord_client.recipes.replicated._keys import escape, unescape
 from coord_protocol.paths import is_valid_path
 from tests.client.backends import backend_of, on_both_backends

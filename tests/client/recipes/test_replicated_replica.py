@@ -8,8 +8,7 @@ from msgspec.structs import replace
 
 from coord.core.frontend import pages
 from coord.core.frontend.handlers import changes
-from coord_client import ACL, InvalidRecord, NoAuth, WaitTimeout
-from coord_client.recipes import Draft
+from coord_client import ACL, Draft, InvalidRecord, NoAuth, WaitTimeout
 from coord_protocol.extensions import EraseHistoryRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request

@@ -12,10 +12,9 @@ import trio.testing
 
 import coord
 from coord.admin import Admin
-from coord_client import Client, ConnectionLost, OperationTimeout, Stream, WaitTimeout
+from coord_client import Client, ConnectionLost, OperationTimeout, Replicated, Stream, WaitTimeout
 from coord_client._connecting import open_client
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
-from coord_client.recipes import Replicated
 from coord_protocol.errors import NoAuth
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode

@@ -9,7 +9,6 @@ from typing import Any
 import cattrs
 import pytest
 
-from coord_client.recipes.codec import Codec
 from coord_client.sync import Client, connect
 from coord_client.sync.recipes import ConfigCache, TreeCache
 from tests.client.opening import open_sync_client
@@ -35,9 +34,19 @@ def in_condition(client: Client, fail: Fail) -> None:
 
 
 def in_job_encoder(client: Client, fail: Fail) -> None:
-    jobs = client.queue("/jobs", codec=Codec(fail, fail))
+    converter = cattrs.Converter()
+    converter.register_unstructure_hook(Total, fail)
+    jobs = client.queue("/jobs", Total, converter=converter)
     with client.replicated("/totals", Total) as totals:
-        totals.update(lambda draft: draft.put(jobs, 1))
+        totals.update(lambda draft: draft.put(jobs, Total()))
+
+
+def in_job_decoder(client: Client, fail: Fail) -> None:
+    converter = cattrs.Converter()
+    converter.register_structure_hook(Total, fail)
+    client.queue("/jobs", Total).put(Total())
+    with client.queue("/jobs", Total, converter=converter).take() as item:
+        assert item.value
 
 
 def in_record_encoder(client: Client, fail: Fail) -> None:

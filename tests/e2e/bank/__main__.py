@@ -12,8 +12,7 @@ from dataclasses import asdict
 from select import select
 from uuid import uuid4
 
-from coord_client.sync import connect
-from coord_client.sync.recipes import Replicated
+from coord_client.sync import Replicated, connect
 from coord_protocol.errors import ClusterReset, ConnectionLost, SessionExpired
 from tests.e2e.bank.payments import BANK, RECEIPTS, Declined, Payment
 from tests.e2e.bank.releases import RELEASES, AnyAccount

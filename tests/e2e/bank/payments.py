@@ -5,8 +5,7 @@ import random
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from coord_client.sync import Queue
-from coord_client.sync.recipes import Draft
+from coord_client.sync import Draft, Queue
 from tests.e2e.bank.releases import RELEASES, AnyAccount
 
 BANK: Final = "/bank"

@@ -6,6 +6,8 @@
     async with queue.take() as item:                  # waits for an item that is free and due
         print(item.value)                             # deleted when the body ends; returned to the queue if it raises
 
+`client.queue(path, Job)` has objects of the class `Job` in place of bytes, and stores them as JSON.
+
 The servers' log decides which consumer gets an item, so a take is one request, however many consumers there are. A
 queue needs coord's servers. `coord_protocol.queues` describes its znodes, and the order of its items.
 

@@ -1,13 +1,12 @@
 """An item of a queue that this client holds."""
 
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Generic, TypeVar
 
 from coord_client._operations.transaction import Check, Op, fencing
 from coord_client._runtime.callbacks import call_application
-from coord_client.recipes.codec import Codec
+from coord_client.recipes._codec import Codec
 from coord_client.recipes.queue._grant import ItemGrant
-from coord_protocol.errors import MarshallingError
 from coord_protocol.paths import parent_of, split
 from coord_protocol.queues import Settlement
 
@@ -37,15 +36,12 @@ class Item(Generic[V]):
 
     @property
     def value(self) -> V:
-        """The item's data, decoded by the queue's codec. Raises `MarshallingError` if the codec refuses the data."""
+        """The item's data as an object of the queue's type. Raises `InvalidRecord` if the data cannot be decoded."""
         return self._decoded
 
     @cached_property
     def _decoded(self) -> V:
-        try:
-            return call_application(self._codec.decode, self.data)
-        except Exception as error:  # a codec may raise anything for invalid data
-            raise MarshallingError(self.path, f"the queue's codec refuses it: {error!r}") from error
+        return call_application(partial(self._codec.decode, self.path), self.data)
 
     @property
     def is_over(self) -> bool:

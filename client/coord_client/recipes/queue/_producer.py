@@ -8,7 +8,7 @@ from typing import Final, Generic, TypeVar
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, ensuring
 from coord_client._operations.transaction import Create, Extension, Op
-from coord_client.recipes.codec import Codec
+from coord_client.recipes._codec import Codec
 from coord_protocol.arguments import require_seconds, require_type
 from coord_protocol.paths import join, parent_of
 from coord_protocol.queues import CreateDelayedRequest, item_prefix
@@ -36,7 +36,7 @@ class Producer(Generic[V]):
         if not 0 <= priority <= LAST_PRIORITY:
             raise ValueError(f"{path}: the priority must be a number from 0 to {LAST_PRIORITY}, not {priority}")
         prefix, delay_ms = join(self.directory, item_prefix(priority)), milliseconds(path, delay=delay)
-        creates = [self._creation(prefix, self.codec.encode(value), delay_ms) for value in values]
+        creates = [self._creation(prefix, self.codec.encode(path, value), delay_ms) for value in values]
         return [*ensuring(self.client, Parent(self.directory, mode=CreateMode.PERSISTENT)), *creates] if creates else []
 
     def _creation(self, prefix: str, data: bytes, delay_ms: int) -> Op | Extension:

@@ -20,9 +20,9 @@ from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY, retry_forever
 from coord_client._runtime.supervision import Runner, is_own_cancellation, require_async, takes_work
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
+from coord_client.recipes._codec import Codec
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.recovery import clean_up
-from coord_client.recipes.codec import Codec
 from coord_client.recipes.queue._claims import Claims, ItemClaim
 from coord_client.recipes.queue._grant import ItemGrant, ItemState
 from coord_client.recipes.queue._item import Item
@@ -49,7 +49,6 @@ class Queue(Generic[V]):
         self, *, client: BaseClient, path: str, codec: Codec[V], max_attempts: int | None, retry_delay: float
     ) -> None:
         validate_path(path)
-        require_type("codec", codec, Codec)
         require_type("max_attempts", max_attempts, int, optional=True)
         if max_attempts is not None and max_attempts < 1:
             raise ValueError(f"{path}: max_attempts must be at least 1, or None, not {max_attempts}")
@@ -86,6 +85,9 @@ class Queue(Generic[V]):
 
         `priority`: 0 is taken first, 999 last. Raises `ValueError` for another number. `delay`: seconds before the
         item is due. Time without a leader does not count. `fence`: see `Held.fence`.
+
+        A value that a consumer could not read again is not sent: it raises `InvalidRecord`, or `TypeError` in a queue
+        of bytes.
         """
         await self.put_all([value], priority, delay=delay, fence=fence)
 

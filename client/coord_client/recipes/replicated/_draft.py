@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Iterator, MutableMapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -253,9 +252,6 @@ def run(function: Callable[[Draft[V]], Any], client: BaseClient, record_type: Re
     draft = Draft(client, record_type, view, attempt)
     try:
         attempt.result = call_application(function, draft)
-        if inspect.iscoroutine(attempt.result) or inspect.isgenerator(attempt.result):
-            attempt.result.close()
-            raise TypeError(f"{record_type.path}: an update needs a plain function, without `async` and `yield`")
         attempt.writes = call_application(Draft._writes, draft)
     except Exception as error:  # the caller of the update gets it
         attempt.error, attempt.jobs = error, []

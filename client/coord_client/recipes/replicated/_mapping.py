@@ -13,8 +13,9 @@ import anyio
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, fencing
 from coord_client._runtime.blocks import current_blocks, on_behalf_of
+from coord_client._runtime.callbacks import call_application
 from coord_client._runtime.event_loop import Mailbox, new_event
-from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import within
@@ -41,6 +42,7 @@ Keys = set[str]
 """Alias for `set[str]`, because the method `Replicated.set` hides the builtin."""
 
 
+@made_by("client.replicated(path)")
 class Replicated(Generic[V]):
     """This process's replica of a mapping from strings to records; see `coord_client.recipes.replicated`.
 
@@ -54,7 +56,7 @@ class Replicated(Generic[V]):
     The async client's replica raises `RuntimeError` in other threads. Give such a thread a `snapshot`.
     """
 
-    def __init__(self, client: BaseClient, record_type: RecordType[V]) -> None:
+    def __init__(self, *, client: BaseClient, record_type: RecordType[V]) -> None:
         self.path: str = record_type.path
         """Path of the znode whose children are the records."""
         self._client = client
@@ -137,7 +139,7 @@ class Replicated(Generic[V]):
                 await retry_forever(self.sync)
                 is_synced = True
                 async for _ in changes:
-                    if condition(snapshot := self.snapshot()):
+                    if call_application(condition, snapshot := self.snapshot()):
                         return snapshot
                     if timeout == 0:
                         scope.cancel()
@@ -282,7 +284,7 @@ async def replicated(
     client: BaseClient, path: str, kind: object, converter: Converter | None
 ) -> AsyncIterator[Replicated[Any]]:
     """Open a replica: see `Client.replicated`."""
-    mapping: Replicated[Any] = Replicated(client, RecordType(path, codec_for(path, kind, converter)))
+    mapping = Replicated(client=client, record_type=RecordType(path, codec_for(path, kind, converter)))
     replica = mapping._committer.replica
     try:
         await replica.catch_up()
