@@ -41,6 +41,7 @@ from coord_client._signals import stop_on_signals
 from coord_client._znode import Znode
 from coord_client.crdt import Crdts
 from coord_client.recipes._common.queueing import Contender
+from coord_client.recipes.config import ConfigCache, ConfigState, RejectedData
 from coord_client.recipes.counter import Added, Counter
 from coord_client.recipes.election import Election, Leadership
 from coord_client.recipes.holding import Held
@@ -141,6 +142,8 @@ __all__ = [
     "Client",
     "ClientClosed",
     "ClusterReset",
+    "ConfigCache",
+    "ConfigState",
     "ConnectTimeout",
     "ConnectionLost",
     "Contender",
@@ -198,6 +201,7 @@ __all__ = [
     "QuotaExceeded",
     "ReconfigDisabled",
     "ReconfigInProgress",
+    "RejectedData",
     "Replicated",
     "RequestTimeout",
     "RequestTooLarge",

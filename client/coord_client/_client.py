@@ -13,7 +13,7 @@ them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -24,6 +24,7 @@ from coord_client._session.session import Session
 from coord_client.crdt import Crdts
 from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.queueing import Layout
+from coord_client.recipes.config import ConfigCache, config, parser_for
 from coord_client.recipes.counter import Counter
 from coord_client.recipes.election import Election
 from coord_client.recipes.holding import Held
@@ -211,6 +212,43 @@ class Client(BaseClient):
         seconds without an addition after which the servers delete the znode; None: never.
         """
         return Counter(client=self, path=path, default=default, ttl=ttl)
+
+    @overload
+    def config(self, path: str, *, default: bytes = ...) -> AbstractAsyncContextManager[ConfigCache[bytes]]: ...
+    @overload
+    def config(
+        self, path: str, *, parse: Callable[[bytes], V], default: V = ...
+    ) -> AbstractAsyncContextManager[ConfigCache[V]]: ...
+    @overload
+    def config(
+        self, path: str, kind: type[V], *, default: V = ..., converter: Converter | None = ...
+    ) -> AbstractAsyncContextManager[ConfigCache[V]]: ...
+    @overload
+    def config(
+        self, path: str, kind: object, *, default: object = ..., converter: Converter | None = ...
+    ) -> AbstractAsyncContextManager[ConfigCache[Any]]: ...
+    def config(
+        self,
+        path: str,
+        kind: object = bytes,
+        *,
+        default: object = ...,
+        parse: Callable[[bytes], Any] | None = None,
+        converter: Converter | None = None,
+    ) -> AbstractAsyncContextManager[ConfigCache[Any]]:
+        """Keep the znode `path` in memory: `async with client.config("/mailer", Settings) as config: …`; see
+        `coord_client.recipes.config`.
+
+        `kind` is the type of the value; `replicated` explains `kind` and `converter`. For a format other than JSON,
+        pass `parse` instead: a function that converts the znode's data, and raises any exception for invalid data.
+
+        `default` is the value while the znode is missing, or has had no valid data yet. Without a default, the entry
+        raises `NoNode` or the error of the conversion. It raises `NoAuth` if the client may not read the znode.
+
+        The scope begins when the value includes all earlier writes. The exception is a client with `wait=False` that
+        reaches no server in 2 s. The scope then begins with the `default`, if there is one, and `is_live` is False.
+        """
+        return config(self, path, parser_for(path, kind, parse, converter), default)
 
     @overload
     def replicated(self, path: str) -> AbstractAsyncContextManager[Replicated[bytes]]: ...

@@ -90,6 +90,7 @@ def connect(
 
     - `wait`: with False, the scope begins at once, and the client connects in the background without a time limit. So
       an application can start while the servers are down. Its operations wait as they do after a lost connection.
+      `Client.config` begins with its default.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
       to CRDT subtrees. Other writes raise `NotReadOnly`.
     - `prefer_near`: move the session to the nearest of `hosts`, and back to it after an outage. A move loses no request
@@ -168,6 +169,7 @@ async def open_client(
         drift=drift,
         grace_period=grace_period,
         max_request_bytes=max_request_bytes,
+        waits_at_start=wait,
         name=name,
         is_status_only=status_only,
         dial=dial,

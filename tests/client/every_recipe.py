@@ -65,10 +65,9 @@ USES: Final[dict[str, Use]] = {
 NEED_COORD: Final = {"Counter", "Queue", "Replicated", "register"}
 """The uses that raise `ExtensionUnavailable` on ZooKeeper."""
 
-READERS: Final = {"ConfigCache", "TreeCache"}
+READERS: Final = {"ConfigCache"}
 VALUES: Final = {
     "Added",
-    "ChangeKind",
     "ConfigState",
     "Contender",
     "Draft",
@@ -79,5 +78,4 @@ VALUES: Final = {
     "Partition",
     "RejectedData",
     "Snapshot",
-    "TreeChange",
 }

@@ -35,7 +35,6 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "at_least must be int, not str": lambda client: client.sync(at_least="5"),
     "size must be int, not str": lambda client: client.watch("/a", size="5").__aenter__(),
     "permits must be int, not float": lambda client: client.lock("/a", permits=2.0),
-    "depth must be int, not str": lambda client: recipes.TreeCache(client, "/a", depth="2"),
     "converter must be Converter, not dict": lambda client: client.replicated("/a", converter={}).__aenter__(),
     "path must be str, not int": lambda client: client.replicated(7).__aenter__(),
     "priority must be int, not str": lambda client: client.queue("/a").put(b"", "2"),

@@ -22,7 +22,6 @@ from coord_client import (
     WaitTimeout,
     connect,
 )
-from coord_client.recipes import TreeCache
 from coord_client.sync import connect as connect_in_thread
 from coord_protocol.errors import BadArguments, NoAuth, NoNode, NotReadOnly, OperationTimeout
 from coord_protocol.policies import DataType, policy_path
@@ -308,14 +307,13 @@ async def test_addition_is_sent_again_if_the_server_sends_its_client_away(
 
 
 @pytest.mark.ci
-async def test_cache_follows_a_counter_through_merges_and_the_end_of_its_policy(client: Client) -> None:
+async def test_configuration_follows_a_counter_through_merges_and_the_end_of_its_policy(client: Client) -> None:
     await Admin(client).set_policy("/totals", COUNTER)
-    async with TreeCache(client, "/totals") as cache:
+    async with client.config("/totals") as config:
 
-        async def cached() -> bytes | None:
+        async def cached() -> bytes:
             await trio.sleep(1)
-            znode = cache.get("/totals")
-            return znode and znode.data
+            return config.value
 
         async with trio.open_nursery() as nursery:
             for _ in range(200):  # many more writes than merges

@@ -100,7 +100,7 @@ async def entered(scope: AbstractAsyncContextManager[object]) -> None:
 
 # Clients without credentials that read, or try to take part.
 LOOKS: Final[dict[str, Callable[[Any, Client], Awaitable[object]]]] = {
-    "ConfigCache": lambda recipes, client: entered(recipes.ConfigCache(client, PATH, default=b"")),
+    "ConfigCache": lambda recipes, client: entered(client.config(PATH, default=b"")),
     "Counter.value": lambda recipes, client: client.counter(PATH).value(),
     "Election.watch_leader": lambda recipes, client: first_of(client.election(PATH).watch_leader()),
     "Lock": lambda recipes, client: entered(client.lock(PATH)),
@@ -108,7 +108,6 @@ LOOKS: Final[dict[str, Callable[[Any, Client], Awaitable[object]]]] = {
     "Queue.size": lambda recipes, client: client.queue(parent_of(PATH)).size(),
     "Replicated": lambda recipes, client: entered(client.replicated(PATH)),
     "Semaphore.holders": lambda recipes, client: client.lock(PATH, layout="kazoo-semaphore").holders(),
-    "TreeCache": lambda recipes, client: entered(recipes.TreeCache(client, PATH)),
 }
 
 

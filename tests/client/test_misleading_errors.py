@@ -9,7 +9,6 @@ import pytest
 
 from coord.server.storage import errors as storage_errors
 from coord_client import OPEN_ACL_UNSAFE
-from coord_client.recipes import ConfigCache, TreeCache
 from coord_protocol import errors
 from coord_protocol.errors import InvalidRecord, NoAuth
 from coord_protocol.requests import OpCode
@@ -32,11 +31,11 @@ def test_each_error_survives_pickle_and_copy() -> None:
 
 
 @on_both_backends
-async def test_caches_report_a_missing_permission_until_it_returns() -> None:
+async def test_configuration_reports_a_missing_permission_until_it_returns() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         await client.create("/app/key", b"1", make_parents=True)
-        async with TreeCache(client, "/app") as tree, ConfigCache(client, "/app/key", default=b"default") as config:
+        async with client.config("/app/key", default=b"default") as config:
 
             def hide_before_read(opcode: OpCode, _: object) -> Action:
                 """The server sends no events for an unreadable znode, so the ACL changes after the event."""
@@ -48,15 +47,13 @@ async def test_caches_report_a_missing_permission_until_it_returns() -> None:
             serve, server.on_request = server.on_request, hide_before_read
             await client.set("/app/key", b"2")
             await anyio.sleep(1)
-            assert (config.value, tree.unreadable) == (b"1", ["/app/key"])
+            assert (config.value, config.is_live) == (b"1", False)
             assert config.refused is not None
             assert isinstance(config.refused.error, NoAuth)
-            with pytest.raises(NoAuth):
-                tree.get("/app/key/below")
 
             server.set_acl("/app/key", OPEN_ACL_UNSAFE)
             await anyio.sleep(10)
-            assert (config.value, tree.unreadable) == (b"2", [])
+            assert (config.value, config.is_live, config.refused) == (b"2", True, None)
 
 
 @on_both_backends

@@ -10,38 +10,24 @@ import anyio
 import pytest
 
 from coord_client import Create, NoNode, connect, sync
-from coord_client.recipes import ConfigCache, TreeCache
 from coord_protocol.address import parse_hosts
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of, open_sync_client
 from tests.client.records import KEY, Total, add
 
-READS: dict[Callable[[Any], Any], list[Callable[[Any], object]]] = {
-    lambda client: TreeCache(client, "/app"): [
-        *(list, len, lambda cache: "/app" in cache, lambda cache: cache.unreadable),
-        *(lambda cache: cache.get("/app"), lambda cache: cache.children("/app")),
-    ],
-    lambda client: ConfigCache(client, "/app/a", default=b""): [
-        *(lambda config: config.value, lambda config: config.stat),
-        *(lambda config: config.version, lambda config: config.refused),
-    ],
-}
 
-
-async def test_cache_refuses_reads_before_and_after_its_scope() -> None:
+async def test_configuration_refuses_reads_after_its_scope() -> None:
     async with client_of(InlineServer()) as client:
-        await client.create("/app/a", b"1", make_parents=True)
-        for make, reads in READS.items():
-            cache = make(client)
-            for _ in ("before the first entry", "after the exit"):
-                for read in reads:
-                    with pytest.raises(RuntimeError, match="enter it with `async with`"):
-                        read(cache)
-                with pytest.raises(RuntimeError, match="enter it with `async with`"):
-                    await cache.changes().__aenter__()
-                async with cache:
-                    for read in reads:
-                        read(cache)
+        async with client.config("/app", default=b"") as config:
+            pass
+
+        assert not config.is_live
+        for name in "value", "stat", "version", "refused":
+            with pytest.raises(RuntimeError, match="open it again"):
+                getattr(config, name)
+        for call in config.refresh, config.changes().__aenter__:
+            with pytest.raises(RuntimeError, match="open it again"):
+                await call()
 
 
 async def test_replicas_refuse_calls_after_their_scopes() -> None:
@@ -81,12 +67,6 @@ async def test_replicas_refuse_a_relative_path() -> None:
             await client.replicated("app", Total).__aenter__()
 
 
-async def test_cache_refuses_a_relative_path() -> None:
-    async with client_of(InlineServer()) as client, TreeCache(client, "/app") as cache:
-        with pytest.raises(ValueError, match="invalid path"):
-            cache.get("limits")
-
-
 SCOPES: dict[str, Callable[[Any], Any]] = {
     "connect": lambda client: connect("a"),
     "watch": lambda client: client.watch("/a"),
@@ -95,7 +75,7 @@ SCOPES: dict[str, Callable[[Any], Any]] = {
     "replicated": lambda client: client.replicated("/a"),
     "watch_leader": lambda client: client.election("/a").watch_leader(),
     "take": lambda client: client.queue("/a").take(),
-    "changes": lambda client: TreeCache(client, "/a").changes(),
+    "config": lambda client: client.config("/a"),
 }
 
 
@@ -134,7 +114,7 @@ def test_threads_are_told_of_a_scope_without_effect() -> None:
 async def test_loop_over_a_stream_after_its_scope_is_refused() -> None:
     async with (
         client_of(InlineServer()) as client,
-        TreeCache(client, "/a") as cache,
+        client.config("/a", default=b"") as cache,
         client.replicated("/a") as replica,
     ):
         with client.states() as states:
@@ -204,7 +184,7 @@ async def test_create_names_the_missing_parent() -> None:
 async def test_object_in_a_plain_with_names_the_remedy() -> None:
     async with client_of(InlineServer()) as client:
         objects: list[Any] = [client.lock("/a"), client.election("/a")]
-        for each in (*objects, *(make(client) for make in READS)):
+        for each in objects:
             with pytest.raises(TypeError, match=f"`{type(each).__name__}` needs `async with`"), each:
                 pass
 

@@ -43,13 +43,11 @@ async def all_scopes(world: ClientWorld, client: Client) -> list[Any]:
 
 async def other_scopes(world: ClientWorld, client: Client) -> list[Any]:
     """Return the scopes that hold no grant."""
-    recipes = world.recipes
     return [
         world.connect_to(world.server),
         client.election("/election").watch_leader(),
         client.watch("/"),
-        recipes.TreeCache(client, "/tree"),
-        recipes.ConfigCache(client, "/config", parse=bytes, default=b""),
+        client.config("/config", default=b""),
         client.replicated("/map"),
     ]
 
@@ -129,7 +127,7 @@ async def test_scopes_outlive_the_task_group_that_entered_them_and_their_client(
     with pytest.raises(LockLost, match="the client was closed"):
         await lock.release()
     with pytest.raises(ClientClosed):
-        await world.recipes.TreeCache(client, "/tree").__aenter__()
+        await client.config("/config", default=b"").__aenter__()
 
 
 @on_both_loops

@@ -188,16 +188,7 @@ async def counter(client: Client, path: str) -> AsyncIterator[Store]:
 
 
 @asynccontextmanager
-async def tree_cache(client: Client, path: str) -> AsyncIterator[Store]:
-    async def read() -> list[int]:
-        return sorted(int(each[-1]) for each in cache if each != path)
-
-    async with recipes.TreeCache(client, path) as cache:
-        yield Store(lambda digit: client.ensure_path(f"{path}/{digit}"), read)
-
-
-@asynccontextmanager
-async def config_cache(client: Client, path: str) -> AsyncIterator[Store]:
+async def configuration(client: Client, path: str) -> AsyncIterator[Store]:
     async def add(digit: int) -> None:
         await client.ensure_path(path)
         await client.set(path, (await client.get(path)).data + bytes([digit]))
@@ -205,7 +196,7 @@ async def config_cache(client: Client, path: str) -> AsyncIterator[Store]:
     async def read() -> list[int]:
         return list(cache.value)
 
-    async with recipes.ConfigCache(client, path, default=b"") as cache:
+    async with client.config(path, default=b"") as cache:
         yield Store(add, read)
 
 
@@ -355,7 +346,7 @@ async def once_per(life: Life) -> None:
 
 
 STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
-    "ConfigCache": partial(storing, config_cache),
+    "ConfigCache": partial(storing, configuration),
     "Counter": partial(storing, counter),
     "Election": partial(holding, Client.election),
     "Lock": partial(holding, Client.lock),
@@ -365,7 +356,6 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "Replicated": partial(storing, replicated),
     "Semaphore": partial(holding, lambda client, path: client.lock(path, layout="kazoo-semaphore")),
     "register": registration,
-    "TreeCache": partial(storing, tree_cache),
     "once_per": once_per,
     "unfinished items": unfinished_items,
 }

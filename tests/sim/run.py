@@ -93,7 +93,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
         *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.lease, locks.threads),
         locks.partitioner,
         *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, replicated, changes),
-        *(following.tree_cache, following.settings, following.services),
+        *(following.settings, following.services),
         following.barrier,
     )
 }

@@ -180,9 +180,6 @@ ELECTION_EXPIRES = recipe("election", *_EXPIRIES)
 SERVICES_EXPIRE = recipe("services", *_EXPIRIES)
 SETTINGS_EXPIRE = recipe("settings", *_EXPIRIES)
 THREADS_EXPIRE = recipe("threads", *_EXPIRIES)
-CACHE_MISSES_CHANGES = scenario(
-    "tree_cache " * 3, 3.0, CutClient(2.0, 1, 0, 9.0), *breaks(1, [2.0]), members=1, session_timeout=(4.0, 4.0)
-)
 
 _SHORT_HISTORY = {"core.state.history.change_history.MEMORY_BYTES": 5000, "core.config.MAX_HISTORY_BYTES": 2000}
 

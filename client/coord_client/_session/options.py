@@ -39,6 +39,9 @@ class SessionOptions:
     max_request_bytes: int = MAX_FRAME_BYTES
     """Size limit of a request at a server that announces no limit, such as ZooKeeper."""
 
+    waits_at_start: bool = True
+    """The argument `wait` of `connect`. If False, a configuration may begin with its default."""
+
     name: str | None = None
     """Name of the session, which other clients and operators see."""
 

@@ -25,6 +25,7 @@ from coord_client import (
     Check,
     ClientClosed,
     ClusterReset,
+    ConfigState,
     ConnectionLost,
     ConnectTimeout,
     Contender,
@@ -70,6 +71,7 @@ from coord_client import (
     QuotaExceeded,
     ReconfigDisabled,
     ReconfigInProgress,
+    RejectedData,
     RequestTimeout,
     RequestTooLarge,
     RuntimeInconsistency,
@@ -95,11 +97,11 @@ from coord_client import (
 )
 from coord_client._client import V
 from coord_client._operations.transaction import OpResult
-from coord_client._runtime.streams import T
 from coord_client._runtime.validity import ScopeEnded
 from coord_client.crdt import Texts
 from coord_client.reads import Answer, ReadConsistency
 from coord_client.recipes._common.queueing import Layout
+from coord_client.recipes.config import T
 from coord_client.recipes.counter import Number
 from coord_client.recipes.lock import LockLayout
 from coord_client.recipes.partitioner import Id
@@ -128,6 +130,8 @@ __all__ = [
     "Client",
     "ClientClosed",
     "ClusterReset",
+    "ConfigCache",
+    "ConfigState",
     "ConnectTimeout",
     "ConnectionLost",
     "Contender",
@@ -185,6 +189,7 @@ __all__ = [
     "QuotaExceeded",
     "ReconfigDisabled",
     "ReconfigInProgress",
+    "RejectedData",
     "Replicated",
     "RequestTimeout",
     "RequestTooLarge",
@@ -271,6 +276,7 @@ def connect(
 
     - `wait`: with False, the scope begins at once, and the client connects in the background without a time limit. So
       an application can start while the servers are down. Its operations wait as they do after a lost connection.
+      `Client.config` begins with its default.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
       to CRDT subtrees. Other writes raise `NotReadOnly`.
     - `prefer_near`: move the session to the nearest of `hosts`, and back to it after an outage. A move loses no request
@@ -424,6 +430,20 @@ class Client(_BaseClient):
     @overload
     def counter(self, path: str, *, default: float, ttl: float | None = ...) -> Counter[float]: ...
     @overload
+    def config(self, path: str, *, default: bytes = ...) -> AbstractContextManager[ConfigCache[bytes]]: ...
+    @overload
+    def config(
+        self, path: str, *, parse: Callable[[bytes], V], default: V = ...
+    ) -> AbstractContextManager[ConfigCache[V]]: ...
+    @overload
+    def config(
+        self, path: str, kind: type[V], *, default: V = ..., converter: Converter | None = ...
+    ) -> AbstractContextManager[ConfigCache[V]]: ...
+    @overload
+    def config(
+        self, path: str, kind: object, *, default: object = ..., converter: Converter | None = ...
+    ) -> AbstractContextManager[ConfigCache[Any]]: ...
+    @overload
     def replicated(self, path: str) -> AbstractContextManager[Replicated[bytes]]: ...
     @overload
     def replicated(
@@ -441,6 +461,48 @@ class Client(_BaseClient):
 
     def __enter__(self) -> Self: ...
     def __exit__(self, kind: object, error: object, trace: object) -> None: ...
+
+class ConfigCache(Generic[T]):
+    """A configuration in memory. `Client.config` opens it.
+
+    After the end of its scope, `is_live` is False, and a read of the value raises `RuntimeError`. With the async
+    client, each use in another thread raises `RuntimeError` too."""
+
+    path: str
+
+    def __init__(self, client: _BaseClient, path: str, parse: Callable[[bytes], T], default: T) -> None: ...
+    @property
+    def value(self) -> T:
+        """Latest valid value, or the default."""
+
+    @property
+    def stat(self) -> Stat | None:
+        """`Stat` of the znode when it had `value`; None if the znode does not exist or had no valid value yet."""
+
+    @property
+    def version(self) -> int | None:
+        """Version of the znode that holds `value`. Pass it to `set` so that a newer value is not overwritten."""
+
+    @property
+    def refused(self) -> RejectedData | None:
+        """Current data of the znode and the error, if the data is invalid or unreadable; otherwise None."""
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the znode was read on the current connection, so that `value` follows its changes."""
+
+    @property
+    def since(self) -> float:
+        """Time at which `is_live` last changed or the scope began, on the clock of `anyio.current_time()`."""
+
+    def changes(self) -> AbstractContextManager[Stream[ConfigState[T]]]:
+        """`with config.changes() as changes: for state in changes: …`
+
+        Yields the current state, then each newer one. A slow reader skips states that were replaced in the meantime,
+        but always receives the newest. The iteration ends with the configuration's scope, or with its client."""
+
+    def refresh(self) -> None:
+        """Read the znode now, so that `value` includes this client's own writes. Raises the errors of a connection."""
 
 class Counter(Generic[Number]):
     """A number in a znode, with exactly-once additions. `Client.counter` returns it."""

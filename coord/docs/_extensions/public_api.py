@@ -22,7 +22,7 @@ INTERNAL: Final = {
 CREATED_BY_COORD: Final = {
     *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream", "WatchStream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
-    *("Counter", "Election", "Lock", "Partitioner", "Queue"),
+    *("ConfigCache", "Counter", "Election", "Lock", "Partitioner", "Queue"),
     *("Held", "Item", "Leadership"),
     *("Draft", "Replicated", "Snapshot"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),

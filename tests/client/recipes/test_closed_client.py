@@ -8,7 +8,6 @@ import anyio
 import pytest
 
 from coord_client import Client, ClientClosed
-from coord_client.recipes import ConfigCache, TreeCache
 from tests.client.backends import on_asyncio
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
@@ -21,7 +20,7 @@ async def read_to_end(stream: Any) -> None:
             pass
 
 
-@pytest.mark.parametrize("recipe", [TreeCache, Client.replicated, partial(ConfigCache, parse=int, default=7)])
+@pytest.mark.parametrize("recipe", [Client.replicated, partial(Client.config, parse=int, default=7)])
 @on_asyncio
 async def test_changes_end_when_client_closes(recipe: Any) -> None:
     async with AsyncExitStack() as stack:

@@ -9,7 +9,6 @@ import trio
 
 import coord
 from coord_client._runtime.logs import MAX_SIMILAR
-from coord_client.recipes import ConfigCache
 
 pytestmark = pytest.mark.ci
 
@@ -58,11 +57,11 @@ async def test_short_outages_cause_no_warning(caplog: pytest.LogCaptureFixture) 
     assert "WARNING" not in lines
 
 
-async def test_config_cache_logs_unparsable_version_without_its_data(caplog: pytest.LogCaptureFixture) -> None:
+async def test_configuration_logs_unparsable_version_without_its_data(caplog: pytest.LogCaptureFixture) -> None:
     async with coord.simulated(seed=1, servers=1) as world:
         client = await world.connect()
         await client.put("/limit", b"secret")
-        async with ConfigCache(client, "/limit", parse=int, default=7) as config:
+        async with client.config("/limit", parse=int, default=7) as config:
             assert config.value == 7
 
     assert lines_of(caplog) == ["WARNING /limit: ignored version 0, which cannot be parsed: ValueError"]

@@ -14,7 +14,6 @@ from coord_client import Client, ClusterReset, SessionExpired
 from coord_client._connecting import open_client
 from coord_client._runtime.retry import retry_forever
 from coord_client._session.dialing import ByteStream, dial_tcp
-from coord_client.recipes import ConfigCache, TreeCache
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError
 from coord_protocol.requests import OpCode
@@ -85,16 +84,14 @@ async def scene(change: str) -> AsyncIterator[tuple[Site, Client]]:
 
 
 @everywhere
-async def test_caches_return_to_the_saved_values(change: str, autojump_clock: MockClock) -> None:
+async def test_configuration_returns_to_the_saved_value(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
         await client.set("/app/key", b"lost")
-        await client.create("/app/later")
-        async with TreeCache(client, "/app") as tree, ConfigCache(client, "/app/key") as config:
+        async with client.config("/app/key") as config:
             site.replace()
             await anyio.sleep(NOTICED_AFTER)
 
-            assert config.value == b"saved"
-            assert (tree.is_live, list(tree)) == (True, ["/app", "/app/key"])
+            assert (config.value, config.is_live) == (b"saved", True)
 
 
 @at_coord

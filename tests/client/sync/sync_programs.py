@@ -17,7 +17,6 @@ from typing import NoReturn
 
 import coord_client
 from coord_client.sync import Client, Held, SessionState, Set, connect
-from coord_client.sync.recipes import ConfigCache
 from coord_protocol.errors import NodeExists
 
 WORKERS = 2
@@ -141,7 +140,7 @@ class _Owner:
 def collects_a_client_in_its_own_thread(server: str) -> None:
     gc.disable()
     _work_late(_Owner(connect(server)).client)
-    with connect(server) as other, ConfigCache(other, "/late", parse=lambda _: gc.collect()):
+    with connect(server) as other, other.config("/late", parse=lambda _: gc.collect()):
         stat, change = other.exists_and_watch("/mine")
         if stat is not None:
             change.wait()

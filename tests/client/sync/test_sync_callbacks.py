@@ -10,7 +10,6 @@ import cattrs
 import pytest
 
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import ConfigCache, TreeCache
 from tests.client.opening import open_sync_client
 from tests.client.records import Total, add
 from tests.waiting import wait_until
@@ -72,7 +71,7 @@ def in_read_of_a_record(client: Client, fail: Fail) -> None:
 
 
 def in_first_parse(client: Client, fail: Fail) -> None:
-    with ConfigCache(client, client.create("/config"), parse=fail):
+    with client.config(client.create("/config"), parse=fail):
         pass
 
 
@@ -130,11 +129,10 @@ def test_caches_and_watches_continue(
 
     with (
         connect(coord_address) as client,
-        ConfigCache(client, "/map/key", parse=fail, default=0) as config,
-        TreeCache(client, "/map", on_change=fail) as tree,
+        client.config("/map/key", parse=fail, default=0) as config,
     ):
         client.exists_and_watch("/map/key")[1].add_callback(fail)
         client.create("/map/key", make_parents=True)
 
-        wait_until(lambda: bool(config.refused and tree.get("/map/key")))
+        wait_until(lambda: bool(config.refused))
         assert any(record.exc_info for record in caplog.records)

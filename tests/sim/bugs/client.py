@@ -6,13 +6,13 @@ from functools import partial
 from typing import Any
 
 import pytest
+import trio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.leases import Lease
 from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.transaction import Committed
 from coord_client._runtime.validity import ValidityScope
-from coord_client._session.chroot import Chroot
 from coord_client._session.lifetime import SessionLifetime
 from coord_client._session.request import Request
 from coord_client._session.watches import Watches
@@ -20,6 +20,7 @@ from coord_client.recipes import counter
 from coord_client.recipes._common import queueing
 from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._permits import Permits
+from coord_client.recipes.config import ConfigCache
 from coord_client.recipes.replicated import _mapping
 from coord_client.sync._portal import Call
 from coord_protocol.errors import CoordError
@@ -73,16 +74,15 @@ def watches_are_not_set_after_a_reconnect(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Watches, "rearm", lambda *_: [])
 
 
-@bug(scenarios.CACHE_MISSES_CHANGES, "a cache equals the tree", is_slow=True)
-def cache_is_not_told_of_a_gap(patch: pytest.MonkeyPatch) -> None:
-    """A cache lacks the changes from the time without a connection."""
-    patch.setattr(Watches, "report_gap", lambda self: None)
-
-
 @bug(scenarios.SETTINGS_EXPIRE, "a cache equals the tree", is_slow=True)
-def watches_do_not_end_with_the_session(patch: pytest.MonkeyPatch) -> None:
-    """A cache waits for the events of a session that has expired."""
-    patch.setattr(Watches, "fail", lambda self, failure: self.__init__(Chroot()))
+def configuration_is_followed_in_only_one_session(patch: pytest.MonkeyPatch) -> None:
+    """A configuration sets no watch after its session has expired."""
+    watch = ConfigCache._watch
+
+    async def until_expiry(self: ConfigCache[Any]) -> None:
+        await (trio.sleep_forever() if self._client.session.lifetime.expiries else watch(self))
+
+    patch.setattr(ConfigCache, "_watch", until_expiry)
 
 
 @bug(scenarios.COUNTER, "a counter has each addition once", is_slow=True)

@@ -20,7 +20,6 @@ from coord.core.state.znode import Znode
 from coord_client._operations.changes import HistoryCursor, TransactionReader
 from coord_client._session.request import Request
 from coord_client._session.watches import Watch, Watches
-from coord_client.recipes import TreeCache
 from coord_protocol.extensions import ChangeRecord, HistoryPage
 from coord_protocol.records import EventType
 from tests.sim import scenarios
@@ -170,7 +169,7 @@ def transaction_is_split_between_pages(patch: pytest.MonkeyPatch) -> None:
 @bug(
     scenarios.CHANGES_DURING_EXPIRIES,
     "a watch misses no event",
-    "watches and caches reach the newest state",
+    "watches reach the newest state",
     is_slow=True,
 )
 def watch_is_not_woken_by_a_reconnect(patch: pytest.MonkeyPatch) -> None:
@@ -182,13 +181,3 @@ def watch_is_not_woken_by_a_reconnect(patch: pytest.MonkeyPatch) -> None:
         on_disconnected(self, *zxids)
 
     patch.setattr(Watches, "on_disconnected", forget)
-
-
-@bug(scenarios.CHANGES_DURING_EXPIRIES, "watches and caches reach the newest state", is_slow=True)
-def cache_does_not_read_the_history(patch: pytest.MonkeyPatch) -> None:
-    """After a reconnect, a cache assumes that nothing has changed."""
-
-    async def nothing_has_changed(self: TreeCache) -> bool:
-        return self._history is not None
-
-    patch.setattr(TreeCache, "_request_changed", nothing_has_changed)

@@ -153,7 +153,7 @@ REPLICATING = ("replicated", "changes")
 
 RECIPES = (
     *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
-    *("tree_cache", "settings", "services", "barrier", *REPLICATING, "partitioner"),
+    *("settings", "services", "barrier", *REPLICATING, "partitioner"),
 )
 """Workloads of `tests.sim.programs`. Each seed has one of them."""
 

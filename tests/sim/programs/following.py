@@ -4,8 +4,7 @@ from contextlib import suppress
 
 import trio
 
-from coord_client.recipes import ConfigCache, TreeCache
-from coord_protocol.errors import NodeExists, NoNode, NotEmpty
+from coord_protocol.errors import NodeExists, NoNode
 from tests.sim.programs.program import Program, Znodes, children_of
 
 
@@ -13,28 +12,8 @@ def _unequal(known: object, actual: object) -> str:
     return "" if known == actual else f"it has {known}, the tree has {actual}"
 
 
-async def tree_cache(program: Program) -> None:
-    client, rng, root = program.client, program.world.rng, "/data/tree"
-
-    async def step() -> None:
-        path, value = root + rng.choice(("", "/a", "/a/b", "/c")), program.new_value().encode()
-        with suppress(NoNode, NotEmpty):
-            try:
-                await client.create(path, value, make_parents=True)
-            except NodeExists:
-                await (client.delete(path) if rng.random() < 0.5 else client.set(path, value))
-
-    def difference(znodes: Znodes) -> str:
-        cached = {path: znode.data for path in cache if (znode := cache.get(path))}
-        return _unequal(cached, {path: znode.data or b"" for path, znode in znodes.items() if path.startswith(root)})
-
-    async with program.entered(lambda: TreeCache(client, root)) as cache:
-        await program.repeat(step)
-        await program.expect("a cache equals the tree", difference)
-
-
 async def settings(program: Program) -> None:
-    """Create, write and delete a znode, and follow it with a `ConfigCache`."""
+    """Create, write and delete a znode, and follow it with `Client.config`."""
     client, rng, path = program.client, program.world.rng, "/data/settings"
 
     async def step() -> None:
@@ -48,7 +27,7 @@ async def settings(program: Program) -> None:
     def difference(znodes: Znodes) -> str:
         return _unequal(config.value, znodes[path].data if path in znodes else b"")
 
-    async with program.entered(lambda: ConfigCache(client, path, default=b"")) as config:
+    async with program.entered(lambda: client.config(path, default=b"")) as config:
         await program.repeat(step)
         await program.expect("a cache equals the tree", difference)
 

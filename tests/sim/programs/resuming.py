@@ -2,7 +2,7 @@
 
 Each client has one watch at a time, whose change sets `tests.sim.checks.change_sets` checks. The client reads slowly
 now and then, and opens the watch again: at its position, at an earlier position, or at the present. Each client also
-has a tree cache, which uses the same history after a reconnect, and reads the past (`tests.sim.programs.past`).
+reads the past (`tests.sim.programs.past`).
 """
 
 from contextlib import suppress
@@ -15,7 +15,6 @@ import trio
 from coord.testing.sim.violation import Violation
 from coord_client._operations.changes import ChangeStream
 from coord_client._operations.transaction import Check, Create, Delete, Op, Set
-from coord_client.recipes import TreeCache
 from coord_protocol.errors import BadVersion, HistoryCompacted, NodeExists, NoLease, NoNode, NotEmpty
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from tests.sim.checks.change_sets import WatchModel
@@ -186,29 +185,17 @@ class _Watcher:
 
 async def changes(program: Program) -> None:
     writer, watcher = _Writer(program), _Watcher(program)
-    cached = program.world.rng.choice((ROOT, f"{ROOT}/a"))
 
     def difference(znodes: Znodes) -> object:
         if watcher.model is None:
             return "the watch is not open"
-        if missing := watcher.model.missing():
-            return f"the watch has not delivered {missing}"
-        known = {path: (one.data, one.stat.mzxid) for path in cache if path != SECRET and (one := cache.get(path))}
-        actual = {
-            path: (znode.data or b"", znode.mzxid)
-            for path, znode in znodes.items()
-            if f"{path}/".startswith(f"{cached}/") and path != SECRET
-        }
-        return known != actual and f"the cache and the tree differ in {sorted(known.items() ^ actual.items())}"
+        return (missing := watcher.model.missing()) and f"the watch has not delivered {missing}"
 
-    async with (
-        program.entered(partial(TreeCache, program.client, cached)) as cache,
-        trio.open_nursery() as nursery,
-    ):
+    async with trio.open_nursery() as nursery:
         nursery.start_soon(watcher.run)
         nursery.start_soon(program.repeat, PastReader(program, (ROOT, f"{ROOT}/a", f"{ROOT}/a", PLAIN[0])).step)
         await program.retry(partial(program.client.ensure_path, f"{ROOT}/a"))
         await program.repeat(writer.step)
         await program.retry(writer.delete_container)
-        await program.expect("watches and caches reach the newest state", difference)
+        await program.expect("watches reach the newest state", difference)
         nursery.cancel_scope.cancel()
