@@ -87,7 +87,7 @@ class Client(BaseClient):
         - `shared`: hold the lock as a reader, together with other readers. By default, the holder excludes all others.
         - `permits`: number of holders at a time, as in a semaphore. It must be the same for all clients.
         - `name`: shown to other clients; by default the client's name.
-        - `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no
+        - `timeout`: seconds to wait before `WaitTimeout` is raised; 0: take the lock only if it is free; None: no
           limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
@@ -140,8 +140,8 @@ class Client(BaseClient):
         All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other
         workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
 
-        Raises `WaitTimeout` if the scope has not begun after `timeout` seconds. A period is skipped if this worker was
-        just claiming it.
+        With `wait`, raises `WaitTimeout` if this worker gets no period in `timeout` seconds. Raises `OperationTimeout`
+        if no server answers by then; a period is skipped if this worker was just claiming it.
         """
         return once_per(self, path, interval, wait=wait, timeout=timeout)
 

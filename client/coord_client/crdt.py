@@ -10,10 +10,10 @@
     kind=crdt type=set         grow_only_set           CrdtSet
 
 A write creates its znode if necessary, and raises `NoNode` if the znode's parent does not exist. Each call raises
-`ExtensionError` if the subtree has no CRDT policy, or another type.
+`ApiError` if the subtree has no CRDT policy, or another type.
 
 A new znode gets the ACL of its parent. If the client has a `default_acl` that differs from that ACL, a write that would
-create a znode raises `ExtensionError`.
+create a znode raises `ApiError`.
 
 The objects also work without a quorum if the client was opened with `read_only=True`. The servers merge all writes as
 soon as they reach each other. Until then, a read may lack writes that other servers have accepted.
@@ -138,7 +138,7 @@ class CrdtCounter:
     async def add(self, amount: int = 1) -> int:
         """Add `amount`, which may be negative, and return the value on this server.
 
-        Raises `ExtensionError` if this client has begun 1,000 further additions while an earlier addition still has no
+        Raises `ApiError` if this client has begun 1,000 further additions while an earlier addition still has no
         reply.
         """
         _require_whole("amount", amount)

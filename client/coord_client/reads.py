@@ -93,19 +93,19 @@ class Reads:
         ).encode()
 
     async def get(self, path: str) -> Answer[Znode]:
-        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`, `StaleState`."""
         found = await self._ask(OpCode.GET_DATA, path, GetDataRequest)
         response = GetDataResponse.decode(found.value.frame, ANSWER_OFFSET)
         return found._with_value(Znode(response.data or b"", response.stat))
 
     async def exists(self, path: str) -> Answer[Stat | None]:
-        """Return the `Stat` of the znode `path`, or None if it does not exist. Raises `StaleState`, `NotLeader`."""
+        """Return the `Stat` of the znode `path`, or None if it does not exist. Raises `StaleState`."""
         found = await self._ask(OpCode.EXISTS, path, ExistsRequest)
         read = found.value
         return found._with_value(None if read.err else ExistsResponse.decode(read.frame, ANSWER_OFFSET).stat)
 
     async def get_children(self, path: str) -> Answer[list[str]]:
-        """Return the names of the children of `path`, in any order. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the names of the children of `path`, in any order. Raises `NoNode`, `StaleState`."""
         found = await self._ask(OpCode.GET_CHILDREN2, path, GetChildrenRequest)
         return found._with_value(GetChildren2Response.decode(found.value.frame, ANSWER_OFFSET).children)
 

@@ -1,48 +1,44 @@
-"""All errors of server and client, as one tree.
+"""The errors of the client, as one tree. An error has a class only if an application would catch it.
 
     CoordError
-    ├── ApiError(definite)              the server answered: the request was not applied
-    │   ├── NoNode  NodeExists  BadVersion  NotEmpty  InvalidAcl  BadArguments
-    │   ├── RequestTooLarge             a BadArguments from the client itself: nothing was sent
-    │   ├── NoAuth                      an ACL forbids it; NotOperator: requires operator rights, see the text
-    │   ├── NoChildrenForEphemerals  NotReadOnly  NoWatcher  AuthFailed  QuotaExceeded  InvalidCallback
-    │   ├── MarshallingError            invalid bytes; raised by every decoder
-    │   │   └── TooManyItems            a request has more elements than a server decodes
-    │   ├── SessionMoved  UnknownSession  EphemeralOnLocalSession  SessionRequiresSasl
-    │   ├── Unimplemented  ThrottledOp  RequestTimeout (not definite)
-    │   ├── ReconfigDisabled  ReconfigInProgress  NewConfigNoQuorum
-    │   ├── SystemFault  RuntimeInconsistency  DataInconsistency
-    │   └── ExtensionError              answers to extension requests: NotLeader  NoLease  ChangeRefused
-    │       ├── ProofUnavailable        the part of the log that a proof needs is deleted
-    │       ├── StaleState              the server's state is older than the read allows
-    │       └── HistoryCompacted        a position or moment is older than the history
-    ├── ConnectionLost(not definite)    it may have been applied: read before you retry
-    │   └── ConnectTimeout              no connection within `retry_timeout`
-    ├── OperationTimeout(not definite)  no answer within the caller's timeout
-    ├── WaitTimeout                     the awaited event has not happened within the caller's timeout
+    ├── ApiError(definite)              the server refused the request; `code` tells the rare reasons apart
+    │   ├── NoNode  NodeExists  BadVersion  NotEmpty
+    │   ├── NoAuth                      an ACL forbids the request, or it requires operator rights
+    │   ├── AuthFailed                  the server refused the credentials, or requires a login
+    │   ├── BadArguments                the server refused a flag, a length or a value
+    │   │   └── RequestTooLarge         the request is above the server's limit; nothing was sent
+    │   ├── NotReadOnly                 the server has no quorum
+    │   ├── QuotaExceeded               a quota is used up, or the servers are full
+    │   ├── NoLease                     the lease has ended
+    │   ├── StaleState                  the server's state is older than the read allows
+    │   └── HistoryCompacted            a position or moment is older than the history
+    ├── ConnectionLost(not definite)    no answer came; the request may have been applied
+    │   └── OperationTimeout            no server answered in time
+    ├── WaitTimeout                     the server said no until the timeout
     ├── SessionExpired                  the ephemeral znodes and locks are deleted
     ├── ClientClosed                    the client was closed before or during the call
     ├── ExtensionUnavailable            the server is a plain ZooKeeper, without this request
     ├── WatchOverflow                   events came faster than they were read; some are lost
     ├── ClusterReset                    the cluster was restored or replaced, and may have lost writes
-    ├── LockError
-    │   ├── LockTimeout                 a WaitTimeout: not acquired in time; the queue entry is deleted
-    │   ├── NoCandidate                 no candidate of the election has this name
-    │   ├── PermitsDiffer               the semaphore exists with another number of permits
-    │   └── LockLost                    the lock was lost, and the body was cancelled
+    ├── LockLost                        the lock was lost, and the body was cancelled
     ├── LeaseLost                       the lease ended, and the body was cancelled
+    ├── NoCandidate                     no candidate of the election has this name
     ├── StaleToken                      a resource has seen the token of a newer holder
-    ├── InvalidRecord                   a ValueError: a record, configuration or item cannot be converted
-    └── ProtocolError                   the peer sent invalid bytes
-        └── FrameTooLarge               a length that is negative or above the limit
+    └── InvalidRecord                   a ValueError: the data of a znode cannot be converted
 
-Each error whose name ends with `Timeout` is also a built-in `TimeoutError`, and therefore an `OSError`.
+A wrong argument raises `ValueError` or `TypeError`. A call in a wrong state, scope, thread or process raises
+`RuntimeError`.
+
+Both timeouts are also a built-in `TimeoutError`, and therefore an `OSError`. To skip work that another client does,
+catch only `WaitTimeout`: an outage raises `OperationTimeout`.
 
 Which errors to catch: around an operation, catch the `ApiError`s that you expect (`NoNode` after a read), and let the
 others propagate. Before a retry, check `error.definite`: True means that the request had no effect, False that it may
 have had one. Catch the end of a grant (`SessionExpired`, `LockLost`, `LeaseLost`) around the scope that owns the grant,
-not around single calls. Do not catch `ProtocolError`: it closes the connection, and its text belongs in a bug report.
+not around single calls.
 """
+
+# The classes that the tree omits are for the server, for operators, or for the client's own retries.
 
 from enum import IntEnum
 from typing import Final
@@ -113,7 +109,10 @@ class CoordError(PicklableError):
 
 
 class ApiError(CoordError):
-    """The server answered with an error: the request was not applied."""
+    """The server answered with an error: the request was not applied.
+
+    A rare refusal, such as an invalid ACL, has no class of its own. Its `code` and its message name the reason.
+    """
 
     code = Code.API_ERROR
     definite = True
@@ -130,27 +129,6 @@ class ApiError(CoordError):
         super().__init__(f"{path}: {text}" if path else text)
         self.path = path
         """Path of the znode that the error is about; "" if there is no such znode."""
-
-
-class SystemFault(ApiError):
-    """The server failed, and there is no specific code for the failure."""
-
-    code = Code.SYSTEM_ERROR
-    summary = "the server failed"
-
-
-class RuntimeInconsistency(ApiError):
-    """The operation was not applied, because an earlier operation of its transaction was refused."""
-
-    code = Code.RUNTIME_INCONSISTENCY
-    summary = "not tried, because an earlier operation was refused"
-
-
-class DataInconsistency(ApiError):
-    """The server found that its own data is inconsistent."""
-
-    code = Code.DATA_INCONSISTENCY
-    summary = "the server's data is inconsistent"
 
 
 class MarshallingError(ApiError):
@@ -174,15 +152,8 @@ class TooManyItems(MarshallingError):
         """Name and value of the exceeded limit."""
 
 
-class Unimplemented(ApiError):
-    """The server does not know this request, or it is disabled. The server then closes the connection."""
-
-    code = Code.UNIMPLEMENTED
-    summary = "the server does not implement this"
-
-
 class BadArguments(ApiError):
-    """A path, flag or length is invalid."""
+    """The server refused a flag, a length or a value."""
 
     code = Code.BAD_ARGUMENTS
     summary = "bad arguments"
@@ -197,27 +168,6 @@ class RequestTooLarge(BadArguments):
         super().__init__(path, f"{size} bytes, and the server's limit is {limit}")
         self.size = size
         self.limit = limit
-
-
-class UnknownSession(ApiError):
-    """The server does not know the session."""
-
-    code = Code.UNKNOWN_SESSION
-    summary = "unknown session"
-
-
-class NewConfigNoQuorum(ApiError):
-    """The members of the new configuration are not up to date enough to form a quorum."""
-
-    code = Code.NEW_CONFIG_NO_QUORUM
-    summary = "no quorum of the new configuration is up to date"
-
-
-class ReconfigInProgress(ApiError):
-    """Another reconfiguration is running; try again later."""
-
-    code = Code.RECONFIG_IN_PROGRESS
-    summary = "another reconfiguration is in progress"
 
 
 class NoNode(ApiError):
@@ -248,13 +198,6 @@ class BadVersion(ApiError):
     summary = "the znode has another version"
 
 
-class NoChildrenForEphemerals(ApiError):
-    """An ephemeral znode cannot have children."""
-
-    code = Code.NO_CHILDREN_FOR_EPHEMERALS
-    summary = "an ephemeral znode cannot have children"
-
-
 class NodeExists(ApiError):
     """The znode exists already."""
 
@@ -269,25 +212,8 @@ class NotEmpty(ApiError):
     summary = "the znode has children"
 
 
-class InvalidCallback(ApiError):
-    """An error code that only ZooKeeper's own client libraries use; no server sends it."""
-
-    code = Code.INVALID_CALLBACK
-    summary = "invalid callback"
-
-
-class InvalidAcl(ApiError):
-    """The ACL is empty, has an unknown scheme or id, or has `auth` although the connection has no identity."""
-
-    code = Code.INVALID_ACL
-    summary = (
-        "invalid ACL: it is empty, has a scheme or id unknown to the server, or says `auth` on a connection without an "
-        "identity (give one when connecting, such as digest:user:password)"
-    )
-
-
 class AuthFailed(ApiError):
-    """The credentials were refused. The server then closes the connection."""
+    """The server refused the credentials, or requires a login. It then closes the connection."""
 
     code = Code.AUTH_FAILED
     summary = "authentication failed"
@@ -305,43 +231,6 @@ class NotReadOnly(ApiError):
 
     code = Code.NOT_READ_ONLY
     summary = "the server has no quorum; linearizable reads, chain subtrees and ordinary writes need one"
-
-
-class EphemeralOnLocalSession(ApiError):
-    """A local session, which only one server knows, cannot own znodes."""
-
-    code = Code.EPHEMERAL_ON_LOCAL_SESSION
-    summary = "a local session cannot own ephemeral znodes"
-
-
-class NoWatcher(ApiError):
-    """The watch to remove does not exist."""
-
-    code = Code.NO_WATCHER
-    summary = "no such watch"
-
-
-class RequestTimeout(ApiError, TimeoutError):
-    """The server had no quorum within its timeout. This is the only `ApiError` after which the request may have been
-    applied."""
-
-    code = Code.REQUEST_TIMEOUT
-    definite = False
-    summary = "the server gave up waiting for its quorum"
-
-
-class ReconfigDisabled(ApiError):
-    """Reconfiguration is disabled on this cluster."""
-
-    code = Code.RECONFIG_DISABLED
-    summary = "reconfiguration is disabled"
-
-
-class SessionRequiresSasl(ApiError):
-    """The server requires an identity that the client lacks, usually of SASL. It has closed the connection."""
-
-    code = Code.SESSION_CLOSED_REQUIRE_SASL_AUTH
-    summary = "the server requires a login, such as with SASL"
 
 
 class QuotaExceeded(ApiError):
@@ -429,9 +318,9 @@ class ClusterReset(CoordError):
 
 
 class ConnectionLost(CoordError):
-    """The connection ended before the answer came.
+    """No answer came: the connection ended first, or the time ran out (`OperationTimeout`).
 
-    `definite` is True only for a request that was never sent.
+    `definite` is True only for a call that has had no effect, such as a request that was never sent.
     """
 
     code = Code.CONNECTION_LOSS
@@ -441,22 +330,23 @@ class ConnectionLost(CoordError):
         self.definite = definite
 
 
-class ConnectTimeout(ConnectionLost, TimeoutError):
-    """A request has waited for a connection for the `retry_timeout` of `connect`."""
+class OperationTimeout(ConnectionLost, TimeoutError):
+    """No server answered within the call's `timeout`, or within the `retry_timeout` of `connect`.
 
-
-class OperationTimeout(CoordError, TimeoutError):
-    """No server could be reached, or none answered, within the caller's timeout."""
+    A wait for other clients raises this error instead of `WaitTimeout` if no server answers at the end of the wait.
+    """
 
     code = Code.OPERATION_TIMEOUT
 
     def __init__(self, detail: str = "no answer in time", *, definite: bool = False) -> None:
-        super().__init__(detail)
-        self.definite = definite
+        super().__init__(detail, definite=definite)
 
 
 class WaitTimeout(CoordError, TimeoutError):
-    """The event that a call waits for has not happened within the caller's timeout, such as the arrival of an item."""
+    """The server said no until the call's `timeout`: the lock had another holder, no item was free, or nothing changed.
+
+    The call has had no effect. For a lock or an election, the message names the holder.
+    """
 
     definite = True
 
@@ -498,29 +388,16 @@ class WatchOverflow(CoordError):
     definite = True
 
 
-class LockError(CoordError):
-    """Errors of locks, elections and semaphores."""
+class NoCandidate(CoordError):
+    """No candidate of the election has this name, so leadership is not transferred. Nothing has changed."""
 
     definite = True
 
 
-class LockTimeout(LockError, WaitTimeout):
-    """The lock was not acquired within the timeout. The contender leaves the queue.
-
-    For locks, semaphores and elections, the message names the holder if the server replies in time.
-    """
-
-
-class NoCandidate(LockError):
-    """No candidate of the election has this name, so leadership is not transferred. Nothing has changed."""
-
-
-class PermitsDiffer(LockError):
-    """The semaphore was created with another number of permits."""
-
-
-class LockLost(LockError):
+class LockLost(CoordError):
     """The lock was lost, so its `with` block was cancelled and its writes are refused. Another client may hold it."""
+
+    definite = True
 
 
 class StaleToken(CoordError):
@@ -545,7 +422,8 @@ class LeaseLost(CoordError):
 
 
 class InvalidRecord(CoordError, ValueError):
-    """A record, a configuration or an item cannot be decoded, or a value cannot be stored without a loss."""
+    """The data of a record, a configuration, an item or a counter cannot be decoded, or a value cannot be stored
+    without a loss."""
 
     definite = True
 
@@ -576,23 +454,56 @@ def _with_own_code(error: type[ApiError]) -> list[type[CoordError]]:
     return [error, *below] if "code" in vars(error) else below
 
 
-_SENT: Final[list[type[CoordError]]] = [ConnectionLost, OperationTimeout, SessionExpired, *_with_own_code(ApiError)]
-_ERRORS: Final = {int(error.code): error for error in _SENT}
-"""The class for each error code that a server may send."""
+_RARE: Final = {
+    Code.SYSTEM_ERROR: "the server failed",
+    Code.RUNTIME_INCONSISTENCY: "not tried, because an earlier operation was refused",
+    Code.DATA_INCONSISTENCY: "the server's data is inconsistent",
+    Code.UNIMPLEMENTED: "the server does not implement this",
+    Code.UNKNOWN_SESSION: "unknown session",
+    Code.NEW_CONFIG_NO_QUORUM: "no quorum of the new configuration is up to date",
+    Code.RECONFIG_IN_PROGRESS: "another reconfiguration is in progress",
+    Code.NO_CHILDREN_FOR_EPHEMERALS: "an ephemeral znode cannot have children",
+    Code.INVALID_CALLBACK: "invalid callback",
+    Code.INVALID_ACL: (
+        "invalid ACL: it is empty, has a scheme or id unknown to the server, or says `auth` on a connection without an "
+        "identity (give one when connecting, such as digest:user:password)"
+    ),
+    Code.EPHEMERAL_ON_LOCAL_SESSION: "a local session cannot own ephemeral znodes",
+    Code.NO_WATCHER: "no such watch",
+    Code.RECONFIG_DISABLED: "reconfiguration is disabled",
+    Code.SESSION_CLOSED_REQUIRE_SASL_AUTH: "the server requires a login, such as with SASL",
+}
+"""Summaries of the refusals that have no class of their own."""
+
+_ERRORS: Final[dict[Code, type[CoordError]]] = {
+    **{error.code: error for error in _with_own_code(ApiError)},
+    Code.CONNECTION_LOSS: ConnectionLost,
+    Code.SESSION_EXPIRED: SessionExpired,
+    Code.OPERATION_TIMEOUT: OperationTimeout,
+    Code.REQUEST_TIMEOUT: OperationTimeout,
+    Code.SESSION_CLOSED_REQUIRE_SASL_AUTH: AuthFailed,
+}
+"""The class for an error code from a server, unless that class is `ApiError`."""
 
 
 def error_for(code: int, path: str = "", detail: str = "") -> CoordError:
-    """Return the exception for an error code from a server: a plain `ApiError` if the code is unknown.
+    """Return the exception for an error code from a server: a plain `ApiError` if the code is rare or unknown.
 
-    >>> error_for(-101, "/a")
-    NoNode('/a: no such znode')
+    >>> error_for(-101, "/a"), error_for(-121, "/a")
+    (NoNode('/a: no such znode'), ApiError('/a: no such watch'))
     """
-    error = _ERRORS.get(code)
-    if error is None:
+    try:
+        known = Code(code)
+    except ValueError:
         return ApiError(path, detail or f"error code {code}")
-    if issubclass(error, ApiError):
-        return error(path, detail)
-    # Errors outside of `ApiError` have no path. Because the server answered, the request had no effect.
-    failure = error()
-    failure.definite = True
-    return failure
+    kind = _ERRORS.get(known, ApiError)
+    error: CoordError
+    if issubclass(kind, ApiError):
+        error = kind(path, detail, summary=_RARE.get(known, ""))
+    elif kind is OperationTimeout:  # the quorum may still apply the request
+        error = OperationTimeout(f"{path or 'a request'}: the server gave up waiting for its quorum")
+    else:
+        error = kind()
+        error.definite = True  # the server has answered, so the request had no effect
+    error.code = known
+    return error

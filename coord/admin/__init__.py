@@ -33,6 +33,7 @@ from coord.admin.history.queries import ClusterHistory
 from coord.admin.history.results import Gap, History, Moment, PastChange, PastZnode, Tenure
 from coord.admin.recognition import HoldingKind
 from coord.core.proofs import LogHead
+from coord_protocol.errors import ChangeRefused, NotLeader, NotOperator, ProofUnavailable
 from coord_protocol.extensions import Actor, DeletionReason, JoiningMember, SnapshotResponse
 from coord_protocol.policies import DataType, Policy, SubtreeConsistency
 
@@ -51,6 +52,7 @@ else:
 __all__ = [
     "Actor",
     "Admin",
+    "ChangeRefused",
     "ClusterHistory",
     "DataType",
     "DeletionReason",
@@ -60,9 +62,12 @@ __all__ = [
     "JoiningMember",
     "LogHead",
     "Moment",
+    "NotLeader",
+    "NotOperator",
     "PastChange",
     "PastZnode",
     "Policy",
+    "ProofUnavailable",
     "ServerStatus",
     "SnapshotResponse",
     "SubtreeConsistency",

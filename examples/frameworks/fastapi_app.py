@@ -16,7 +16,7 @@ from typing import Annotated
 from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse
 
-from coord_client import Held, LockLost, LockTimeout, connect, sync
+from coord_client import Held, LockLost, WaitTimeout, connect, sync
 from coord_client.sync import Held as SyncHeld
 
 SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
@@ -33,7 +33,7 @@ app = FastAPI(lifespan=lifespan)
 
 
 @app.exception_handler(LockLost)
-@app.exception_handler(LockTimeout)
+@app.exception_handler(WaitTimeout)
 async def conflict(request: Request, error: Exception) -> JSONResponse:
     return JSONResponse({"error": type(error).__name__}, status_code=409)
 

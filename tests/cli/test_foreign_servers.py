@@ -13,9 +13,9 @@ import coord
 from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import ask_cluster
-from coord_client import NotOperator, connect
+from coord_client import connect
 from coord_protocol.address import Address
-from coord_protocol.errors import Code, NotLeader
+from coord_protocol.errors import Code, NotLeader, NotOperator
 from coord_protocol.extensions import ExtensionFailure
 from coord_protocol.frames import REPLY_HEADER, FrameSplitter, frame
 

@@ -19,7 +19,7 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "data must be bytes, not str: use data.encode()": lambda client: client.put("/a", "text"),
     "data must be bytes, not dict: use json.dumps(data).encode()": lambda client: client.put("/a", {}),
     "data must be bytes, not list: use json.dumps(data).encode()": lambda client: client.create("/a", []),
-    "data must be bytes, not int": lambda client: client.transaction(Create("/a", 7)),
+    "data must be bytes, not int": lambda client: client.transaction(Create("/a", 7)),  # type: ignore[arg-type]
     "path must be str, not PosixPath": lambda client: client.get(Path("/a")),
     "path must be str, not bytes": lambda client: client.create(b"/a", sequence=True),
     "version must be int, not NoneType": lambda client: client.delete("/a", None),

@@ -16,14 +16,13 @@ from coord_client import (
     CREATOR_ALL_ACL,
     OPEN_ACL_UNSAFE,
     Client,
-    ExtensionError,
     ExtensionUnavailable,
     NotEmpty,
     WaitTimeout,
     connect,
 )
 from coord_client.sync import connect as connect_in_thread
-from coord_protocol.errors import BadArguments, NoAuth, NoNode, NotReadOnly, OperationTimeout
+from coord_protocol.errors import BadArguments, ExtensionError, NoAuth, NoNode, NotReadOnly, OperationTimeout
 from coord_protocol.policies import DataType, policy_path
 from tests.operating import operate
 

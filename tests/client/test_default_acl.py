@@ -19,7 +19,7 @@ from coord_client import (
     connect,
 )
 from coord_client._connecting import open_client
-from coord_protocol.errors import InvalidAcl, NoAuth
+from coord_protocol.errors import ApiError, NoAuth
 from coord_protocol.paths import join, parent_of
 from tests.client.backends import on_both_backends
 from tests.client.every_recipe import NEED_COORD, READERS, USES, VALUES
@@ -152,7 +152,7 @@ async def test_every_create_call_uses_the_default_acl(world: ClientWorld) -> Non
 @in_every_way
 async def test_auth_acl_without_identity_raises_clear_error(world: ClientWorld) -> None:
     async with world.connect() as client:
-        with pytest.raises(InvalidAcl, match="`auth` on a connection without an identity"):
+        with pytest.raises(ApiError, match="`auth` on a connection without an identity"):
             await client.create("/a", acl=CREATOR_ALL_ACL)
 
 

@@ -1,6 +1,7 @@
 """Tests of the modules that `import coord_client` loads. They add to the start time of every command."""
 
 import pkgutil
+import re
 import subprocess
 import sys
 from importlib import import_module
@@ -55,10 +56,13 @@ def test_import_of_unknown_recipe_fails() -> None:
         from coord_client.recipes import Mutex  # type: ignore[attr-defined]  # noqa: F401
 
 
-def test_every_error_can_be_imported_from_the_client() -> None:
-    for name, kind in vars(errors).items():
-        if isinstance(kind, type) and issubclass(kind, errors.CoordError):
-            assert getattr(coord_client, name) is getattr(coord_client.sync, name) is kind
+def test_client_exports_exactly_the_errors_of_the_documented_tree() -> None:
+    tree = str(errors.__doc__).split("\n\n")[1]
+    classes = {name for name, kind in vars(errors).items() if isinstance(kind, type) and issubclass(kind, Exception)}
+    shown = classes & set(re.findall(r"\w+", tree))
+
+    assert classes & set(coord_client.__all__) == shown
+    assert all(getattr(coord_client.sync, name) is getattr(errors, name) for name in shown)
 
 
 @pytest.mark.ci

@@ -8,7 +8,7 @@ import pytest
 import coord
 from coord_client import connect
 from coord_client._connecting import open_client
-from coord_protocol.errors import ConnectionLost, ConnectTimeout, RequestTooLarge
+from coord_protocol.errors import ConnectionLost, OperationTimeout, RequestTooLarge
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
@@ -74,7 +74,7 @@ async def test_write_that_breaks_each_connection_ends_with_the_retry_timeout() -
     server = InlineServer()
     async with client_of(server, retry_timeout=5) as client:
         server.on_request = lambda opcode, _: Action.CUT_BEFORE if opcode == OpCode.SET_DATA else Action.SERVE
-        with anyio.fail_after(10), pytest.raises(ConnectTimeout):
+        with anyio.fail_after(10), pytest.raises(OperationTimeout):
             await client.set("/", b"")
 
         await client.create("/later")

@@ -18,7 +18,7 @@ import trio
 from coord_client import Client, connect, sync
 from coord_client._runtime.blocks import current_blocks
 from coord_client._runtime.event_loop import running_trio
-from coord_protocol.errors import ClientClosed, LockLost, LockTimeout
+from coord_protocol.errors import ClientClosed, LockLost, WaitTimeout
 from tests.client.ways import ClientWorld, in_every_way
 
 pytestmark = pytest.mark.e2e
@@ -232,7 +232,7 @@ def test_lost_lock_does_not_affect_other_contexts_of_entering_thread(client: syn
     scope = dependency(client)
     with ThreadPoolExecutor(1) as pool:
         held = pool.submit(Context().run, scope.__enter__).result(WAIT_TIMEOUT)
-        with pytest.raises(LockTimeout):
+        with pytest.raises(WaitTimeout):
             pool.submit(Context().run, client.lock("/lock", timeout=0).acquire).result(WAIT_TIMEOUT)
 
         client.delete(held.znode)

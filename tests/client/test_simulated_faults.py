@@ -9,7 +9,7 @@ import trio
 import coord
 from coord import SimulatedWorld
 from coord_client import Client, Create, Delete, Item, NoNode
-from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout, PermitsDiffer
+from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout
 from coord_protocol.policies import policy_path
 from coord_protocol.records import READ_ACL_UNSAFE
 
@@ -182,7 +182,7 @@ async def test_semaphore_notices_another_number_in_a_new_container(world: Simula
     await other.create("/permits", b"5")
 
     async def enter() -> None:
-        with pytest.raises(PermitsDiffer):
+        with pytest.raises(ValueError, match="permits"):
             await late.lock("/permits", permits=5).acquire()
 
     async with trio.open_nursery() as nursery, other.lock("/permits-__lock__"):

@@ -80,7 +80,7 @@ def test_fastapi_fails_only_the_request_that_lost_its_lock(client: Client, liste
         path = f"/locks/{kind}/7"
         slow = pool.submit(post, listener, f"/{kind}/7?seconds={TEST_TIMEOUT}")
         until(lambda: client.lock(path).holders() != [])
-        assert "LockTimeout" in post(listener, f"/{kind}/7")
+        assert "WaitTimeout" in post(listener, f"/{kind}/7")
 
         client.delete(f"{path}/{client.get_children(path)[0]}")
 

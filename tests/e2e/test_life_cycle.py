@@ -21,9 +21,7 @@ from coord_protocol.errors import (
     ClusterReset,
     ConnectionLost,
     CoordError,
-    DataInconsistency,
     LockLost,
-    LockTimeout,
     QuotaExceeded,
     SessionExpired,
     WaitTimeout,
@@ -106,9 +104,9 @@ EVENTS: Final = {
     "rolling restart": Event(Operator.restart, [1, 2, 3], keeps_grants=True, members=3),
     "restore": Event(Operator.restore, [1, 2], (ClusterReset,)),
     "recovery": Event(Operator.recover, [1, 2, 3], (ClusterReset,)),
-    "export and load": Event(Operator.export_and_load, [1, 2, 3], (DataInconsistency,)),
+    "export and load": Event(Operator.export_and_load, [1, 2, 3]),
     "full quota": Event(Operator.fill_quota, [1, 2, 3], (QuotaExceeded,), True, Operator.clear_quota),
-    "deletion": Event(Operator.delete, [], (DataInconsistency,)),
+    "deletion": Event(Operator.delete, []),
 }
 
 
@@ -282,7 +280,7 @@ async def holding(make: Callable[[Client, str], Lockable[Any]], life: Life) -> N
     held = await lock.acquire()
     await life.wait_for("event")
     if life.event.keeps_grants:
-        with pytest.raises((LockTimeout, *life.event.errors)):
+        with pytest.raises((WaitTimeout, *life.event.errors)):
             await rival.acquire(timeout=0)
         held.check()
     else:

@@ -50,7 +50,7 @@ for package in map(importlib.import_module, ["coord_protocol", "coord_client"]):
 
 import anyio
 from coord.admin import Admin
-from coord_client import NotOperator, connect, fencing, sync
+from coord_client import connect, fencing, sync
 
 async def operate():
     async with connect(address) as client:

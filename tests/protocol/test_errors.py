@@ -1,4 +1,4 @@
-"""Errors: one class per code, which says whether the request may have had an effect."""
+"""Errors: each code has an error, which says whether the request may have had an effect."""
 
 import pytest
 
@@ -13,7 +13,7 @@ from coord_protocol.errors import (
     NoLease,
     NoNode,
     NotLeader,
-    RequestTimeout,
+    OperationTimeout,
     SessionExpired,
     error_for,
 )
@@ -23,7 +23,7 @@ from tests.protocol.records import REQUESTS
 
 
 @pytest.mark.parametrize("code", [code for code in Code if code is not Code.OK])
-def test_each_code_has_its_own_error_class(code: Code) -> None:
+def test_error_keeps_its_code(code: Code) -> None:
     error = error_for(code, "/a")
 
     assert error.code == code
@@ -40,10 +40,11 @@ def test_api_error_is_definite_and_names_the_path() -> None:
     assert str(BadVersion("/a", "has 3, not 2")) == "/a: the znode has another version: has 3, not 2"
 
 
-def test_only_request_timeout_is_an_indefinite_answer() -> None:
+def test_only_a_timeout_is_an_indefinite_answer() -> None:
     open_ones = [code for code in Code if code is not Code.OK and not error_for(code).definite]
 
-    assert open_ones == [RequestTimeout.code]
+    assert open_ones == [Code.OPERATION_TIMEOUT, Code.REQUEST_TIMEOUT]
+    assert all(isinstance(error_for(code), OperationTimeout) for code in open_ones)
 
 
 def test_errors_without_an_answer_are_definite_only_if_nothing_was_sent() -> None:
@@ -52,6 +53,13 @@ def test_errors_without_an_answer_are_definite_only_if_nothing_was_sent() -> Non
     assert ConnectionLost(definite=True).definite
     assert ExtensionUnavailable("status").definite
     assert LockLost("x").definite
+
+
+def test_rare_refusal_is_a_plain_api_error_with_its_own_text() -> None:
+    plain = [error for code in Code if type(error := error_for(code)) is ApiError and code not in (0, ApiError.code)]
+
+    assert Code.INVALID_ACL in [error.code for error in plain]
+    assert len({ApiError.summary, *map(str, plain)}) == len(plain) + 1
 
 
 def test_unknown_code_is_in_the_message() -> None:

@@ -287,7 +287,7 @@ class BaseClient:
                 return (await self.create(path, data, acl=acl, make_parents=make_parents, include_stat=True))[1]
 
     async def set_acl(self, path: str, acl: Sequence[ACL], version: int = ANY_VERSION) -> Stat:
-        """Replace the ACL of the znode `path` by `acl`. Raises `NoNode`, `BadVersion`, `InvalidAcl`.
+        """Replace the ACL of the znode `path` by `acl`. Raises `NoNode`, `BadVersion`.
 
         `version`: the `Stat.aversion` that the znode must have; -1 accepts any version.
         """
@@ -371,7 +371,7 @@ class BaseClient:
         return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET)
 
     async def _watching(self, read: Callable[[Watch], Awaitable[T]]) -> tuple[T, Watch]:
-        watch = Watch()
+        watch = Watch(self.session.require_answer)
         try:
             return await read(watch), watch
         except BaseException:

@@ -181,6 +181,7 @@ class ChangeStream(Stream[ChangeSet]):
         self.path = path
         """Path of the watched znode."""
         self._session = session
+        self._require_answer = session.require_answer
         self._reader = TransactionReader(session, session.chroot.to_server(path), after, is_recursive=recursive)
         self._is_closed = False
 

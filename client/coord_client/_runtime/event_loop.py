@@ -11,8 +11,8 @@ from typing import Final, Protocol, Self, TypeVar
 
 import anyio
 
-from coord_client._runtime.streams import NO_ITEM, Stream, stream_left
-from coord_protocol.errors import WaitTimeout
+from coord_client._runtime.streams import Stream, stream_left
+from coord_client._runtime.timeouts import RequireAnswer
 
 T = TypeVar("T")
 
@@ -117,7 +117,8 @@ def new_event() -> Event:
 class Mailbox(Stream[T]):
     """Queue of at most `size` items for one reader. After `close`, the iteration ends or raises the given error."""
 
-    def __init__(self, size: int) -> None:
+    def __init__(self, size: int, require_answer: RequireAnswer | None = None) -> None:
+        self._require_answer = require_answer
         self.size = size
         self._items: deque[T] = deque()
         self._arrived = new_event()
@@ -155,9 +156,9 @@ class Mailbox(Stream[T]):
         self.close()
 
     async def next(self, timeout: float | None = None) -> T:
-        """Like `Stream.next`. A `timeout` of 0 does not wait, because a mailbox sends no request."""
+        """Like `Stream.next`. A `timeout` of 0 does not wait for an item."""
         if timeout == 0 and not self._items and not self._is_closed:
-            raise WaitTimeout(f"{NO_ITEM} in 0 s")
+            raise await self._timeout_error(0)
         return await super().next(timeout)
 
     def __aiter__(self) -> Self:

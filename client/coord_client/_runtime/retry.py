@@ -13,7 +13,6 @@ from coord_protocol.errors import (
     CoordError,
     LockLost,
     NotReadOnly,
-    RequestTimeout,
     SessionExpired,
     SessionMoved,
     ThrottledOp,
@@ -24,7 +23,7 @@ T = TypeVar("T")
 RETRY_PAUSE: Final = 0.5
 """Seconds before a failed request is repeated, so that a permanent failure does not use a full core."""
 
-TEMPORARY: Final = (ConnectionLost, NotReadOnly, RequestTimeout, SessionExpired, SessionMoved, ThrottledOp)
+TEMPORARY: Final = (ConnectionLost, NotReadOnly, SessionExpired, SessionMoved, ThrottledOp)
 """Errors after which the same request may succeed."""
 
 

@@ -6,11 +6,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Generic, Self, TypeVar
 
-from coord_client._runtime.timeouts import waiting
+from coord_client._runtime.timeouts import RequireAnswer, within
+from coord_protocol.errors import WaitTimeout
 
 T = TypeVar("T")
-
-NO_ITEM = "the stream has delivered no item"
 
 
 def stream_left() -> RuntimeError:
@@ -21,19 +20,30 @@ def stream_left() -> RuntimeError:
 class Stream(Generic[T]):
     """Items that arrive over time, for one reader: `async for item in stream: …`. A cancelled step loses no item."""
 
+    _require_answer: RequireAnswer | None = None
+    """None if the items do not come from a server."""
+
     async def next(self, timeout: float | None = None) -> T:
         """Wait for the next item, and return it.
 
-        Raises `WaitTimeout` after `timeout` seconds. The stream stays usable, and loses no item. A stream that reads
-        its items from the server needs a timeout that is longer than these reads; with 0, they get one second.
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the items come from the cluster and no
+        server answers then. The stream stays usable, and loses no item. A stream that reads its items from the server
+        needs a timeout that is longer than these reads; with 0, they get one second.
 
         Raises `RuntimeError` if the stream has ended.
         """
         try:
-            with waiting(timeout, NO_ITEM):
+            with within(timeout):
                 return await self.__anext__()
         except StopAsyncIteration:
             raise RuntimeError("this stream has ended with its `with` block or its client; open it again") from None
+        raise await self._timeout_error(timeout or 0)
+
+    async def _timeout_error(self, timeout: float) -> WaitTimeout:
+        problem = f"the stream has delivered no item in {timeout:g} s"
+        if self._require_answer is not None:
+            await self._require_answer(problem)
+        return WaitTimeout(problem)
 
     def __aiter__(self) -> Self:
         return self
@@ -47,9 +57,9 @@ Values = Callable[[], AsyncGenerator[T, None]]
 
 
 @asynccontextmanager
-async def changes_of(values: Values[T]) -> AsyncIterator[Stream[T]]:
+async def changes_of(values: Values[T], require_answer: RequireAnswer) -> AsyncIterator[Stream[T]]:
     """Yield a stream with the first of the `values`, and then with each value that differs from the previous value."""
-    stream = _Changes(values)
+    stream = _Changes(values, require_answer)
     try:
         yield stream
     finally:
@@ -57,7 +67,8 @@ async def changes_of(values: Values[T]) -> AsyncIterator[Stream[T]]:
 
 
 class _Changes(Stream[T]):
-    def __init__(self, values: Values[T]) -> None:
+    def __init__(self, values: Values[T], require_answer: RequireAnswer) -> None:
+        self._require_answer = require_answer
         self._values = values
         self._generator = values()
         self._latest: T | None = None

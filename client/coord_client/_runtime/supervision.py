@@ -23,7 +23,7 @@ from coord_client._runtime.life_cycle import Phase
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._runtime.validity import ValidityScope
-from coord_protocol.errors import ClientClosed, LockLost, OperationTimeout
+from coord_protocol.errors import ClientClosed, LockLost
 
 F = TypeVar("F", bound=Callable[..., Any])
 G = TypeVar("G")
@@ -190,7 +190,7 @@ class Runner:
 
         Returns False in the block of a lost grant, where each further write would be refused.
         """
-        kinds = (*TEMPORARY, LockLost, OperationTimeout)
+        kinds = (*TEMPORARY, LockLost)
         is_loss = error.split(kinds)[1] is None if isinstance(error, ExceptionGroup) else isinstance(error, kinds)
         if not is_loss or ended_block() is not None:
             return False

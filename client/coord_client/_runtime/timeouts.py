@@ -1,14 +1,16 @@
 """The meaning of a `timeout` argument, which is the same in all calls.
 
     None      the call waits without a limit
-    above 0   the call ends after that many seconds, also if the server is silent
+    above 0   the call waits that many seconds for other clients, and ends also if the server is silent
     0         the call does not wait for other clients. If it needs the server, it waits `REPLY_TIMEOUT` for it
 
-A call that has reached its timeout raises a `TimeoutError`. It may first take a little longer to finish or undo its own
-writes. Each such step has a limit of one or two seconds.
+A call that has waited for other clients until its timeout asks the server one last time (`asking`). It raises
+`WaitTimeout` only if the server answers, and otherwise `OperationTimeout`. So an outage never looks like a held lock.
+
+A call may then take a little longer to finish or undo its own writes. Each such step has a limit of one or two seconds.
 """
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from math import inf
 from typing import Final
@@ -16,11 +18,14 @@ from typing import Final
 import anyio
 
 from coord_protocol.arguments import require_optional_seconds
-from coord_protocol.errors import WaitTimeout
+from coord_protocol.errors import OperationTimeout, WaitTimeout
 
 REPLY_TIMEOUT: Final = 1.0
 """Seconds for the replies to one attempt. This is far more than a few round trips, and usually enough for the
 servers to elect a new leader."""
+
+RequireAnswer = Callable[[str], Awaitable[None]]
+"""Type of `Session.require_answer`, the last question of a wait that has no request of its own to send."""
 
 
 def seconds_of(timeout: float | None, name: str = "timeout") -> float:
@@ -45,16 +50,28 @@ def within(timeout: float | None) -> anyio.CancelScope:
 
 
 @contextmanager
-def waiting(timeout: float | None, problem: str, *, is_local: bool = False) -> Iterator[None]:
-    """End the block with `WaitTimeout` when a call with this timeout must end. `problem` begins the error's message.
+def asking(timeout: float | None, subject: str, *, definite: bool = True) -> Iterator[float]:
+    """Yield the time at which the block must stop waiting for other clients, and ask the server one last time.
 
-    `is_local`: the block sends no request, so a timeout of 0 needs no time for replies.
+    The server then has `REPLY_TIMEOUT` to answer. After that, the block ends with `OperationTimeout`, whose message
+    begins with `subject`. `definite`: whether a cancelled block has no effect.
     """
+    seconds = seconds_of(timeout) if timeout != 0 else 0
+    deadline = anyio.current_time() + seconds
+    with anyio.CancelScope(deadline=deadline + REPLY_TIMEOUT) as scope:
+        yield deadline
+    if scope.cancelled_caught:
+        raise OperationTimeout(f"{subject}: no server has answered in {seconds + REPLY_TIMEOUT:g} s", definite=definite)
+
+
+@contextmanager
+def waiting(timeout: float | None, problem: str) -> Iterator[None]:
+    """End a block that sends no request with `WaitTimeout` after `timeout`. `problem` begins the error's message."""
     if timeout is None:
         yield
         return
-    seconds = seconds_of(timeout)
-    with anyio.move_on_after(timeout if is_local else seconds) as scope:
+    seconds_of(timeout)
+    with anyio.move_on_after(timeout) as scope:
         yield
     if scope.cancelled_caught:
         raise WaitTimeout(f"{problem} in {timeout:g} s")

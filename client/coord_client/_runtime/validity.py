@@ -142,12 +142,12 @@ class ValidityScope:
 
     async def wait_for_stop(self, timeout: float | None = None) -> None:
         """Wait until `should_stop` is true. Raises `WaitTimeout`."""
-        with waiting(timeout, f"{self.subject}: no stop", is_local=True):
+        with waiting(timeout, f"{self.subject}: no stop"):
             await self.wait_until(self.should_stop)
 
     async def wait_ended(self, timeout: float | None = None) -> str:
         """Wait until the grant has ended, and return the reason. Raises `WaitTimeout`."""
-        with waiting(timeout, f"{self.subject}: not lost", is_local=True):
+        with waiting(timeout, f"{self.subject}: not lost"):
             await self.wait_until(lambda: self.ended)
         assert self.ended is not None
         return self.ended

@@ -23,7 +23,14 @@ from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.sasl import NoTicket, credentials_of, log_in
 from coord_client._session.transport import OnAnswer, Transport
 from coord_client.renewal import renewed
-from coord_protocol.errors import AuthFailed, Code, ConnectionLost, MarshallingError, SessionRequiresSasl
+from coord_protocol.errors import (
+    AuthFailed,
+    Code,
+    ConnectionLost,
+    CoordError,
+    MarshallingError,
+    error_for,
+)
 from coord_protocol.requests import SASL_SCHEMES, AuthPacket, GetSASLRequest, OpCode, SetSASLResponse, SyncRequest
 
 if TYPE_CHECKING:
@@ -41,7 +48,7 @@ class Handshake:
         """Whether the next connection may be to a server without a quorum."""
         self.answer: Connected | None = None
         """The server's answer to the latest successful handshake; None before the first connection."""
-        self.refusal: AuthFailed | SessionRequiresSasl | None = None
+        self.refusal: CoordError | None = None
         """Error that ends the session, if a server has refused the credentials, or requires other credentials."""
 
     async def new_hello(self, cancel_others: OnAnswer) -> Hello:
@@ -64,7 +71,7 @@ class Handshake:
         )
 
     async def perform(self, transport: Transport, cancel_others: OnAnswer) -> None:
-        """Carry out all steps. Also raises `AuthFailed`, `SessionRequiresSasl` and the errors of the stream."""
+        """Carry out all steps. Also raises `AuthFailed` and the errors of the stream."""
         session, connection = self._session, transport.connection
         is_resumed = session.session_id != NO_SESSION
         await transport.do_handshake(cancel_others)
@@ -96,7 +103,7 @@ class Handshake:
             )
             transport.connection.close("the credentials were refused")
         elif request.opcode != OpCode.SASL and request.err == Code.SESSION_CLOSED_REQUIRE_SASL_AUTH:
-            self.refusal = SessionRequiresSasl()  # each new connection would begin with the same request
+            self.refusal = error_for(request.err)  # each new connection would begin with the same request
             transport.connection.close("the server requires a login")
 
     # The lineage

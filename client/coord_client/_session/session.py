@@ -39,6 +39,8 @@ from coord_client._runtime.blocks import current_blocks, ended_block, outside_of
 from coord_client._runtime.client_stop import ClientStop
 from coord_client._runtime.event_loop import Event, event_class, loop_getter
 from coord_client._runtime.logs import log
+from coord_client._runtime.retry import retry_forever
+from coord_client._runtime.timeouts import asking
 from coord_client._session.chroot import Chroot
 from coord_client._session.connection import (
     Connected,
@@ -64,14 +66,14 @@ from coord_client._session.watches import Watches
 from coord_client._session.writes import HeldWrites, WriteNumbers
 from coord_protocol.address import Address
 from coord_protocol.errors import (
+    ApiError,
     ClientClosed,
     Code,
     ConnectionLost,
-    ConnectTimeout,
     CoordError,
     ExtensionUnavailable,
     MarshallingError,
-    NoWatcher,
+    OperationTimeout,
     RequestTooLarge,
     SessionExpired,
     error_for,
@@ -83,6 +85,7 @@ from coord_protocol.requests import (
     AddWatchMode,
     OpCode,
     RemoveWatchesRequest,
+    SyncRequest,
     WatcherType,
 )
 
@@ -301,7 +304,7 @@ class Session:
     async def wait_for_outcome(self, write: Request, timeout: float = inf) -> None:
         """Wait until a write has an outcome. That is also possible after its caller has stopped waiting.
 
-        Raises `ConnectTimeout` if there is no connection `timeout` seconds after the first loss, and `ClientClosed`.
+        Raises `OperationTimeout` if there is no connection `timeout` seconds after the first loss, and `ClientClosed`.
         """
         give_up_at = inf
         while not write.has_outcome:
@@ -314,7 +317,7 @@ class Session:
                 raise ClientClosed(definite=not write.xid)
             if anyio.current_time() >= give_up_at:
                 problem = "no server has answered the write" if write.xid else "no server could be reached"
-                raise ConnectTimeout(f"{problem}: {self.last_error}", definite=not write.xid)
+                raise OperationTimeout(f"{problem}: {self.last_error}", definite=not write.xid)
             with anyio.CancelScope(deadline=give_up_at):
                 await self.states.wait_changed()
 
@@ -375,7 +378,7 @@ class Session:
     async def wait_connected(self, timeout: float | None = None) -> None:
         """Wait for a connection, by default for `retry_timeout` seconds.
 
-        Raises `ConnectTimeout` after that time, `SessionExpired` and `ClientClosed`.
+        Raises `OperationTimeout` after that time, `SessionExpired` and `ClientClosed`.
         """
         if self.transport is None:
             seconds = self.options.retry_timeout if timeout is None else timeout
@@ -390,13 +393,28 @@ class Session:
         except MarshallingError:
             # ZooKeeper before 3.9 does not know this type. ANY would also remove the one-shot watches.
             if not self.watches.has_one_shot(full):
-                await self._remove_watch(full, WatcherType.ANY)
+                with suppress(CoordError):
+                    await self._remove_watch(full, WatcherType.ANY)
         except CoordError:
             return
 
     async def _remove_watch(self, full: str, kind: WatcherType) -> None:
-        with suppress(NoWatcher, ConnectionLost):
+        with suppress(ConnectionLost):
             await self.call(Request(OpCode.REMOVE_WATCHES, RemoveWatchesRequest(full, kind).encode(), full))
+
+    async def require_answer(self, subject: str) -> None:
+        """Raise `OperationTimeout` unless a server answers now. `subject` begins the error's message.
+
+        A wait for an event calls this before it raises `WaitTimeout`, because a silent server sends no events either.
+        """
+        full = self.chroot.to_server("/")
+
+        async def ask() -> None:
+            with suppress(ApiError):  # a refusal is an answer too
+                await self.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
+
+        with asking(0, subject):
+            await retry_forever(ask)
 
     async def leave_server(self, reason: str) -> None:
         """Close the connection, as if it had broken. Even the same address may lead to another server next time."""
@@ -472,7 +490,7 @@ class Session:
                 if self.transport is not None:
                     return self.transport
                 await self.states.wait_changed()
-        raise ConnectTimeout(f"no server could be reached: {self.last_error}", definite=True)
+        raise OperationTimeout(f"no server could be reached: {self.last_error}", definite=True)
 
     @property
     def max_request_bytes(self) -> int:
@@ -499,8 +517,8 @@ class Session:
     async def run(self) -> None:
         """Connect, serve and reconnect, until the session is closed or this task is cancelled.
 
-        Raises `AuthFailed` if a server refuses the credentials, `SessionRequiresSasl` if it requires a login, and
-        `RequestTooLarge` if the credentials are above its limit.
+        Raises `AuthFailed` if a server refuses the credentials or requires a login, and `RequestTooLarge` if the
+        credentials are above its limit.
         """
         while not self.is_closed or self._closing is not None:
             transport = await self.connector.connect(self._connect, self._round_timeout(), self.lifetime.next_deadline)

@@ -20,9 +20,9 @@ from typing import NamedTuple, Self
 from coord_client._runtime.callbacks import call_application, call_listener
 from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.streams import Stream
-from coord_client._runtime.timeouts import waiting
+from coord_client._runtime.timeouts import RequireAnswer, waiting
 from coord_client._session.chroot import Chroot
-from coord_protocol.errors import RequestTooLarge, WatchOverflow
+from coord_protocol.errors import RequestTooLarge, WaitTimeout, WatchOverflow
 from coord_protocol.frames import LENGTH
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
@@ -67,9 +67,11 @@ _FIRES: dict[EventType, tuple[WatchKind, ...]] = {
 class Watch:
     """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
 
-    __slots__ = ("_callbacks", "_event", "_failure", "_fired", "_forget", "_is_cancelled")
+    __slots__ = ("_callbacks", "_event", "_failure", "_fired", "_forget", "_is_cancelled", "_require_answer")
 
-    def __init__(self) -> None:
+    def __init__(self, require_answer: RequireAnswer | None = None) -> None:
+        self._require_answer = require_answer
+        """None for the client's own watches, whose waits have no timeout."""
         self._fired = new_event()
         self._event: WatchEvent | None = None
         self._failure: Exception | None = None
@@ -81,12 +83,17 @@ class Watch:
     async def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
-        Raises `WaitTimeout` after `timeout` seconds; the watch then stays set. Raises `RuntimeError` if `cancel`
-        is called before the event.
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers then. The watch stays
+        set in both cases. Raises `RuntimeError` if `cancel` is called before the event.
         """
         is_over = self._event is not None or self._failure is not None or self._is_cancelled
-        with waiting(None if is_over else timeout, "the watch has not fired", is_local=True):
-            await self._fired.wait()
+        try:
+            with waiting(None if is_over else timeout, "the watch has not fired"):
+                await self._fired.wait()
+        except WaitTimeout as error:
+            if self._require_answer is not None:
+                await self._require_answer(str(error))
+            raise
         if self._failure is not None:
             raise self._failure
         if self._event is None:

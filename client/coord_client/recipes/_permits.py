@@ -10,12 +10,14 @@ lost its place in the meantime cannot take a permit.
 A client that stops waiting leaves neither a permit nor a place in the queue behind
 (`coord_client.recipes._common.own_znode`).
 
-The data of the znode at the path is the number of permits, as text. A client with another number gets `PermitsDiffer`.
+The data of the znode at the path is the number of permits, as text. A client with another number gets `ValueError`.
 Text that is not a number is ignored, as in kazoo. If this recipe has created the znode, the servers delete it some time
 after the last permit.
 """
 
 from contextlib import suppress
+
+import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent
@@ -25,7 +27,7 @@ from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client.recipes._common.marks import PERMIT_NAME
 from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._common.queueing import LOCK_RULES, QUEUE_SUFFIX, Contender, ContenderQueue, read_contenders
-from coord_protocol.errors import BadVersion, NoAuth, NoNode, PermitsDiffer
+from coord_protocol.errors import BadVersion, NoAuth, NoNode
 from coord_protocol.paths import join
 from coord_protocol.requests import GetDataRequest, GetDataResponse, OpCode
 
@@ -70,8 +72,8 @@ class Permits:
                 return holder
         return None
 
-    async def wait_for_turn(self, permit: OwnZnode, /, *, may_wait: bool) -> bool:
-        """Acquire `permit`. Without `may_wait`, return False at once if no permit is free."""
+    async def wait_for_turn(self, permit: OwnZnode, /, *, until: float) -> bool:
+        """Acquire `permit`. Return False if the server shows no free permit at the time `until`."""
         place, read = self.queue.new_contender(permit.holder), self._new_read()
         try:
             is_first = await self.queue.join(place, read) == []
@@ -80,11 +82,12 @@ class Permits:
             children = await self._count_children(read)
             if is_first and children < self.permits and await self._take(place, permit):
                 return True
-            while await self.queue.wait_for_turn(place, may_wait=may_wait):
-                if await self._wait_for_permit(place, may_wait=may_wait):
+            while await self.queue.wait_for_turn(place, until=until):
+                is_last_try = anyio.current_time() >= until
+                if await self._wait_for_permit(place, until):
                     if await self._take(place, permit):
                         return True
-                elif not may_wait:
+                elif is_last_try:
                     return False
             return False
         finally:
@@ -95,7 +98,7 @@ class Permits:
         return Request(OpCode.GET_DATA, GetDataRequest(full, watch=False).encode(), full, is_repeatable=True)
 
     async def _count_children(self, read: Request) -> int:
-        """Call a `_new_read`, and return the number of children of the semaphore's znode. Raises `PermitsDiffer`."""
+        """Call a `_new_read`, and return the number of children of the semaphore's znode. Raises `ValueError`."""
         try:
             stored = GetDataResponse.decode((await self._client.session.call(read)).frame, ANSWER_OFFSET)
             if not stored.data:  # kazoo creates the znode first and then writes the number
@@ -105,16 +108,15 @@ class Permits:
         except BadVersion:  # another client has written its number first
             return await self._count_children(self._new_read())
         if stored.data and stored.data != self._number and stored.data.isdigit():
-            raise PermitsDiffer(
+            raise ValueError(
                 f"{self.path}: the existing semaphore has {stored.data[:20].decode()} permits, not {self.permits}"
             )
         return stored.stat.num_children
 
-    async def _wait_for_permit(self, place: OwnZnode, *, may_wait: bool) -> bool:
+    async def _wait_for_permit(self, place: OwnZnode, until: float) -> bool:
         """Wait until a permit is free. Only the first client of the queue does this.
 
-        Return False if another client changes or deletes our znode in the queue, or if no permit is free and we
-        may not wait.
+        Return False if another client changes or deletes our znode in the queue, or at the time `until`.
         """
         while await self._count_children(self._new_read()) >= self.permits:
             with suppress(NoNode):
@@ -122,7 +124,7 @@ class Permits:
                 try:
                     if len(names) < self.permits or len(await self._permits_among(names)) < self.permits:
                         return True
-                    if not may_wait or await place.wait_for(watch) is None:
+                    if anyio.current_time() >= until or await place.wait_for(watch, until) is None:
                         return False
                 finally:
                     watch.cancel()

@@ -144,7 +144,7 @@ class ConfigCache(Generic[T]):
         Yields the current state, then each newer one. A slow reader skips states that were replaced in the meantime,
         but always receives the newest. The iteration ends with the configuration's scope, or with its client.
         """
-        reader: Mailbox[ConfigState[T]] = Mailbox(1)
+        reader: Mailbox[ConfigState[T]] = Mailbox(1, self._client.session.require_answer)
         reader.put(self._current())
         if self._client.session.is_closed:
             reader.close()

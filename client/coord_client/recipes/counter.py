@@ -26,7 +26,7 @@ from coord_client._operations.policies import crdt_type
 from coord_client._operations.transaction import Check, Extension, fencing
 from coord_client._runtime.misuse import made_by
 from coord_protocol.arguments import require_optional_seconds, require_type
-from coord_protocol.errors import ExtensionError, MarshallingError, NoNode
+from coord_protocol.errors import ExtensionError, InvalidRecord, MarshallingError, NoNode
 from coord_protocol.extensions import MAX_NUMBER_LENGTH, AddRequest
 from coord_protocol.requests import CreateMode, OpCode
 
@@ -59,7 +59,7 @@ class Counter(Generic[Number]):
     async def value(self) -> Number:
         """Return the number, or the default if the znode does not exist.
 
-        Raises `MarshallingError` if the znode's data is not a number.
+        Raises `InvalidRecord` if the znode's data is not a number.
         """
         try:
             data, _ = await self._client.get(self.path)
@@ -68,12 +68,12 @@ class Counter(Generic[Number]):
         try:
             return self._kind(data) if data else self.default
         except ValueError:
-            raise MarshallingError(self.path, f"{data[:MAX_NUMBER_LENGTH]!r} is not {self._kind.__name__}") from None
+            raise InvalidRecord(self.path, f"{data[:MAX_NUMBER_LENGTH]!r} is not {self._kind.__name__}") from None
 
     async def add(self, amount: Number, *, fence: Check | None = None) -> Added[Number]:
         """Add `amount`, which may be negative. Creates the znode and its parents if they are missing.
 
-        `fence`: see `Held.fence`. Raises `MarshallingError` if the znode's data is not a number, and `BadArguments` if
+        `fence`: see `Held.fence`. Raises `InvalidRecord` if the znode's data is not a number, and `BadArguments` if
         the sum would have more than 64 characters.
         """
         amount = self._number(amount)
@@ -85,7 +85,7 @@ class Counter(Generic[Number]):
         try:
             results, _ = await commit_below(self._client, self._znode, [addition, *fencing(fence)])
         except MarshallingError:
-            raise MarshallingError(self.path, f"its data is not {self._kind.__name__}") from None
+            raise InvalidRecord(self.path, f"its data is not {self._kind.__name__}") from None
         except ExtensionError:
             if await crdt_type(self._client, self.path) is None:
                 raise

@@ -99,7 +99,7 @@ class Election(Lockable[Leadership]):
         Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
         a short time may be skipped. Continues through connection loss and session expiry.
         """
-        async with changes_of(self._leaders) as leaders:
+        async with changes_of(self._leaders, self._client.session.require_answer) as leaders:
             yield leaders
 
     async def _leaders(self) -> AsyncGenerator[Contender | None, None]:

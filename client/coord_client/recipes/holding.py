@@ -28,6 +28,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 from types import TracebackType
 from typing import Final, Generic, TypeVar
 
@@ -44,12 +45,12 @@ from coord_client._runtime.blocks import (
 )
 from coord_client._runtime.misuse import async_only
 from coord_client._runtime.supervision import Runner, current_runner, require_async, takes_work
-from coord_client._runtime.timeouts import within
+from coord_client._runtime.timeouts import asking, seconds_of
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.claim import Claim, Contest, require_free_permit
 from coord_client.recipes._common.own_znode import OwnZnode, Presence
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import CoordError, LockLost, LockTimeout
+from coord_protocol.errors import CoordError, LockLost, WaitTimeout
 
 NAMING_TIMEOUT: Final = 0.2  # seconds after a timeout in which the name of the holder is read, for the error
 
@@ -224,9 +225,10 @@ class Lockable(Generic[T]):
         Returns a `Held`. A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
 
         `timeout`: seconds to wait. None uses the object's timeout, and `math.inf` waits without a limit. With 0, the
-        call waits for no other holder, and at most 1 s for the server.
+        call waits for no other holder. After the timeout, it waits at most 1 s for the server's last answer.
 
-        Raises `LockTimeout`, `SessionExpired` or `ConnectionLost`; our znode is then deleted.
+        Raises `WaitTimeout` if another holder has the grant until the timeout, and `OperationTimeout` if no server
+        answers. After these errors, `SessionExpired` and `ConnectionLost`, our znode is deleted.
         """
         return (await self._acquire(self.timeout if timeout is None else timeout)).held
 
@@ -254,7 +256,7 @@ class Lockable(Generic[T]):
 
         Work that uses `should_stop`, and returns None after `resign` or `release`, also starts again.
 
-        Any other error of `work` is raised after the release. Raises `LockTimeout` and `ClientClosed`.
+        Any other error of `work` is raised after the release. Raises `WaitTimeout` and `ClientClosed`.
         """
         require_async(self.path, work)
         require_free_permit(self._client, self.path, self._contest.new_contender(self.name), self._permits)
@@ -295,34 +297,37 @@ class Lockable(Generic[T]):
                     raise
 
     async def _acquire(self, timeout: float | None) -> _Entry[T]:
-        limit = within(timeout)
+        end = anyio.current_time() + seconds_of(timeout)
         node = self._contest.new_contender(self.name)
         claim = Claim(self._client, self.path, node, margin=self.margin, permits=self._permits)
         try:
-            with limit:
-                if await self._win(claim, may_wait=timeout != 0):
+            with asking(timeout, self.path) as until:
+                if await self._win(claim, until):
                     claim.begin()
                     entry = _Entry(claim.holder, claim, self._make_held(claim))
                     self._entries.append(entry)
                     claim.at_end.callback(self._entries.remove, entry)
                     return entry
-            reason = await self._describe_holder(node, max(limit.deadline, anyio.current_time() + NAMING_TIMEOUT))
-            raise LockTimeout(f"{self.path}: not acquired within {timeout:g} s: {reason}")
+            reason = await self._describe_holder(node, max(end, anyio.current_time() + NAMING_TIMEOUT))
+            raise WaitTimeout(f"{self.path}: not acquired within {timeout:g} s: {reason}")
         except BaseException:
-            with anyio.CancelScope(deadline=limit.deadline):  # the timeout also applies to the clean-up
+            with anyio.CancelScope(deadline=end):  # the timeout also applies to the clean-up
                 await claim.leave()
             raise
 
-    async def _win(self, claim: Claim, *, may_wait: bool) -> bool:
-        if not may_wait and self._free.value == 0:
-            return False
-        with self._client.session.states.until_closed():
-            if (queued := self._client.session.lifetime.starting_release) is not None:
+    async def _win(self, claim: Claim, until: float) -> bool:
+        session = self._client.session
+        with session.states.until_closed():
+            if (queued := session.lifetime.starting_release) is not None:
                 await queued.wait()  # otherwise our new znode would wait behind our own released znode
-            await self._free.acquire()
+            with anyio.CancelScope(deadline=until if self._free.value == 0 else inf) as behind_own_holder:
+                await self._free.acquire()
+        if behind_own_holder.cancelled_caught:
+            await session.require_answer(self.path)
+            return False
         claim.at_end.callback(self._free.release)
         with contending_for(claim.lock):
-            return await self._contest.wait_for_turn(claim.node, may_wait=may_wait)
+            return await self._contest.wait_for_turn(claim.node, until=until)
 
     async def _describe_holder(self, ours: OwnZnode, deadline: float) -> str:
         """Return the reason for a timeout."""
@@ -333,4 +338,4 @@ class Lockable(Generic[T]):
             if self._entries:
                 return f"{self.name!r} has lost it, but has not released this object yet"
             return "it has no other holder now"
-        return "the server did not report in time which client holds it"
+        return "it has another holder, whose name the server did not report in time"

@@ -37,6 +37,8 @@ the start of its period. Workers write `path/clock` to get the time, and lock `p
 import json
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from functools import partial
+from math import inf
 from typing import Any, Final, NamedTuple
 
 import anyio
@@ -47,13 +49,13 @@ from coord_client._runtime.blocks import contending_for, current_blocks
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
-from coord_client._runtime.timeouts import waiting
+from coord_client._runtime.timeouts import asking
 from coord_client.recipes._common.claim import Claim
 from coord_client.recipes._common.marks import CLOCK_DATA, JOB_MARK
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.holding import Held
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import BadVersion, MarshallingError, NoNode
+from coord_protocol.errors import BadVersion, InvalidRecord, NoNode, WaitTimeout
 from coord_protocol.paths import join, validate_path
 from coord_protocol.printable import printable_time
 
@@ -82,8 +84,10 @@ async def once_per(
     worker = _Worker(client, path, round(interval * 1000), waits=wait)
     claim = Claim(client, path, worker.contender)
     try:
-        with contending_for(claim.lock), waiting(timeout, f"{path}: no run"):
-            is_won = await worker.win()
+        with contending_for(claim.lock), asking(timeout, path, definite=False) as until:
+            is_won = await worker.win(until)
+        if wait and not is_won:
+            raise WaitTimeout(f"{path}: no run in {timeout:g} s")
         if is_won:
             claim.begin()
             async with claim.block():
@@ -121,30 +125,34 @@ class _Worker:
         """Whether a planned stop has begun. The period is then left to a worker that can finish its run."""
         return not self._client.session.stop.admits_job(current_blocks())
 
-    async def win(self) -> bool:
-        """Acquire the lock and claim a period. Return False if this call gets no run."""
+    async def win(self, until: float) -> bool:
+        """Acquire the lock and claim a period. Return False if this call gets no run before the time `until`."""
         if self._waits:
             with self._client.session.stop.waiting_for_work():
-                await retry_forever(self._wait_for_period)
-            return True
+                return await retry_forever(partial(self._wait_for_period, until))
         schedule = await self._read()
         # Only workers that can win join the queue. Otherwise frequent calls could keep the queue occupied for ever.
         if schedule.now_ms < schedule.due_ms or await self._queue.first():
             return False
         # The schedule is not read again, which would take a write: the claim fails if the job's znode has changed.
-        return await self._queue.wait_for_turn(self.contender, may_wait=False) and await self._claim(schedule)
+        return await self._queue.wait_for_turn(self.contender, until=-inf) and await self._claim(schedule)
 
-    async def _wait_for_period(self) -> None:
+    async def _wait_for_period(self, until: float) -> bool:
         while True:
+            is_last_try = anyio.current_time() >= until
             self.contender.unwatch()
             await self.contender.try_leave()
             now_ms, due_ms, _ = await self._read()
             pause = LONGEST_SLEEP if self._is_stopping else min((due_ms - now_ms) / 1000, LONGEST_SLEEP)
             if pause > 0:
                 with self._client.session.states.until_closed():
-                    await anyio.sleep(pause)
-            elif await self._queue.wait_for_turn(self.contender) and await self._claim(await self._read()):
-                return
+                    await anyio.sleep_until(min(anyio.current_time() + pause, until))
+            elif not await self._queue.wait_for_turn(self.contender, until=until):
+                return False
+            elif await self._claim(await self._read()):
+                return True
+            if is_last_try:
+                return False
 
     async def _claim(self, schedule: _Schedule) -> bool:
         """Try to claim a period while we hold the lock. Return whether that has succeeded."""
@@ -191,4 +199,4 @@ class _Worker:
             match json.loads(data):
                 case {"period_start_ms": int()} as run:
                     return dict(run)
-        raise MarshallingError(self._path, "its data was not written by once_per; give the job its own path")
+        raise InvalidRecord(self._path, "its data was not written by once_per; give the job its own path")

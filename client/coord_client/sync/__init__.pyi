@@ -20,75 +20,46 @@ from coord_client import (
     AuthFailed,
     BadArguments,
     BadVersion,
-    ChangeRefused,
     ChangeSet,
     Check,
     ClientClosed,
     ClusterReset,
+    Code,
     ConfigState,
     ConnectionLost,
-    ConnectTimeout,
     Contender,
     CoordError,
     Create,
-    DataInconsistency,
     Delete,
     Draft,
-    EphemeralOnLocalSession,
     EventType,
-    ExtensionError,
     ExtensionUnavailable,
-    FrameTooLarge,
     HistoryCompacted,
-    InvalidAcl,
-    InvalidCallback,
     InvalidRecord,
     LeaseInfo,
     LeaseKey,
     LeaseLost,
-    LockError,
     LockLost,
-    LockTimeout,
-    MarshallingError,
-    NewConfigNoQuorum,
     NoAuth,
     NoCandidate,
-    NoChildrenForEphemerals,
     NodeExists,
     NoLease,
     NoNode,
     NotEmpty,
-    NotLeader,
-    NotOperator,
     NotReadOnly,
-    NoWatcher,
     Op,
     OperationTimeout,
     Permission,
-    PermitsDiffer,
-    ProofUnavailable,
-    ProtocolError,
     QuotaExceeded,
-    ReconfigDisabled,
-    ReconfigInProgress,
     RejectedData,
-    RequestTimeout,
     RequestTooLarge,
-    RuntimeInconsistency,
     SessionExpired,
-    SessionMoved,
-    SessionRequiresSasl,
     SessionState,
     Set,
     Snapshot,
     StaleState,
     StaleToken,
     Stat,
-    SystemFault,
-    ThrottledOp,
-    TooManyItems,
-    Unimplemented,
-    UnknownSession,
     WaitTimeout,
     WatchEvent,
     WatchOverflow,
@@ -97,6 +68,7 @@ from coord_client import (
 )
 from coord_client._client import V
 from coord_client._operations.transaction import OpResult
+from coord_client._runtime.timeouts import RequireAnswer
 from coord_client._runtime.validity import ScopeEnded
 from coord_client.crdt import Texts
 from coord_client.reads import Answer, ReadConsistency
@@ -123,35 +95,28 @@ __all__ = [
     "AuthFailed",
     "BadArguments",
     "BadVersion",
-    "ChangeRefused",
     "ChangeSet",
     "ChangeStream",
     "Check",
     "Client",
     "ClientClosed",
     "ClusterReset",
+    "Code",
     "ConfigCache",
     "ConfigState",
-    "ConnectTimeout",
     "ConnectionLost",
     "Contender",
     "CoordError",
     "Counter",
     "Crdts",
     "Create",
-    "DataInconsistency",
     "Delete",
     "Draft",
     "Election",
-    "EphemeralOnLocalSession",
     "EventType",
-    "ExtensionError",
     "ExtensionUnavailable",
-    "FrameTooLarge",
     "Held",
     "HistoryCompacted",
-    "InvalidAcl",
-    "InvalidCallback",
     "InvalidRecord",
     "Item",
     "Leadership",
@@ -161,43 +126,26 @@ __all__ = [
     "LeaseLost",
     "Leases",
     "Lock",
-    "LockError",
     "LockLost",
-    "LockTimeout",
-    "MarshallingError",
-    "NewConfigNoQuorum",
     "NoAuth",
     "NoCandidate",
-    "NoChildrenForEphemerals",
     "NoLease",
     "NoNode",
-    "NoWatcher",
     "NodeExists",
     "NotEmpty",
-    "NotLeader",
-    "NotOperator",
     "NotReadOnly",
     "Op",
     "OperationTimeout",
     "Partition",
     "Partitioner",
     "Permission",
-    "PermitsDiffer",
-    "ProofUnavailable",
-    "ProtocolError",
     "Queue",
     "QuotaExceeded",
-    "ReconfigDisabled",
-    "ReconfigInProgress",
     "RejectedData",
     "Replicated",
-    "RequestTimeout",
     "RequestTooLarge",
-    "RuntimeInconsistency",
     "ScopeEnded",
     "SessionExpired",
-    "SessionMoved",
-    "SessionRequiresSasl",
     "SessionState",
     "Set",
     "Snapshot",
@@ -205,11 +153,6 @@ __all__ = [
     "StaleToken",
     "Stat",
     "Stream",
-    "SystemFault",
-    "ThrottledOp",
-    "TooManyItems",
-    "Unimplemented",
-    "UnknownSession",
     "WaitTimeout",
     "Watch",
     "WatchEvent",
@@ -352,7 +295,7 @@ class Client(_BaseClient):
         - `shared`: hold the lock as a reader, together with other readers. By default, the holder excludes all others.
         - `permits`: number of holders at a time, as in a semaphore. It must be the same for all clients.
         - `name`: shown to other clients; by default the client's name.
-        - `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no
+        - `timeout`: seconds to wait before `WaitTimeout` is raised; 0: take the lock only if it is free; None: no
           limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
@@ -391,8 +334,8 @@ class Client(_BaseClient):
         All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other
         workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
 
-        Raises `WaitTimeout` if the scope has not begun after `timeout` seconds. A period is skipped if this worker was
-        just claiming it."""
+        With `wait`, raises `WaitTimeout` if this worker gets no period in `timeout` seconds. Raises `OperationTimeout`
+        if no server answers by then; a period is skipped if this worker was just claiming it."""
 
     @overload
     def queue(self, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...) -> Queue[bytes]: ...
@@ -514,12 +457,12 @@ class Counter(Generic[Number]):
     def value(self) -> Number:
         """Return the number, or the default if the znode does not exist.
 
-        Raises `MarshallingError` if the znode's data is not a number."""
+        Raises `InvalidRecord` if the znode's data is not a number."""
 
     def add(self, amount: Number, *, fence: Check | None = None) -> Added[Number]:
         """Add `amount`, which may be negative. Creates the znode and its parents if they are missing.
 
-        `fence`: see `Held.fence`. Raises `MarshallingError` if the znode's data is not a number, and `BadArguments` if
+        `fence`: see `Held.fence`. Raises `InvalidRecord` if the znode's data is not a number, and `BadArguments` if
         the sum would have more than 64 characters."""
 
 class Crdts:
@@ -888,14 +831,14 @@ class Queue(Generic[V]):
     def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item[V]]:
         """`with queue.take() as item: …`: take the first item that is free and due.
 
-        Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
-        call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
-        `LockLost` if we no longer hold the item. An item that this client may not read raises `NoAuth`, and counts as
-        a failed attempt.
+        Raises `WaitTimeout` if no item was free for `timeout` seconds, and `OperationTimeout` if no server answers
+        then. We hold nothing after these errors. With a `timeout` of 0, the call waits for no item; it may raise
+        `ConnectionLost`. On exit, raises `LockLost` if we no longer hold the item. An item that this client may not
+        read raises `NoAuth`, and counts as a failed attempt.
 
         A planned stop of the client, or of a grant around the call, waits for the body. Later calls get no item.
 
-        If the call is just taking an item when its timeout ends, it waits up to one more second for the server."""
+        After its timeout, the call waits up to one more second for the server's last answer."""
 
 class Replicated(Generic[V]):
     """This process's replica of a mapping from strings to records; see `coord_client.recipes.replicated`.
@@ -952,7 +895,8 @@ class Replicated(Generic[V]):
 
         Each snapshot has all writes that were committed before this call. The call continues through lost connections.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live then."""
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live or no server
+        answers then."""
 
     def changes(self) -> AbstractContextManager[Stream[Keys]]:
         """`with replica.changes() as changes: for keys in changes: …`
@@ -971,8 +915,8 @@ class Replicated(Generic[V]):
         Raises `InvalidRecord` for a value that would not be read again as an equal value. Raises `RequestTooLarge` if
         the changed records and all keys that were read exceed one request, which is 1 MiB by default.
 
-        The call continues through lost connections. It raises `ConnectTimeout` after the client's `retry_timeout`
-        without a server, and `OperationTimeout` after `timeout` seconds. An update takes effect once or not at all
+        The call continues through lost connections. It raises `OperationTimeout` after `timeout` seconds, or after
+        the client's `retry_timeout` without a server. An update takes effect once or not at all
         after a cancellation, and after an error that is not `definite`."""
 
     def set(self, key: str, value: V, *, fence: Check | None = None, timeout: float | None = None) -> None:
@@ -999,8 +943,9 @@ class Stream(Generic[T]):
     def next(self, timeout: float | None = None) -> T:
         """Wait for the next item, and return it.
 
-        Raises `WaitTimeout` after `timeout` seconds. The stream stays usable, and loses no item. A stream that reads
-        its items from the server needs a timeout that is longer than these reads; with 0, they get one second.
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the items come from the cluster and no
+        server answers then. The stream stays usable, and loses no item. A stream that reads its items from the server
+        needs a timeout that is longer than these reads; with 0, they get one second.
 
         Raises `RuntimeError` if the stream has ended."""
 
@@ -1010,12 +955,12 @@ class Stream(Generic[T]):
 class Watch:
     """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
 
-    def __init__(self) -> None: ...
+    def __init__(self, require_answer: RequireAnswer | None = None) -> None: ...
     def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
-        Raises `WaitTimeout` after `timeout` seconds; the watch then stays set. Raises `RuntimeError` if `cancel`
-        is called before the event."""
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers then. The watch stays
+        set in both cases. Raises `RuntimeError` if `cancel` is called before the event."""
 
     @property
     def has_fired(self) -> bool:
@@ -1126,7 +1071,7 @@ class _BaseClient:
         `acl` and `make_parents` apply to a creation, as in `create`. Raises `NoNode` for a missing parent."""
 
     def set_acl(self, path: str, acl: Sequence[ACL], version: int = ...) -> Stat:
-        """Replace the ACL of the znode `path` by `acl`. Raises `NoNode`, `BadVersion`, `InvalidAcl`.
+        """Replace the ACL of the znode `path` by `acl`. Raises `NoNode`, `BadVersion`.
 
         `version`: the `Stat.aversion` that the znode must have; -1 accepts any version."""
 
@@ -1215,7 +1160,7 @@ class _CrdtCounter:
     def add(self, amount: int = 1) -> int:
         """Add `amount`, which may be negative, and return the value on this server.
 
-        Raises `ExtensionError` if this client has begun 1,000 further additions while an earlier addition still has no
+        Raises `ApiError` if this client has begun 1,000 further additions while an earlier addition still has no
         reply."""
 
     def value(self) -> int:
@@ -1262,10 +1207,10 @@ class _Reads:
     """Reads of one consistency. `Client.reads` returns it."""
 
     def get(self, path: str) -> Answer[Znode]:
-        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`, `StaleState`."""
 
     def exists(self, path: str) -> Answer[Stat | None]:
-        """Return the `Stat` of the znode `path`, or None if it does not exist. Raises `StaleState`, `NotLeader`."""
+        """Return the `Stat` of the znode `path`, or None if it does not exist. Raises `StaleState`."""
 
     def get_children(self, path: str) -> Answer[list[str]]:
-        """Return the names of the children of `path`, in any order. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the names of the children of `path`, in any order. Raises `NoNode`, `StaleState`."""

@@ -31,9 +31,10 @@ class _Lockable(Generic[T]):
         Returns a `Held`. A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
 
         `timeout`: seconds to wait. None uses the object's timeout, and `math.inf` waits without a limit. With 0, the
-        call waits for no other holder, and at most 1 s for the server.
+        call waits for no other holder. After the timeout, it waits at most 1 s for the server's last answer.
 
-        Raises `LockTimeout`, `SessionExpired` or `ConnectionLost`; our znode is then deleted."""
+        Raises `WaitTimeout` if another holder has the grant until the timeout, and `OperationTimeout` if no server
+        answers. After these errors, `SessionExpired` and `ConnectionLost`, our znode is deleted."""
 
     def release(self, held: T | None = None) -> None:
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
@@ -54,7 +55,7 @@ class _Lockable(Generic[T]):
 
         Work that uses `should_stop`, and returns None after `resign` or `release`, also starts again.
 
-        Any other error of `work` is raised after the release. Raises `LockTimeout` and `ClientClosed`."""
+        Any other error of `work` is raised after the release. Raises `WaitTimeout` and `ClientClosed`."""
 
     def running(self, work: Callable[[T], object]) -> AbstractContextManager[None]:
         """`with election.running(work): …`: call `run` with `work` in the background, until `work` returns.

@@ -12,7 +12,7 @@ import click
 
 from coord.platform import unix_tool
 from coord_protocol import errors
-from coord_protocol.errors import CoordError
+from coord_protocol.errors import Code, CoordError
 from coord_protocol.printable import printable
 
 
@@ -57,34 +57,35 @@ the signal that ended it. They also use these codes:
 Results are on stdout, messages on stderr."""
 
 
-_KINDS: Final[dict[ExitCode, tuple[type[CoordError], ...]]] = {
+_KINDS: Final[dict[ExitCode, tuple[type[CoordError] | Code, ...]]] = {
     ExitCode.NO: (
-        *(errors.NoNode, errors.NodeExists, errors.BadVersion, errors.NotEmpty, errors.NoChildrenForEphemerals),
-        *(errors.QuotaExceeded, errors.NoLease, errors.ChangeRefused, errors.LockTimeout),
+        *(errors.NoNode, errors.NodeExists, errors.BadVersion, errors.NotEmpty, Code.NO_CHILDREN_FOR_EPHEMERALS),
+        *(errors.QuotaExceeded, errors.NoLease, errors.ChangeRefused),
         *(errors.ClusterReset, errors.HistoryCompacted, errors.ProofUnavailable),
     ),
-    ExitCode.LOST: (errors.LockError,),
-    ExitCode.USAGE: (errors.BadArguments, errors.InvalidAcl, errors.MarshallingError),
+    ExitCode.LOST: (errors.LockLost,),
+    ExitCode.USAGE: (errors.BadArguments, Code.INVALID_ACL, errors.MarshallingError, errors.InvalidRecord),
     ExitCode.UNREACHABLE: (
-        *(errors.ConnectionLost, errors.OperationTimeout, errors.RequestTimeout, errors.ClientClosed),
-        *(errors.SessionExpired, errors.SessionMoved, errors.NotReadOnly, errors.ThrottledOp),
-        *(errors.NotLeader, errors.StaleState),
+        *(errors.ConnectionLost, errors.ClientClosed, errors.SessionExpired, errors.SessionMoved),
+        *(errors.NotReadOnly, errors.ThrottledOp, errors.NotLeader, errors.StaleState),
     ),
-    ExitCode.NOT_PERMITTED: (errors.NoAuth, errors.AuthFailed, errors.SessionRequiresSasl),
+    ExitCode.NOT_PERMITTED: (errors.NoAuth, errors.AuthFailed),
 }
-"""Classes of errors by exit code. An error gets the first code that lists one of its base classes."""
+"""Errors by exit code. An error gets the first exit code that lists its `code`, or one of its base classes."""
 
 AS_SUPERUSER: Final = "use the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile"
 """Advice for a user without the needed rights. A command with `--profile` ignores the variable."""
 
 AUTH_PLACES: Final = "the profile's `auth`, or in COORD_AUTH without --profile"
 
-_REMEDIES: Final[dict[type[CoordError], str]] = {
-    errors.NoAuth: f"give credentials that the ACL allows; to pass all ACLs, {AS_SUPERUSER}",
-    errors.SessionRequiresSasl: f"put sasl:USER:PASSWORD, or kerberos:zookeeper after `kinit`, in {AUTH_PLACES}",
-    errors.QuotaExceeded: "`coord quota list` shows the quotas, and `coord doctor` shows whether the state is full",
+_REMEDIES: Final[dict[Code, str]] = {
+    Code.NO_AUTH: f"give credentials that the ACL allows; to pass all ACLs, {AS_SUPERUSER}",
+    Code.SESSION_CLOSED_REQUIRE_SASL_AUTH: (
+        f"put sasl:USER:PASSWORD, or kerberos:zookeeper after `kinit`, in {AUTH_PLACES}"
+    ),
+    Code.QUOTA_EXCEEDED: "`coord quota list` shows the quotas, and `coord doctor` shows whether the state is full",
 }
-"""Advice for users of the command line, by the exact class of the error."""
+"""Advice for users of the command line, by the error's code."""
 
 
 def exit_code_of(error: CoordError) -> ExitCode:
@@ -93,7 +94,8 @@ def exit_code_of(error: CoordError) -> ExitCode:
     >>> exit_code_of(errors.NoNode("/a")), exit_code_of(CoordError("?"))
     (<ExitCode.NO: 1>, <ExitCode.CANNOT: 5>)
     """
-    return next((code for code, kinds in _KINDS.items() if isinstance(error, kinds)), ExitCode.CANNOT)
+    own = {error.code, *type(error).__mro__}
+    return next((code for code, kinds in _KINDS.items() if own.intersection(kinds)), ExitCode.CANNOT)
 
 
 class Failure(click.ClickException):
@@ -157,7 +159,7 @@ def _failure_of(error: CoordError, *, writes: bool) -> Failure:
         )
     if isinstance(error, errors.OperationTimeout) and error.definite:
         message += "; `coord doctor` checks the servers and the TLS settings"
-    if remedy := _REMEDIES.get(type(error)):
+    if remedy := _REMEDIES.get(error.code):
         message += f"; {remedy}"
     return Failure(message, code)
 

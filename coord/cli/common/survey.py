@@ -22,7 +22,6 @@ from coord_protocol.errors import (
     CoordError,
     ExtensionUnavailable,
     OperationTimeout,
-    SessionRequiresSasl,
 )
 
 NO_ANSWER: Final = "no answer"
@@ -86,7 +85,7 @@ async def ask_server(address: Address, read_status: StatusReader) -> StatusAnswe
 def failed_answer(address: Address, error: CoordError) -> StatusAnswer:
     """Return the answer of a server whose status request has raised `error`."""
     match error:
-        case AuthFailed() | SessionRequiresSasl():
+        case AuthFailed():
             why_no_status = LOGIN_NEEDED
         case ExtensionUnavailable():
             why_no_status = NOT_COORD

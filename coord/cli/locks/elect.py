@@ -16,7 +16,7 @@ from coord.cli.locks.guarded_command import CommandEnded, GuardedCommand
 from coord.cli.locks.options import ENDING_SIGNALS, FORWARDED_SIGNALS, LockOptions, command_argument, lock_options
 from coord_client import Client
 from coord_client._runtime.validity import least_margin
-from coord_protocol.errors import ClientClosed, ConnectionLost, LockLost, OperationTimeout, SessionExpired
+from coord_protocol.errors import ClientClosed, ConnectionLost, LockLost, SessionExpired
 
 MAX_RESTART_DELAY: Final = 60.0  # seconds; the longest delay before a failing command is restarted
 STABLE_RUN_SECONDS: Final = 60.0  # seconds after which a run counts as a success and resets the restart delay
@@ -89,7 +89,7 @@ class ElectionCandidate:
                             ended = await self._lead(client, guarded)
                             if ended is not None:
                                 return ended.exit_code
-                    except (ConnectionLost, OperationTimeout, SessionExpired, ClientClosed) as error:
+                    except (ConnectionLost, SessionExpired, ClientClosed) as error:
                         self._log(str(error))
                         await trio.sleep(RETRY_DELAY)
         return ExitCode.DONE

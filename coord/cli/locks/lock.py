@@ -23,7 +23,7 @@ from coord.cli.locks.options import (
 )
 from coord_client import Client, Held
 from coord_client._runtime.validity import least_margin
-from coord_protocol.errors import LockLost, LockTimeout
+from coord_protocol.errors import LockLost, WaitTimeout
 
 Layout = Literal["kazoo", "curator"]
 Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
@@ -133,7 +133,7 @@ async def _hold(
                         kill_after=kill_after,
                         margin=least_margin(client.session.timeout),
                     )
-            except LockTimeout as error:
+            except WaitTimeout as error:
                 raise Failure(str(error), conflict) from None
             except LockLost as error:
                 raise Failure(f"{error}; the command was killed", ExitCode.LOST) from None

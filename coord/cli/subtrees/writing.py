@@ -14,7 +14,7 @@ from coord.cli.subtrees.crdts import check_default_acl
 from coord.cli.subtrees.document import Content
 from coord.core.state.acl import is_admissible
 from coord_client import ACL, Check, Client
-from coord_protocol.errors import InvalidAcl, NoAuth, NoNode, RequestTooLarge
+from coord_protocol.errors import Code, NoAuth, NoNode, RequestTooLarge, error_for
 from coord_protocol.extensions import RaiseSequenceRequest
 from coord_protocol.multi import Operation
 from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest
@@ -58,7 +58,7 @@ def check_creation(client: Client, path: str, content: Content) -> None:
 
 def _check_acl(client: Client, path: str, acl: Sequence[ACL] | None) -> None:
     if client.session.has_extensions and not is_admissible(acl or ()):
-        raise InvalidAcl(path, "correct its ACL in the file, or add --no-acls")
+        raise error_for(Code.INVALID_ACL, path, "correct its ACL in the file, or add --no-acls")
 
 
 def _check_size(client: Client, batch: Sequence[_Write]) -> None:

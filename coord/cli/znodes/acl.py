@@ -7,6 +7,7 @@ import click
 from coord.cli.common.acl_option import acl_documents, acl_entry, format_acl
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.lines import print_lines
+from coord.cli.common.parameters import VERSION
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord.core.state.acl import digest_of, fix_up
@@ -51,7 +52,7 @@ def get(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
 @click.argument("entries", type=acl_entry, nargs=-1, required=True, metavar="SCHEME:ID:PERMISSIONS…")
 @click.option(
     "--version",
-    type=click.IntRange(min=0),
+    type=VERSION,
     help="Replace only if the ACL has this version (`aversion` of stat); else exit with 1.",
 )
 @json_option

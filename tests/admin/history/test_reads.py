@@ -21,9 +21,9 @@ from coord_client import (
     HistoryCompacted,
     NoAuth,
     NoNode,
-    NotOperator,
     Set,
 )
+from coord_protocol.errors import NotOperator
 from coord_protocol.jute import Record
 from coord_protocol.paths import parent_of, split
 from coord_protocol.records import Permission

@@ -5,7 +5,7 @@ import pytest
 
 import coord
 from coord_client import Counter
-from coord_protocol.errors import ExtensionUnavailable, MarshallingError
+from coord_protocol.errors import ExtensionUnavailable, InvalidRecord
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
@@ -101,7 +101,7 @@ async def test_counter_refuses_and_keeps_non_numeric_data() -> None:
         for data in (b"\0\0\0\7", b"many", b"1.5"):
             await client.ensure_path(PATH)
             await client.set(PATH, data)
-            with pytest.raises(MarshallingError, match="is not int"):
+            with pytest.raises(InvalidRecord, match="is not int"):
                 await client.counter(PATH).add(1)
             assert server.znodes[PATH].data == data
 

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from coord_protocol.errors import LockTimeout
+from coord_protocol.errors import WaitTimeout
 from tests.client.contenders import curators, standing
 from tests.client.ways import ClientWorld, in_every_way
 
@@ -38,7 +38,7 @@ async def test_curator_mutex_and_our_lock_share_a_queue(world: ClientWorld) -> N
             await standing(client, 3)
             log.append("we")
         await held.wait()
-        with pytest.raises(LockTimeout):
+        with pytest.raises(WaitTimeout):
             await client.lock(PATH, layout="curator", timeout=0).__aenter__()
         await curator.release()
 
@@ -56,7 +56,7 @@ async def test_curator_keeps_its_chroot_across_a_session_expiry(world: ClientWor
         await curator.expire()
         await curator.acquire()
 
-        with pytest.raises(LockTimeout):
+        with pytest.raises(WaitTimeout):
             await client.lock(PATH, layout="curator", timeout=0).__aenter__()
 
 

@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 from coord_client import Client, Contender, Create, Leadership, Set
-from coord_protocol.errors import LockTimeout, NoCandidate, NoNode
+from coord_protocol.errors import NoCandidate, NoNode, WaitTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
@@ -26,7 +26,7 @@ async def test_all_clients_see_the_one_leader() -> None:
             leader = await election.leader()
             assert leader == Contender("a", leadership.token, leadership.znode, a.session_id)
             assert leadership.name == "a"
-            with pytest.raises(LockTimeout):
+            with pytest.raises(WaitTimeout):
                 await b.election(PATH, timeout=1.0).__aenter__()
             assert [each.name for each in await election.candidates()] == ["a"]
         assert await election.leader() is None

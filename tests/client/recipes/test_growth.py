@@ -8,8 +8,8 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import Client, Queue
-from coord_protocol.errors import Code, WaitTimeout
+from coord_client import Client, OperationTimeout, Queue
+from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer, Link, Reply
 from tests.client.opening import client_of
@@ -159,7 +159,7 @@ async def test_consumer_whose_claims_are_refused_pauses(autojump_clock: object) 
     async with client_of(server) as client:
         server.on_request = lambda opcode, _: Reply(Code.NOT_READ_ONLY) if opcode == OpCode.CLAIM else Action.SERVE
 
-        with pytest.raises(WaitTimeout):
+        with pytest.raises(OperationTimeout):
             await client.queue(PATH).take(timeout=5).__aenter__()
 
         assert 0 < server.count(OpCode.CLAIM) <= 13

@@ -9,7 +9,7 @@ import pytest
 from coord_client import Client, Contender, Create, Delete
 from coord_protocol.errors import (
     LockLost,
-    LockTimeout,
+    WaitTimeout,
 )
 from coord_protocol.jute import Record
 from coord_protocol.requests import GetDataRequest, OpCode
@@ -195,7 +195,7 @@ def test_lock_waits_for_contenders_of_other_libraries(stranger: str, patterns: t
         async with client_of(server) as client:
             lock = client.lock(PATH, timeout=0, extra_patterns=patterns)
             if waits:
-                with pytest.raises(LockTimeout):
+                with pytest.raises(WaitTimeout):
                     await lock.__aenter__()
             else:
                 async with lock:

@@ -19,9 +19,9 @@ from coord_client.recipes.holding import Lockable
 from coord_protocol.errors import (
     ConnectionLost,
     LockLost,
-    LockTimeout,
     NoNode,
     SessionExpired,
+    WaitTimeout,
 )
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, on_both_backends
@@ -159,7 +159,7 @@ async def test_timeout_names_the_holder_and_leaves_no_znode(server: InlineServer
     async with client_of(server) as a, client_of(server) as b, case.other(a) as held:
         for seconds in (0, 5):
             started = anyio.current_time()
-            with pytest.raises(LockTimeout, match=re.escape(f"in {seconds} s: held by '{name}'")):
+            with pytest.raises(WaitTimeout, match=re.escape(f"in {seconds} s: held by '{name}'")):
                 await case.lock(b, timeout=seconds).__aenter__()
             assert anyio.current_time() - started == pytest.approx(seconds)
         assert left_behind(server) == [held.znode]
@@ -180,7 +180,7 @@ async def test_timeout_is_kept_when_the_server_is_silent(server: InlineServer, c
 
             server.on_request = fall_silent
             started = anyio.current_time()
-            with pytest.raises(LockTimeout):
+            with pytest.raises(WaitTimeout):
                 await case.lock(b).acquire(timeout=timeout)
             assert anyio.current_time() - started < (timeout or 1) + 0.5
 
@@ -394,7 +394,7 @@ async def test_shared_object_stays_taken_until_its_lost_holder_releases_it(serve
             tasks.start_soon(shared.acquire)
         await client.delete(*left_behind(server))  # type: ignore[arg-type]
 
-        with pytest.raises(LockTimeout, match="has not released this object"):
+        with pytest.raises(WaitTimeout, match="has not released this object"):
             await shared.acquire(timeout=1)
 
 
@@ -512,7 +512,7 @@ def test_lock_never_has_too_many_holders(kinds: list[MakeLock], seed: int) -> No
                             await anyio.sleep(rng.random() * 4)
                         finally:
                             holders.remove(kind)
-                except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
+                except (LockLost, WaitTimeout, SessionExpired, ConnectionLost):
                     await anyio.sleep(rng.random())
 
     @on_both_backends

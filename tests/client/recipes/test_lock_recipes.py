@@ -9,7 +9,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from coord_client import Create, Set
-from coord_protocol.errors import LockLost, LockTimeout, NoCandidate, NoNode, PermitsDiffer
+from coord_protocol.errors import LockLost, NoCandidate, NoNode, WaitTimeout
 from tests.client.contenders import PATH, standing
 from tests.client.ways import SESSION_TIMEOUT, ClientWorld, in_every_way
 from tests.e2e.clusters import TEST_TIMEOUT
@@ -108,7 +108,7 @@ async def test_lock_works_with_kazoo(world: ClientWorld) -> None:
             assert names == ["we", "kazoo", "we"] == await anyio.to_thread.run_sync(lock.contenders)
             log.append("we")
         await held.wait()
-        with pytest.raises(LockTimeout):
+        with pytest.raises(WaitTimeout):
             await client.lock(PATH, timeout=0.2).__aenter__()
         await in_thread(lock.release)
 
@@ -181,7 +181,7 @@ async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
             tasks.start_soon(we_read)
             await standing(client, 4)
             async with world.connect() as other:
-                with pytest.raises(LockTimeout, match="held by"):
+                with pytest.raises(WaitTimeout, match="held by"):
                     await other.lock(PATH, shared=True, timeout=0).acquire()
             log.append("we leave")
         await in_thread(kazoos_reader.release)
@@ -210,7 +210,7 @@ async def test_semaphore_limits_the_number_of_holders(world: ClientWorld) -> Non
             async with client.lock(PATH, permits=2, name="two") as permit:
                 await client.transaction(permit.fence(), Create("/fenced"))
                 assert [each.name for each in await semaphore.holders()] == ["one", "two"]
-                with pytest.raises(LockTimeout):
+                with pytest.raises(WaitTimeout):
                     await semaphore.__aenter__()
             async with semaphore:
                 pass
@@ -237,7 +237,7 @@ async def test_semaphore_works_with_kazoo(world: ClientWorld) -> None:
         await in_thread(first.acquire)
         async with client.lock(PATH, permits=2, name="we") as permit:
             assert sorted(await anyio.to_thread.run_sync(first.lease_holders)) == ["first", "we"]
-            with pytest.raises(LockTimeout):
+            with pytest.raises(WaitTimeout):
                 await client.lock(PATH, permits=2, timeout=0).__aenter__()
             tasks.start_soon(kazoo_waits)
             await client.ensure_path(queue)
@@ -264,7 +264,7 @@ async def test_kazoo_and_we_refuse_a_different_number_of_permits(world: ClientWo
                 await in_thread(kazoo.Semaphore("/ours", max_leases=3).acquire)
 
         await in_thread(kazoo.Semaphore("/theirs", max_leases=3).acquire)
-        with pytest.raises(PermitsDiffer, match="has 3 permits, not 2"):
+        with pytest.raises(ValueError, match="has 3 permits, not 2"):
             await client.lock("/theirs", permits=2).__aenter__()
 
 

@@ -13,7 +13,7 @@ import trio
 import coord
 from coord.core.replica import cluster_time
 from coord.testing.sim.timing.clock import MachineClock
-from coord_client import Client, ConnectionLost, LockLost, MarshallingError, SessionExpired
+from coord_client import Client, ConnectionLost, InvalidRecord, LockLost, SessionExpired
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
@@ -225,7 +225,7 @@ async def test_foreign_data_and_invalid_intervals_are_refused() -> None:
                 await gets_run(client, interval)
         for data in (b"\xff", b"7", b'{"period_start_ms": "7"}', b"[" * 100_000):
             await client.put(PATH, data, make_parents=True)
-            with pytest.raises(MarshallingError, match="its own path"):
+            with pytest.raises(InvalidRecord, match="its own path"):
                 await gets_run(client)
             assert (await client.get(PATH)).data == data
 

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 import coord
-from coord_client import BadArguments, Create, LockTimeout
+from coord_client import BadArguments, Create, WaitTimeout
 from coord_client.sync import Client, connect
 from tests.backup.zookeeper_import.keeper import client_of as kazoo_of
 from tests.backup.zookeeper_import.keeper import zookeeper
@@ -74,7 +74,7 @@ def test_lock_has_one_holder_and_passes_on(old_coord: str, kind: str) -> None:
     with connect(f"{old_coord}/{kind}") as first, connect(f"{old_coord}/{kind}") as second:
         with LOCKS[kind](first, PATIENT):
             for _ in range(3):
-                with pytest.raises(LockTimeout):
+                with pytest.raises(WaitTimeout):
                     LOCKS[kind](second, BRIEF).acquire()
         with LOCKS[kind](second, PATIENT) as held:
             held.check()
@@ -85,7 +85,7 @@ def test_kazoo_and_our_lock_exclude_each_other(old_coord: str) -> None:
         for _ in range(2):
             with client.lock("/lock"):
                 assert not kazoo.Lock("/lock").acquire(blocking=False)
-            with kazoo.Lock("/lock"), pytest.raises(LockTimeout):
+            with kazoo.Lock("/lock"), pytest.raises(WaitTimeout):
                 client.lock("/lock", timeout=BRIEF).acquire()
 
 
@@ -106,7 +106,7 @@ def test_curator_and_our_lock_exclude_each_other(old_coord: str) -> None:
                     tasks.start_soon(curator_waits, held.znode)
                     await standing(client, 2)
                     await anyio.sleep(BRIEF)  # time for Curator to take the lock wrongly
-                with pytest.raises(LockTimeout):
+                with pytest.raises(WaitTimeout):
                     await client.lock("/lock", layout="curator", timeout=BRIEF).acquire()
                 await curator.release()
 
@@ -130,7 +130,7 @@ async def test_lock_waits_for_imported_holder_with_negative_number() -> None:
         for number in (-(2**31), -5):
             await client.create(f"/{number}/lock-{number:010d}", make_parents=True)
 
-            with pytest.raises(LockTimeout):
+            with pytest.raises(WaitTimeout):
                 await client.lock(f"/{number}", layout="curator", timeout=1).acquire()
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from coord_client import Client
 from coord_client.recipes.lock import LockLayout
-from coord_protocol.errors import LockTimeout
+from coord_protocol.errors import WaitTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
@@ -82,9 +82,9 @@ async def test_writer_waits_for_all_readers() -> None:
         async with first:
             async with second:
                 writer = client.lock(PATH, timeout=2.0)
-                with pytest.raises(LockTimeout):
+                with pytest.raises(WaitTimeout):
                     await writer.__aenter__()
-            with pytest.raises(LockTimeout):
+            with pytest.raises(WaitTimeout):
                 await writer.__aenter__()
         async with writer:
             pass

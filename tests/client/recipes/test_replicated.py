@@ -13,7 +13,6 @@ from trio.testing import MockClock
 
 from coord_client import (
     Check,
-    ConnectTimeout,
     Draft,
     ExtensionUnavailable,
     InvalidRecord,
@@ -332,7 +331,7 @@ async def test_error_says_that_an_update_was_committed_if_no_server_is_left_to_s
     async with open_bank(ann=0) as (server, _, accounts):
         server.on_request = fail_at_the_read
 
-        with pytest.raises(ConnectTimeout, match="the update was committed") as raised:
+        with pytest.raises(OperationTimeout, match="the update was committed") as raised:
             await accounts.update(transfer("ann", "bob"))
         assert not raised.value.definite
 

@@ -13,9 +13,9 @@ from coord_client import (
     ConnectionLost,
     Held,
     Leadership,
-    LockTimeout,
     NoAuth,
     SessionState,
+    WaitTimeout,
     connect,
 )
 from coord_client._connecting import open_client
@@ -114,7 +114,7 @@ async def test_run_raises_other_errors_after_the_release() -> None:
         with pytest.raises(KeyError):
             await client.lock(PATH).run(fail)
         async with other.lock(PATH, timeout=0):
-            with pytest.raises(LockTimeout):
+            with pytest.raises(WaitTimeout):
                 await client.lock(PATH, timeout=1).run(fail)
         server.set_acl(PATH, READ_ACL_UNSAFE)
         with pytest.raises(NoAuth):

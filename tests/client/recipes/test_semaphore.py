@@ -7,8 +7,7 @@ import pytest
 
 from coord_client import Client, Delete
 from coord_protocol.errors import (
-    LockTimeout,
-    PermitsDiffer,
+    WaitTimeout,
 )
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
@@ -51,7 +50,7 @@ async def test_new_client_does_not_overtake_waiting_one() -> None:
             tasks.start_soon(hold, b, "b", log)
             await anyio.sleep(0.5)
             server.cut_off.add("b")
-        with pytest.raises(LockTimeout):
+        with pytest.raises(WaitTimeout):
             await a.lock(PATH, permits=2, timeout=0).__aenter__()
         server.heal()
 
@@ -103,7 +102,7 @@ async def test_different_number_of_permits_is_refused() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         async with client.lock(PATH, permits=3):
-            with pytest.raises(PermitsDiffer, match="has 3 permits, not 4"):
+            with pytest.raises(ValueError, match="has 3 permits, not 4"):
                 await client.lock(PATH, permits=4).__aenter__()
         assert server.children(PATH) == server.children(QUEUE) == []
 
@@ -169,7 +168,7 @@ async def test_layout_of_a_semaphore_refuses_a_change_from_one_permit_and_back()
     async with client_of(server) as client, client_of(server) as other:
         for path, old, new in (("/more", 1, 3), ("/fewer", 3, 1)):
             async with client.lock(path, permits=old, layout="kazoo-semaphore"):
-                with pytest.raises(PermitsDiffer, match=f"has {old} permits, not {new}"):
+                with pytest.raises(ValueError, match=f"has {old} permits, not {new}"):
                     await other.lock(path, permits=new, layout="kazoo-semaphore").acquire()
 
 

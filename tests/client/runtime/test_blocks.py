@@ -8,7 +8,7 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import ClientClosed, LockLost, WaitTimeout
+from coord_client import ClientClosed, LockLost, OperationTimeout
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
@@ -179,7 +179,7 @@ async def test_queue_keeps_its_timeout_when_the_server_falls_silent() -> None:
         for timeout in (0, 2):
             server.on_request = fall_silent
             started = anyio.current_time()
-            with pytest.raises(WaitTimeout):
+            with pytest.raises(OperationTimeout):
                 await queue.take(timeout=timeout).__aenter__()
 
             assert anyio.current_time() - started < timeout + REPLY_TIMEOUT + 0.5

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
-from itertools import count
+from itertools import count, product
 from typing import Any, NamedTuple
 
 import anyio
@@ -25,7 +25,7 @@ from tests.client.records import Total, add
 from tests.client.ways import ClientWorld, in_every_way
 
 SHORT = 0.05  # seconds
-CLEAN_UP = 1.0  # seconds by which a call may exceed its timeout, to finish or undo its writes
+CLEAN_UP = 1.1  # seconds by which a call may exceed its timeout, for a last answer and to undo its writes
 
 
 async def enter(scope: AbstractAsyncContextManager[object], server: InlineServer) -> bool:
@@ -179,6 +179,98 @@ async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None
         async with client.election("/election"):
             for stream in streams:
                 assert await stream.next(10)
+
+
+Wait = Callable[[float], Awaitable[object]]
+
+
+async def new_waits(client: Client, other: Client, stack: AsyncExitStack) -> dict[str, Wait]:
+    """Return calls of `client` that wait for `other`, or for a change that never comes."""
+    open_ = stack.enter_async_context
+    own = client.lock("/own")
+    await own.acquire()
+    for taken in other.lock("/lock"), other.lock("/permits", permits=2), other.lock("/permits", permits=2):
+        await taken.acquire()
+    await other.election("/election").acquire()
+    async with other.once_per("/job", 60):
+        pass
+    _, watch = await client.exists_and_watch("/never")
+    changes = await open_(client.watch("/never", after="now"))
+    leaders = await open_(client.election("/election").watch_leader())
+    totals = await open_(client.replicated("/totals", Total))
+    keys = await open_(totals.changes())
+    values = await open_((await open_(client.config("/never", default=b""))).changes())
+    for stream in leaders, keys, values:
+        await stream.next(1)
+    return {
+        "lock": lambda timeout: client.lock("/lock").acquire(timeout=timeout),
+        "shared lock": lambda timeout: client.lock("/lock", shared=True).acquire(timeout=timeout),
+        "permit": lambda timeout: client.lock("/permits", permits=2).acquire(timeout=timeout),
+        "lock of another task": lambda timeout: own.acquire(timeout=timeout),
+        "election": lambda timeout: client.election("/election").acquire(timeout=timeout),
+        "once_per": lambda timeout: client.once_per("/job", 60, wait=True, timeout=timeout).__aenter__(),
+        "take": lambda timeout: client.queue("/jobs").take(timeout=timeout).__aenter__(),
+        "one-shot watch": watch.wait,
+        "watch": changes.next,
+        "leaders": leaders.next,
+        "condition": lambda timeout: totals.wait(lambda _: False, timeout=timeout),
+        "keys": keys.next,
+        "configuration": values.next,
+    }
+
+
+@on_both_backends
+async def test_wait_timeout_means_that_a_server_has_answered() -> None:
+    """The server is healthy, or it becomes silent or unreachable: before the calls, or while they wait."""
+    for outage, begins_at, timeout in (
+        *((None, 0, timeout) for timeout in (0, 2)),
+        *product(("silent", "unreachable"), [0], (0, 2)),
+        *product(("silent", "unreachable"), [1], [2]),
+    ):
+        errors = await errors_of_waits(outage, begins_at, timeout)
+
+        assert errors == dict.fromkeys(errors, OperationTimeout if outage else WaitTimeout), (outage, begins_at)
+        assert len(errors) == 13
+
+
+async def errors_of_waits(outage: str | None, begins_at: float, timeout: float) -> dict[str, type]:
+    server = InlineServer()
+    errors: dict[str, type] = {}
+
+    async def note(name: str, wait: Wait) -> None:
+        began = anyio.current_time()
+        with pytest.raises(TimeoutError) as raised:
+            await wait(timeout)
+        errors[name] = raised.type
+        assert anyio.current_time() - began <= max(timeout, REPLY_TIMEOUT) + CLEAN_UP + 0.01, name
+
+    async with client_of(server, timeout=30) as client, client_of(server) as other, AsyncExitStack() as stack:
+        waits = await new_waits(client, other, stack)
+        async with anyio.create_task_group() as tasks:
+            for name, wait in waits.items():
+                tasks.start_soon(note, name, wait)
+            if begins_at:
+                await anyio.sleep(begins_at)
+            server.is_silent = outage is not None
+            if outage == "unreachable":
+                cut(server, client)
+        server.heal()
+    return errors
+
+
+@on_both_backends
+async def test_free_lock_is_acquired_although_the_server_answers_after_the_timeout() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+
+        async def answer_late() -> None:
+            await anyio.sleep(0.5)
+            server.links[0].release()
+
+        server.on_request = Once(Action.HOLD, OpCode.MULTI)
+        tasks.start_soon(answer_late)
+        async with client.lock("/lock", timeout=SHORT):
+            assert anyio.current_time() >= 0.5
 
 
 @on_both_backends

@@ -14,8 +14,9 @@ from coord import Cluster
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.tui.poll import following
 from coord.testing.local.cluster import running
-from coord_client import NotLeader, connect
+from coord_client import connect
 from coord_client.reads import SAME_MEMBER_LIMIT
+from coord_protocol.errors import NotLeader
 from tests.cli.commands import Shell
 from tests.passwords import SUPER_DIGEST
 from tests.requirements import HAPROXY

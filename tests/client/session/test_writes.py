@@ -16,12 +16,12 @@ from coord_protocol.errors import (
     BadVersion,
     ClientClosed,
     ConnectionLost,
-    ConnectTimeout,
     CoordError,
     LockLost,
     NodeExists,
     NoLease,
     NoNode,
+    OperationTimeout,
     SessionExpired,
 )
 from coord_protocol.jute import Record
@@ -215,9 +215,12 @@ async def test_pipelined_writes_keep_their_order_across_reconnects() -> None:
     assert recalls > 10
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
-    ("data", "window"), [(b"", MAX_PENDING_WRITES), (bytes(MAX_PENDING_BYTES // 4), 4)], ids=["number", "bytes"]
+    ("data", "window"),
+    [
+        pytest.param(b"", MAX_PENDING_WRITES, id="number", marks=pytest.mark.ci),
+        pytest.param(bytes(MAX_PENDING_BYTES // 4), 4, id="bytes"),
+    ],
 )
 async def test_writes_beyond_the_window_wait_for_earlier_outcomes(
     data: bytes, window: int, autojump_clock: trio.testing.MockClock
@@ -237,7 +240,7 @@ async def test_writes_beyond_the_window_wait_for_earlier_outcomes(
     appends.assert_in_order(server)
 
 
-@pytest.mark.parametrize("error", [SessionExpired, ConnectTimeout, ClientClosed])
+@pytest.mark.parametrize("error", [SessionExpired, OperationTimeout, ClientClosed])
 async def test_error_of_an_interrupted_write_is_definite_only_if_the_write_was_not_sent(
     error: type[CoordError], autojump_clock: trio.testing.MockClock
 ) -> None:

@@ -23,8 +23,8 @@ from coord_protocol.errors import (
     BadVersion,
     ClientClosed,
     LockLost,
-    LockTimeout,
     NoNode,
+    WaitTimeout,
 )
 from tests.client.opening import open_sync_client
 from tests.waiting import wait_until
@@ -231,7 +231,7 @@ def test_lock_is_not_reentrant_in_threads(client: Client) -> None:
         for take in (lock.__enter__, lock.acquire, client.lock("/lock", timeout=WAIT_TIMEOUT).__enter__):
             with pytest.raises(RuntimeError, match="not re-entrant"):
                 take()
-        with ThreadPoolExecutor(1) as threads, pytest.raises(LockTimeout, match="held by 'one'"):
+        with ThreadPoolExecutor(1) as threads, pytest.raises(WaitTimeout, match="held by 'one'"):
             threads.submit(copy_context().run, lock.acquire, timeout=0).result(WAIT_TIMEOUT)
 
     assert client.get_children("/lock") == []

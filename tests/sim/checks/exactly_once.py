@@ -20,7 +20,7 @@ from coord.testing.sim.hosts import Host
 from coord.testing.sim.violation import Violation
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session
-from coord_protocol.errors import Code, ConnectionLost, ConnectTimeout
+from coord_protocol.errors import Code, ConnectionLost, OperationTimeout
 from coord_protocol.numbering import WriteNumber
 from coord_protocol.queues import ClaimResponse
 from coord_protocol.requests import OpCode, SyncRequest
@@ -118,7 +118,7 @@ class ExactlyOnce:
             try:
                 await write(request, then)
             except ConnectionLost as error:
-                if not isinstance(error, ConnectTimeout) and not session.is_read_only:
+                if not isinstance(error, OperationTimeout) and not session.is_read_only:
                     what = f"{OpCode(request.opcode).name} of session {session.session_id} raises {error!r}"
                     host.scheduler.fail(Violation(KNOWN, what))
                 raise

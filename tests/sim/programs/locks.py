@@ -14,7 +14,7 @@ from coord_client import Partition
 from coord_client.recipes.holding import Held
 from coord_client.sync._facade import to_facade
 from coord_client.sync._portal import Portal
-from coord_protocol.errors import LockError, NodeExists, NoLease
+from coord_protocol.errors import LockLost, NoCandidate, NodeExists, NoLease
 from tests.sim.checks.exclusivity import Belief, Claim
 from tests.sim.programs.program import EXPECTED, Program, Znodes, children_of
 from tests.sim.programs.threads import LockStepLoop
@@ -87,7 +87,7 @@ async def election(program: Program) -> None:
             await _hold(program, leadership)
             others = [one.name for one in await candidacy.candidates() if one.name != program.name]
             if others and program.world.rng.random() < 0.5:
-                with suppress(LockError):  # the candidate has left
+                with suppress(NoCandidate, LockLost):  # the candidate has left
                     await leadership.hand_over(others[-1])
             leadership.resign()
 

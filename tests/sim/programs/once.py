@@ -19,7 +19,7 @@ import trio
 
 from coord.testing.sim.violation import Violation
 from coord_client import Create, Item, Queue
-from coord_protocol.errors import CoordError, LockLost, LockTimeout
+from coord_protocol.errors import CoordError, LockLost, WaitTimeout
 from coord_protocol.paths import parent_of
 from coord_protocol.queues import CLAIM_PREFIX
 from coord_protocol.records import EventType
@@ -135,7 +135,7 @@ async def jobs(program: Program) -> None:
                     await item.requeue()
                     program.world.cluster.trace.mark("dead letter requeued")
                 elif source is queue and sample < 0.25:
-                    raise LockTimeout("the work has failed")
+                    raise WaitTimeout("the work has failed")
                 else:
                     with program.counted("job consumed"):
                         await item.consume(Create("/data/jobs/", item.value, sequence=True))

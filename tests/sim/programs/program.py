@@ -15,10 +15,10 @@ from coord_protocol.errors import (
     ConnectionLost,
     LeaseLost,
     LockLost,
-    LockTimeout,
     NotReadOnly,
     OperationTimeout,
     SessionExpired,
+    WaitTimeout,
 )
 from tests.sim.checks.exclusivity import belief_in
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-EXPECTED: Final = (ConnectionLost, SessionExpired, LockLost, LeaseLost, LockTimeout, NotReadOnly)
+EXPECTED: Final = (ConnectionLost, SessionExpired, LockLost, LeaseLost, WaitTimeout, NotReadOnly)
 """Errors that faults explain. Any other one ends the run."""
 
 CANCELLED_SHARE: Final = 0.15

@@ -151,8 +151,8 @@ class Contest(Protocol):
     def new_contender(self, name: str) -> OwnZnode:
         """Return the znode of a new holder, which is not created yet."""
 
-    async def wait_for_turn(self, node: OwnZnode, /, *, may_wait: bool) -> bool:
-        """Wait until `node` holds the grant. Without `may_wait`, return False at once if the grant is not free."""
+    async def wait_for_turn(self, node: OwnZnode, /, *, until: float) -> bool:
+        """Wait until `node` holds the grant. Return False if the server shows no free grant at the time `until`."""
 
     async def first(self) -> Contender | None:
         """Return a holder, or None if the grant is free."""

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
+from math import inf
 
 import anyio
 
@@ -25,7 +26,7 @@ from coord_client._session.watches import Watch, WatchEvent
 from coord_client.recipes._common.ranges import Range, read_range
 from coord_client.recipes._common.recovery import clean_up
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import ApiError, ConnectionLost, CoordError, NoNode, RequestTimeout
+from coord_protocol.errors import ApiError, ConnectionLost, CoordError, NoNode
 from coord_protocol.paths import join
 from coord_protocol.records import EventType
 from coord_protocol.requests import GetDataRequest, GetDataResponse, OpCode
@@ -79,7 +80,7 @@ class OwnZnode:
     async def create(self, *also: Op, then: Sequence[Request] = ()) -> None:
         """Create the absent znode and its missing parents, in one transaction with `also`. It is not watched yet.
 
-        `then`: see `commit_below`. Raises `SessionExpired`, `ConnectTimeout`, and the errors of `also`.
+        `then`: see `commit_below`. Raises `SessionExpired`, `OperationTimeout`, and the errors of `also`.
         """
         session = self._client.session
         create = Create(self.prefix_path, self.holder.encode(), ephemeral=True, sequence=self._is_sequential)
@@ -90,7 +91,7 @@ class OwnZnode:
             self.presence, self.session_id = Presence.REQUESTED, session.session_id
             try:
                 results, zxid = await commit_below(self._client, self._parent, [create, *also], then=then)
-            except (ConnectionLost, RequestTimeout) as error:
+            except ConnectionLost as error:
                 if error.definite or session.has_extensions:
                     raise
                 await self._find()
@@ -197,9 +198,12 @@ class OwnZnode:
         if self.disturbance is not None:
             callback(self.disturbance)
 
-    async def wait_for(self, watch: Watch) -> WatchEvent | None:
-        """Wait for `watch`, which concerns another znode. Return None if our own znode has changed by then."""
-        scope = anyio.CancelScope()
+    async def wait_for(self, watch: Watch, until: float = inf) -> WatchEvent | None:
+        """Wait for `watch`, which concerns another znode.
+
+        Return None at the time `until`, or if our own znode has changed.
+        """
+        scope = anyio.CancelScope(deadline=until)
 
         def stop_waiting(_: str) -> None:
             scope.cancel()

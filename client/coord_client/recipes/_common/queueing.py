@@ -29,7 +29,10 @@ lock by changing the holder's znode, which ends our lock at once.
 import re
 import uuid
 from contextlib import suppress
+from math import inf
 from typing import Final, Literal, NamedTuple
+
+import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent
@@ -127,16 +130,16 @@ class ContenderQueue:
         prefix = self._rules.new_prefix(self._mark + self._client.session.unique_name()[len(self._mark) :])
         return OwnZnode(self._client, Parent(self.path), prefix, name, sequential=True)
 
-    async def wait_for_turn(self, place: OwnZnode, *, may_wait: bool = True) -> bool:
-        """Wait until we hold the lock. Without `may_wait`, return False at once if the lock is not free."""
+    async def wait_for_turn(self, place: OwnZnode, *, until: float = inf) -> bool:
+        """Wait until we hold the lock. Return False if a read at the time `until` or later shows another holder."""
         ahead = await self.join(place) if place.presence is Presence.ABSENT else None
         if ahead == []:
             return await place.watch_soon()
         while ahead != []:
             if ahead is None:
                 ahead = await self._read_ahead(place)
-            elif may_wait:
-                ahead = await self._wait_behind(place, ahead)
+            elif anyio.current_time() < until:
+                ahead = await self._wait_behind(place, ahead, until)
             else:
                 return False
         return True
@@ -168,8 +171,8 @@ class ContenderQueue:
             return None
         return self._ahead_of(place, queue)
 
-    async def _wait_behind(self, place: OwnZnode, ahead: list[str]) -> Ahead:
-        """Wait until the znodes `ahead` change."""
+    async def _wait_behind(self, place: OwnZnode, ahead: list[str], until: float) -> Ahead:
+        """Wait until the znodes `ahead` change, or until the time `until`."""
         session = self._client.session
         if place.session_id != session.session_id or not await place.watch():
             return None
@@ -179,7 +182,7 @@ class ContenderQueue:
         connections = session.connections
         with suppress(NoNode):
             _, watch = await self._client.get_and_watch(awaited)
-            event = await place.wait_for(watch)
+            event = await place.wait_for(watch, until)
             is_next = is_next and event is not None and event.type is EventType.DELETED
         # After a reconnect, the events do not have the order of their changes, so our own event may be under way.
         return [] if is_next and place.disturbance is None and session.connections == connections else None

@@ -13,13 +13,13 @@ import anyio.lowlevel
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, commit, fencing
-from coord_client._runtime.blocks import SHORTEST_CLEAN_UP, current_blocks, ended_block, guarded
+from coord_client._runtime.blocks import current_blocks, ended_block, guarded
 from coord_client._runtime.event_loop import is_cancelled_by_asyncio
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY, retry_forever
 from coord_client._runtime.supervision import Runner, is_own_cancellation, require_async, takes_work
-from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
+from coord_client._runtime.timeouts import asking
 from coord_client.recipes._codec import Codec
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.recovery import clean_up
@@ -150,14 +150,14 @@ class Queue(Generic[V]):
     async def take(self, *, timeout: float | None = None) -> AsyncIterator[Item[V]]:
         """`async with queue.take() as item: …`: take the first item that is free and due.
 
-        Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
-        call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
-        `LockLost` if we no longer hold the item. An item that this client may not read raises `NoAuth`, and counts as
-        a failed attempt.
+        Raises `WaitTimeout` if no item was free for `timeout` seconds, and `OperationTimeout` if no server answers
+        then. We hold nothing after these errors. With a `timeout` of 0, the call waits for no item; it may raise
+        `ConnectionLost`. On exit, raises `LockLost` if we no longer hold the item. An item that this client may not
+        read raises `NoAuth`, and counts as a failed attempt.
 
         A planned stop of the client, or of a grant around the call, waits for the body. Later calls get no item.
 
-        If the call is just taking an item when its timeout ends, it waits up to one more second for the server.
+        After its timeout, the call waits up to one more second for the server's last answer.
         """
         claim = await self._next_claim(timeout)
         session, grant = self._client.session, ItemGrant(self._client, claim)
@@ -218,17 +218,14 @@ class Queue(Generic[V]):
 
     async def _next_claim(self, timeout: float | None) -> ItemClaim:
         """Claim an item that this client can read, and that has an attempt left. Raises `WaitTimeout` and `NoAuth`."""
-        now, seconds = anyio.current_time(), seconds_of(timeout)
-        end_of_wait = now + seconds
-        end_of_reply = end_of_wait + (REPLY_TIMEOUT - SHORTEST_CLEAN_UP if timeout else 0)
-        find = partial(retry_forever, partial(self._claim_after_pause, end_of_wait))
-        with anyio.CancelScope(deadline=end_of_reply), self._client.session.stop.waiting_for_work():
+        with asking(timeout, self.path) as until, self._client.session.stop.waiting_for_work():
+            find = partial(retry_forever, partial(self._claim_after_pause, until))
             while claim := await (self._claim_now() if timeout == 0 else find()):
                 if not self._client.session.stop.admits_job(current_blocks()):
                     claim.watch.cancel()
                     await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.UNDO)))
                     with self._client.session.states.until_closed():
-                        await anyio.sleep_until(now if timeout == 0 else end_of_wait)
+                        await anyio.sleep_until(until)
                     break
                 if self._policy.is_exhausted_by(claim.attempt - 1):
                     claim.watch.cancel()
@@ -239,6 +236,8 @@ class Queue(Generic[V]):
                     raise error
                 else:
                     return claim
+            if timeout != 0:
+                await self._client.session.require_answer(self.path)
         raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
 
     async def _claim_now(self) -> ItemClaim | None:

@@ -18,7 +18,7 @@ from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client._runtime.streams import Stream
-from coord_client._runtime.timeouts import within
+from coord_client._runtime.timeouts import RequireAnswer, within
 from coord_client._session.session_state import SessionState
 from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.background import running
@@ -131,7 +131,8 @@ class Replicated(Generic[V]):
 
         Each snapshot has all writes that were committed before this call. The call continues through lost connections.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live then.
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live or no server
+        answers then.
         """
         async with self.changes() as changes:
             is_synced = False
@@ -144,6 +145,7 @@ class Replicated(Generic[V]):
                     if timeout == 0:
                         scope.cancel()
         if scope.cancelled_caught and is_synced and self.is_live:
+            await self._client.session.require_answer(self.path)
             raise WaitTimeout(f"{self.path}: the condition has not become true in {timeout:g} s")
         if scope.cancelled_caught:
             raise OperationTimeout(f"{self.path}: no server has sent the records in {timeout:g} s", definite=True)
@@ -157,7 +159,7 @@ class Replicated(Generic[V]):
         The first step yields all keys. Each further step waits for changes, and yields the keys that were written or
         deleted since the previous step. So a slow reader skips moments, and misses no key.
         """
-        stream = _KeyChanges(set(self._records()))
+        stream = _KeyChanges(set(self._records()), self._client.session.require_answer)
         if self._client.session.is_closed:
             stream.close()
         self._streams.append(stream)
@@ -180,8 +182,8 @@ class Replicated(Generic[V]):
         Raises `InvalidRecord` for a value that would not be read again as an equal value. Raises `RequestTooLarge` if
         the changed records and all keys that were read exceed one request, which is 1 MiB by default.
 
-        The call continues through lost connections. It raises `ConnectTimeout` after the client's `retry_timeout`
-        without a server, and `OperationTimeout` after `timeout` seconds. An update takes effect once or not at all
+        The call continues through lost connections. It raises `OperationTimeout` after `timeout` seconds, or after
+        the client's `retry_timeout` without a server. An update takes effect once or not at all
         after a cancellation, and after an error that is not `definite`.
         """
         self._records()
@@ -298,8 +300,8 @@ async def replicated(
 class _KeyChanges(Mailbox[Keys]):
     """The keys that have changed since the previous step of one reader. Its one item grows, so it never overflows."""
 
-    def __init__(self, keys: Keys) -> None:
-        super().__init__(1)
+    def __init__(self, keys: Keys, require_answer: RequireAnswer) -> None:
+        super().__init__(1, require_answer)
         self.put(keys)
 
     def add(self, keys: Keys) -> None:

@@ -13,7 +13,7 @@ import trio
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.servers.doctor.servers import check_servers, probe_cluster
 from coord.testing.local.cluster import running
-from coord_client import ACL, AuthFailed, NoAuth, OperationTimeout, SessionRequiresSasl, connect
+from coord_client import ACL, AuthFailed, NoAuth, OperationTimeout, connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.server.security.logins.programs import Server, coord_server, java_logins, sasl_users_of, zookeeper_server
@@ -86,9 +86,9 @@ async def test_superuser_passes_acls(server: Server) -> None:
     ("auth", "name", "error"),
     [
         ([("sasl", "ann:wrong")], None, AuthFailed),
-        ([("digest", "ann:pä:ss")], None, SessionRequiresSasl),
-        ([], None, SessionRequiresSasl),
-        ([], "named", SessionRequiresSasl),
+        ([("digest", "ann:pä:ss")], None, AuthFailed),
+        ([], None, AuthFailed),
+        ([], "named", AuthFailed),
     ],
 )
 async def test_sdk_without_a_valid_login_is_refused(
