@@ -10,18 +10,29 @@
 
     anyio.run(main)
 
+Each recipe is a method of the client:
+
+    client.lock(path)                 exclude other processes; also for readers, and as a semaphore
+    client.election(path)             elect a leader
+    client.once_per(path, seconds)    run a periodic job on one worker
+    client.queue(path, Type)          distribute jobs
+    client.partitions(path, ids)      share partitions among workers
+    client.replicated(path, Type)     share state, and find other processes
+    client.config(path, Type)         follow a configuration
+    client.counter(path)              count
+    client.lease(ttl)                 keep znodes for a time
+
 This package exports `connect`, `stop_on_signals`, `Client`, and the types of their arguments and results. The other
 public modules are:
 
-    recipes   locks, elections, queues, caches and more
     sync      the same API for threads
     fencing   fencing tokens for files, databases and HTTP services
     crdt      counters, registers and sets that work without a quorum
     reads     reads with a chosen consistency
     renewal   certificates and passwords that change while a client runs
 
-The public names are those in `__all__` of these modules. Other names, the package `coord_protocol`, and modules whose
-names begin with an underscore are internal, and may change in any release.
+The public names are those in `__all__` of these modules. Other names, the packages `coord_client.recipes` and
+`coord_protocol`, and modules whose names begin with an underscore are internal, and may change in any release.
 
 A *grant* is something that a client holds until it releases or loses it: a lock, a permit, a leadership or a lease.
 

@@ -58,7 +58,7 @@ async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) ->
             operator = await _find_operator(client.session, stack) if client.session.may_use_operator_socket else None
             if operator is None:
                 raise
-        return await work(Client(operator, OPEN_ACL_UNSAFE))
+        return await work(Client(session=operator, default_acl=OPEN_ACL_UNSAFE))
 
 
 async def _find_operator(refused: Session, stack: AsyncExitStack) -> Session | None:

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, cast
 
 import anyio
 
-from coord_client.sync import recipes
 from coord_client.sync._facade import Facade
 from coord_client.sync._portal import the_portal
 from tests.client.opening import open_sync_client
@@ -59,11 +58,6 @@ class Threads:
         client = View(self, await self.call(lambda: open_sync_client(hosts, **options)))
         async with client:
             yield cast("Client", client)
-
-    @property
-    def recipes(self) -> Any:
-        """Same as `coord_client.recipes`."""
-        return _RecipesView(self)
 
 
 class _Thread:
@@ -179,17 +173,6 @@ class View:
 
     def __repr__(self) -> str:
         return f"{self._facade!r} in threads"
-
-
-class _RecipesView:
-    def __init__(self, threads: Threads) -> None:
-        self._threads = threads
-
-    def __getattr__(self, name: str) -> Any:
-        found = getattr(recipes, name)
-        if isinstance(found, type) and issubclass(found, Facade):
-            return lambda *arguments, **options: _shown(self._threads, _call(found, arguments, options))
-        return found
 
 
 def _shown(threads: Threads, value: Any) -> Any:

@@ -8,12 +8,9 @@ from typing import Any
 
 import pytest
 
-import coord_client.recipes
 from coord_client import Create, connect
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
-
-recipes: Any = coord_client.recipes
 
 CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "data must be bytes, not str: use data.encode()": lambda client: client.put("/a", "text"),

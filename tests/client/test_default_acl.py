@@ -7,7 +7,6 @@ from typing import Any, Final
 import anyio
 import pytest
 
-import coord_client.recipes
 from coord_client import (
     ACL,
     CREATOR_ALL_ACL,
@@ -22,7 +21,7 @@ from coord_client._connecting import open_client
 from coord_protocol.errors import ApiError, NoAuth
 from coord_protocol.paths import join, parent_of
 from tests.client.backends import on_both_backends
-from tests.client.every_recipe import NEED_COORD, READERS, USES, VALUES
+from tests.client.every_recipe import NEED_COORD, RECIPE_METHODS, USES
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 from tests.client.ways import ClientWorld, in_every_way
@@ -52,8 +51,8 @@ async def assert_protected(owner: Client, stranger: Client, top: str) -> None:
             await stranger.create(join(path, "0"), sequence=True)
 
 
-def test_each_recipe_is_in_one_list() -> None:
-    assert {*USES, *READERS, *VALUES} >= set(coord_client.recipes.__all__)
+def test_each_recipe_that_creates_znodes_has_a_use() -> None:
+    assert RECIPE_METHODS - USES.keys() == {"config", "lease"}
 
 
 @pytest.mark.ci
@@ -66,7 +65,7 @@ async def test_clients_without_credentials_cannot_change_recipe_znodes(world: Cl
             if name in NEED_COORD and not world.is_coord:
                 continue
             for client in (owner, friend):
-                async with use(world.recipes, client, f"/{name}/mine"):
+                async with use(client, f"/{name}/mine"):
                     await assert_protected(owner, stranger, f"/{name}")
 
 
@@ -79,7 +78,7 @@ async def test_recipes_of_a_tenant_create_nothing_outside_their_paths_or_with_a_
         acl = server.znodes["/tenant"].acl
         for name, use in USES.items():
             before = set(server.znodes)
-            async with use(coord_client.recipes, tenant, f"/{name}/mine"):
+            async with use(tenant, f"/{name}/mine"):
                 created = {path: znode for path, znode in server.znodes.items() if path not in before}
 
             assert created
@@ -99,15 +98,15 @@ async def entered(scope: AbstractAsyncContextManager[object]) -> None:
 
 
 # Clients without credentials that read, or try to take part.
-LOOKS: Final[dict[str, Callable[[Any, Client], Awaitable[object]]]] = {
-    "ConfigCache": lambda recipes, client: entered(client.config(PATH, default=b"")),
-    "Counter.value": lambda recipes, client: client.counter(PATH).value(),
-    "Election.watch_leader": lambda recipes, client: first_of(client.election(PATH).watch_leader()),
-    "Lock": lambda recipes, client: entered(client.lock(PATH)),
-    "Lock.holders": lambda recipes, client: client.lock(PATH).holders(),
-    "Queue.size": lambda recipes, client: client.queue(parent_of(PATH)).size(),
-    "Replicated": lambda recipes, client: entered(client.replicated(PATH)),
-    "Semaphore.holders": lambda recipes, client: client.lock(PATH, layout="kazoo-semaphore").holders(),
+LOOKS: Final[dict[str, Callable[[Client], Awaitable[object]]]] = {
+    "config": lambda client: entered(client.config(PATH, default=b"")),
+    "Counter.value": lambda client: client.counter(PATH).value(),
+    "Election.watch_leader": lambda client: first_of(client.election(PATH).watch_leader()),
+    "lock": lambda client: entered(client.lock(PATH)),
+    "Lock.holders": lambda client: client.lock(PATH).holders(),
+    "Queue.size": lambda client: client.queue(parent_of(PATH)).size(),
+    "replicated": lambda client: entered(client.replicated(PATH)),
+    "Semaphore.holders": lambda client: client.lock(PATH, layout="kazoo-semaphore").holders(),
 }
 
 
@@ -121,7 +120,7 @@ async def test_read_without_rights_raises_no_auth(world: ClientWorld) -> None:
             if name in NEED_COORD and not world.is_coord:
                 continue
             with pytest.raises(NoAuth):
-                pytest.fail(f"{name} says {await look(world.recipes, stranger)!r}")
+                pytest.fail(f"{name} says {await look(stranger)!r}")
 
 
 @in_every_way

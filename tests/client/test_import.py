@@ -9,7 +9,6 @@ from importlib import import_module
 import pytest
 
 import coord_client.sync
-from coord_client import recipes
 from coord_protocol import errors
 
 
@@ -37,11 +36,6 @@ def test_cattrs_is_loaded_only_for_a_type_that_is_stored_as_json() -> None:
     assert result.stdout == "False\nTrue\n"
 
 
-@pytest.mark.parametrize("name", recipes.__all__)
-def test_every_exported_recipe_can_be_imported(name: str) -> None:
-    assert getattr(recipes, name).__name__ == name
-
-
 def test_each_module_without_an_underscore_lists_its_public_names() -> None:
     """Otherwise its helpers and its imports would look public, in `help()` and in editors."""
     names = [each.name for each in pkgutil.walk_packages(coord_client.__path__, "coord_client.")]
@@ -49,11 +43,6 @@ def test_each_module_without_an_underscore_lists_its_public_names() -> None:
 
     assert [module.__name__ for module in public if not hasattr(module, "__all__")] == []
     assert all(hasattr(module, name) for module in (coord_client, *public) for name in module.__all__)
-
-
-def test_import_of_unknown_recipe_fails() -> None:
-    with pytest.raises(ImportError, match="Mutex"):
-        from coord_client.recipes import Mutex  # type: ignore[attr-defined]  # noqa: F401
 
 
 def test_client_exports_exactly_the_errors_of_the_documented_tree() -> None:

@@ -12,6 +12,7 @@ from tests.client.opening import client_of, open_sync_client
 
 CALLS: Final = {
     "Client": "connect",
+    "ConfigCache": "client.config",
     "Counter": "client.counter",
     "Election": "client.election",
     "Lock": "client.lock",

@@ -68,15 +68,6 @@ class ClientWorld:
             return self._threads.connect(hosts, **options)
         return open_client(hosts, **options)
 
-    @property
-    def recipes(self) -> Any:
-        """Same as `coord_client.recipes`, for the API under test."""
-        if self._threads is not None:
-            return self._threads.recipes
-        import coord_client.recipes
-
-        return coord_client.recipes
-
 
 _WITH_THREADS = pytest.param("threads", "coord", marks=pytest.mark.ci)
 """The API for threads only wraps the asynchronous API. In the default tier, `test_sync.py` tests that."""

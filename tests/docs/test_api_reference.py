@@ -17,8 +17,9 @@ import trio
 
 import coord
 import coord_client
-from coord_client import recipes
+from coord_client import sync
 from coord_protocol import errors
+from tests.client.every_recipe import RECIPE_METHODS
 from tests.docs.reader import ROOT, run
 
 PAGES = ROOT / "coord" / "docs" / "reference"
@@ -108,16 +109,27 @@ def test_default_that_is_no_python_is_shown_as_dots(extension: ModuleType) -> No
     assert shown == "(a: int = 1, b: F = ..., c: T = ..., d: V = ...)"
 
 
+def test_first_page_lists_each_recipe_with_a_call_that_works() -> None:
+    listed = re.findall(r"^\|[^|]*\| \[`client\.(\w+)(\(.*?\))`\]", (PAGES / "python.md").read_text(), re.MULTILINE)
+
+    assert {name for name, _ in listed} >= RECIPE_METHODS
+    for name, arguments in listed:
+        call = ast.parse(name + arguments, mode="eval").body
+        assert isinstance(call, ast.Call)
+        for client in coord_client.Client, sync.Client:
+            keywords = {str(each.arg): each.value for each in call.keywords}
+            inspect.signature(getattr(client, name)).bind(client, *call.args, **keywords)
+
+
 def test_tree_of_errors_has_every_error() -> None:
     assert set(ERRORS) - set(re.findall(r"\w+", errors.__doc__ or "")) == set()
 
 
 def test_each_recipe_has_its_example_on_the_page() -> None:
-    """A recipe is a class that takes a client."""
-    classes = [getattr(recipes, name) for name in recipes.__all__]
-    homes = {kind.__module__ for kind in classes if "client" in inspect.signature(kind).parameters}
+    """The docstring of a recipe's method names the recipe's module."""
+    methods = [getattr(coord_client.Client, name) for name in RECIPE_METHODS - {"lease"}]
 
-    assert {".".join(home.split(".")[:3]) for home in homes} <= set(RECIPES)
+    assert {re.findall(r"`(coord_client\.recipes\.\w+)`", method.__doc__)[0] for method in methods} <= set(RECIPES)
 
 
 @pytest.mark.parametrize("module", RECIPES)
@@ -129,7 +141,6 @@ def test_example_of_recipe_runs(module: str) -> None:
 
     async def main() -> None:
         async with coord.simulated(servers=1, time_limit=300) as world:
-            names = vars(coord_client) | {name: getattr(recipes, name) for name in recipes.__all__}
-            await eval(code, {**names, "__name__": __name__, "client": await world.connect()})
+            await eval(code, {**vars(coord_client), "__name__": __name__, "client": await world.connect()})
 
     trio.run(main)

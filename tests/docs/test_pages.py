@@ -61,7 +61,6 @@ import json
 from importlib.util import find_spec
 import anyio
 from coord_client import *
-from coord_client.recipes import *
 
 async def example(client):
 {body}

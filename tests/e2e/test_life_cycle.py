@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from coord.testing.local.cluster import LocalCluster, running
-from coord_client import Client, Partition, Queue, connect, recipes
+from coord_client import Client, Partition, Queue, connect
 from coord_client.recipes.holding import Lockable
 from coord_protocol.errors import (
     ClusterReset,
@@ -27,7 +27,7 @@ from coord_protocol.errors import (
     WaitTimeout,
 )
 from tests.cli.commands import Shell
-from tests.client.every_recipe import VALUES
+from tests.client.every_recipe import RECIPE_METHODS
 from tests.waiting import POLL_PAUSE, WAIT_TIMEOUT, until
 
 pytestmark = pytest.mark.e2e
@@ -344,15 +344,15 @@ async def once_per(life: Life) -> None:
 
 
 STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
-    "ConfigCache": partial(storing, configuration),
-    "Counter": partial(storing, counter),
-    "Election": partial(holding, Client.election),
-    "Lock": partial(holding, Client.lock),
-    "Partitioner": partitioner,
-    "Queue": queueing,
-    "Reader": partial(holding, lambda client, path: client.lock(path, shared=True)),
-    "Replicated": partial(storing, replicated),
-    "Semaphore": partial(holding, lambda client, path: client.lock(path, layout="kazoo-semaphore")),
+    "config": partial(storing, configuration),
+    "counter": partial(storing, counter),
+    "election": partial(holding, Client.election),
+    "lock": partial(holding, Client.lock),
+    "partitions": partitioner,
+    "queue": queueing,
+    "reader": partial(holding, lambda client, path: client.lock(path, shared=True)),
+    "replicated": partial(storing, replicated),
+    "semaphore": partial(holding, lambda client, path: client.lock(path, layout="kazoo-semaphore")),
     "register": registration,
     "once_per": once_per,
     "unfinished items": unfinished_items,
@@ -362,7 +362,7 @@ STEPS: Final = ("backup", "event", "repair")
 
 
 def test_each_recipe_has_a_story() -> None:
-    assert STORIES.keys() >= set(recipes.__all__) - VALUES
+    assert RECIPE_METHODS - STORIES.keys() == {"lease"}
 
 
 @pytest.mark.ci

@@ -87,7 +87,7 @@ def _python_names() -> Iterator[str]:
     """Yield what the packages export and what the reference lists, with the members of classes."""
     pages = "".join(page.read_text() for page in (SITE / "reference").glob("*.md"))
     names = {name for name in re.findall(r"^ {3}(coord(?!_protocol)[\w.]*)$", pages, re.MULTILINE) if "._" not in name}
-    for package in *PACKAGES, "coord_client.sync.recipes":
+    for package in PACKAGES:
         names |= {f"{package}.{name}" for name in import_module(package).__all__}
     for name in names:
         value = pkgutil.resolve_name(name)

@@ -34,7 +34,7 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.callbacks import call_application
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.logs import log
-from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import TEMPORARY, repeat_until_closed
 from coord_client._runtime.streams import Stream
 from coord_client._session.transport import Transport
@@ -48,8 +48,6 @@ from coord_protocol.records import Stat
 
 if TYPE_CHECKING:
     from cattrs import Converter
-
-__all__ = ["ConfigCache", "ConfigState", "RejectedData"]
 
 T = TypeVar("T")
 
@@ -80,6 +78,7 @@ class ConfigState(NamedTuple, Generic[T]):
     is_live: bool
 
 
+@made_by("client.config(path)")
 class ConfigCache(Generic[T]):
     """A configuration in memory. `Client.config` opens it.
 
@@ -87,7 +86,7 @@ class ConfigCache(Generic[T]):
     client, each use in another thread raises `RuntimeError` too.
     """
 
-    def __init__(self, client: BaseClient, path: str, parse: Callable[[bytes], T], default: T) -> None:
+    def __init__(self, *, client: BaseClient, path: str, parse: Callable[[bytes], T], default: T) -> None:
         self.path = path
         """Path of the znode."""
         self._client = client
@@ -298,7 +297,7 @@ async def config(
     """Open a configuration: see `Client.config`."""
     client.session.require_own_loop()
     client.session.chroot.to_server(path)  # refuses an invalid path, also during an outage
-    cache = ConfigCache(client, path, parse, default)
+    cache = ConfigCache(client=client, path=path, parse=parse, default=default)
     try:
         await cache._start()
         async with running(client, cache._follow):

@@ -59,8 +59,6 @@ from coord_protocol.errors import BadVersion, InvalidRecord, NoNode, WaitTimeout
 from coord_protocol.paths import join, validate_path
 from coord_protocol.printable import printable_time
 
-__all__: list[str] = []  # applications call `Client.once_per`
-
 SHORTEST_INTERVAL: Final = 0.01  # seconds; the cluster's clock counts milliseconds
 LONGEST_INTERVAL: Final = 1e9  # seconds: 31 years
 LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time again; its own clock may be slow

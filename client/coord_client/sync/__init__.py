@@ -21,7 +21,7 @@ one client for its whole life:
         with coordination().lock("/locks/report", timeout=0) as held:
             ...
 
-Recipes: `from coord_client.sync.recipes import …`, or the client's methods.
+Recipes are the client's methods. For annotations, import their classes, such as `Held`, from this package.
 
 Threads cannot be cancelled. When a lock is lost inside its `with`, the async client cancels the body, but a thread that
 computes, or waits for something else, continues. The thread learns of the loss in these ways:

@@ -5,6 +5,7 @@ Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not ed
 from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, Sequence, ValuesView
 from contextlib import AbstractContextManager
 from pathlib import Path
+from types import TracebackType
 from typing import Any, Generic, Literal, NoReturn, Self, overload
 
 from cattrs import Converter
@@ -68,7 +69,6 @@ from coord_client import (
 )
 from coord_client._client import V
 from coord_client._operations.transaction import OpResult
-from coord_client._runtime.timeouts import RequireAnswer
 from coord_client._runtime.validity import ScopeEnded
 from coord_client.crdt import Texts
 from coord_client.reads import Answer, ReadConsistency
@@ -79,10 +79,7 @@ from coord_client.recipes.lock import LockLayout
 from coord_client.recipes.partitioner import Id
 from coord_client.recipes.queue._producer import Producer
 from coord_client.recipes.replicated._mapping import Keys, R
-from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.renewal import Auth, Tls
-from coord_client.sync.recipes import _Lockable
-from coord_protocol.requests import AddWatchMode
 
 __all__ = [
     "ACL",
@@ -413,7 +410,6 @@ class ConfigCache(Generic[T]):
 
     path: str
 
-    def __init__(self, client: _BaseClient, path: str, parse: Callable[[bytes], T], default: T) -> None: ...
     @property
     def value(self) -> T:
         """Latest valid value, or the default."""
@@ -453,7 +449,6 @@ class Counter(Generic[Number]):
     path: str
     default: Number
 
-    def __init__(self, *, client: _BaseClient, path: str, default: int | float, ttl: float | None) -> None: ...
     def value(self) -> Number:
         """Return the number, or the default if the znode does not exist.
 
@@ -487,9 +482,6 @@ class Election(_Lockable[Leadership]):
 
     `with` and `acquire` return when we are the leader."""
 
-    def __init__(
-        self, *, client: _BaseClient, path: str, name: str | None, timeout: float | None, margin: float, layout: Layout
-    ) -> None: ...
     def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""
 
@@ -641,7 +633,6 @@ class Lease:
     name: str
     ttl: float
 
-    def __init__(self, client: _BaseClient, key: LeaseKey, name: str, ttl: float, confirmed_at: float) -> None: ...
     @property
     def deadline(self) -> float:
         """Time until which the lease is known to be alive, on the clock of `anyio.current_time()`.
@@ -726,19 +717,6 @@ class Lock(_Lockable[Held]):
     The lock is not re-entrant, not even for a reader, because a writer may wait between the reader's two requests. A
     reader cannot become a writer. With several permits, each task or thread gets its own permit."""
 
-    def __init__(
-        self,
-        *,
-        client: _BaseClient,
-        path: str,
-        shared: bool,
-        permits: int,
-        name: str | None,
-        timeout: float | None,
-        margin: float,
-        layout: LockLayout,
-        extra_patterns: tuple[str, ...],
-    ) -> None: ...
     def holders(self) -> list[Contender]:
         """Return the holders, the oldest first: one writer, several readers, or the owners of permits.
 
@@ -758,9 +736,6 @@ class Partitioner(Generic[Id]):
     path: str
     name: Any
 
-    def __init__(
-        self, *, client: _BaseClient, path: str, ids: Iterable[Id], name: str | None, margin: float
-    ) -> None: ...
     def run(self, work: Callable[[Partition[Id]], object]) -> NoReturn:
         """Join the group, and call `work` for each partition that this worker gets, until this call is cancelled.
 
@@ -854,7 +829,6 @@ class Replicated(Generic[V]):
 
     path: str
 
-    def __init__(self, *, client: _BaseClient, record_type: RecordType[V]) -> None: ...
     def __getitem__(self, key: str) -> V:
         """Return the record of `key`. Raises `KeyError`."""
 
@@ -955,7 +929,6 @@ class Stream(Generic[T]):
 class Watch:
     """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
 
-    def __init__(self, require_answer: RequireAnswer | None = None) -> None: ...
     def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
@@ -987,7 +960,6 @@ class WatchStream(Stream[WatchEvent]):
 
     path: str
 
-    def __init__(self, path: str, mode: AddWatchMode, size: int) -> None: ...
     def next(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the next event; see `Stream.next`. A `timeout` of 0 does not wait."""
 
@@ -1202,6 +1174,66 @@ class _CrdtSet:
 
     def elements(self) -> frozenset[str]:
         """Return the elements that this server has. The set is empty if its znode does not exist."""
+
+class _Lockable(Generic[T]):
+    """A grant that is held by a `with` block, or from `acquire` to `release`.
+
+    When the grant is lost, its block is cancelled, each later write from the block raises, and the `with` statement
+    raises `LockLost`. `coord_client._runtime.blocks` has the exact rule.
+
+    Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
+    through the same client, with any object, gets `RuntimeError`."""
+
+    path: str
+    name: str
+    timeout: float | None
+    margin: float
+
+    def acquire(self, *, timeout: float | None = None) -> T:
+        """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
+
+        Returns a `Held`. A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
+
+        `timeout`: seconds to wait. None uses the object's timeout, and `math.inf` waits without a limit. With 0, the
+        call waits for no other holder. After the timeout, it waits at most 1 s for the server's last answer.
+
+        Raises `WaitTimeout` if another holder has the grant until the timeout, and `OperationTimeout` if no server
+        answers. After these errors, `SessionExpired` and `ConnectionLost`, our znode is deleted."""
+
+    def release(self, held: T | None = None) -> None:
+        """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
+
+        `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
+        object. Raises `RuntimeError` if there is nothing to release. But with `held`, the call does nothing if
+        the grant was released before, for example by `held.release()` or `resign()`."""
+
+    def run(self, work: Callable[[T], R]) -> R:
+        """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
+
+        `work` runs in a task of its own. It is stopped like a `with` block if the grant is lost. A cancellation of this
+        call is a planned stop (see `Held.should_stop`), and is raised when `work` has ended.
+
+        The call continues through connection loss and session expiry. It also starts again if `work` raises these
+        errors, `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even
+        after it has returned just when the grant was lost.
+
+        Work that uses `should_stop`, and returns None after `resign` or `release`, also starts again.
+
+        Any other error of `work` is raised after the release. Raises `WaitTimeout` and `ClientClosed`."""
+
+    def running(self, work: Callable[[T], object]) -> AbstractContextManager[None]:
+        """`with election.running(work): …`: call `run` with `work` in the background, until `work` returns.
+
+        The scope begins at once, also without a connection. If `work` raises an error, the error is logged, and this
+        client competes again after a pause. The end of the scope is a planned stop: it waits for `work`, and releases
+        the grant."""
+
+    def __enter__(self) -> T:
+        """Acquire the grant for the block. Raises the errors of `acquire`."""
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> bool | None: ...
 
 class _Reads:
     """Reads of one consistency. `Client.reads` returns it."""

@@ -11,7 +11,7 @@
 
 Objects of the API are: instances of classes defined in `coord_client`, except values; context managers and iterators
 that functions of the API return; and tuples or lists of such objects. Each facade class is generated once, from its
-async class, with the same names, docstrings and signatures.
+async class, with the same names, docstrings and signatures. It has no constructor: its objects are results of calls.
 
 A signal handler or a time limit can raise an exception at the start of any function, and after any call of a function
 in C. The methods that take or release a grant are written so that such an exception leaves no grant held.
@@ -31,11 +31,11 @@ from typing import Any, Final, Self
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.blocks import entry_to_leave
 from coord_client._runtime.callbacks import CallbackArgument
-from coord_client._runtime.misuse import mark_used
+from coord_client._runtime.misuse import mark_used, refuse_construction
 from coord_client._runtime.supervision import has_work
 from coord_client.recipes.election import Leadership
 from coord_client.recipes.holding import Held, Lockable
-from coord_client.sync._portal import Call, Portal, current_caller, the_portal
+from coord_client.sync._portal import Call, Portal, current_caller
 from coord_client.sync._scope import Scope
 from coord_client.sync._work import in_thread
 
@@ -49,8 +49,7 @@ class Facade:
     """The async class that this facade class wraps."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        portal = _portal_of(arguments, options)
-        self._bind(portal, portal.call(self._api, *map(_to_async, arguments), **_options_to_async(options)))
+        refuse_construction(self._api)
 
     def __class_getitem__(cls, parameters: object) -> GenericAlias:
         """Allow annotations such as `Partition[int]`."""
@@ -199,8 +198,6 @@ def _make(kind: type) -> type[Facade]:
             members[name] = _releasing(name, member)
         elif callable(member) and (not name.startswith("_") or name in _FORWARDED):
             members[name] = _forwarding(name, member)
-        elif isinstance(member, classmethod | staticmethod):
-            members[name] = staticmethod(_forwarding_static(getattr(kind, name)))
     return type(kind.__name__, bases, members)
 
 
@@ -263,15 +260,6 @@ def _forwarding_read(name: str) -> Callable[[Facade], Any]:
         return to_facade(self._portal.call(getattr, self._target, name), self._portal)
 
     return read
-
-
-def _forwarding_static(function: Callable[..., Any]) -> Callable[..., Any]:
-    @_looks_like(function)
-    def forward(*arguments: Any, **options: Any) -> Any:
-        portal = _portal_of(arguments, options)
-        return to_facade(portal.call(function, *map(_to_async, arguments), **_options_to_async(options)), portal)
-
-    return forward
 
 
 def _looks_like(function: Callable[..., Any]) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -350,16 +338,9 @@ def _options_to_async(options: dict[str, Any]) -> dict[str, Any]:
     return {name: _to_async(given) for name, given in options.items()}
 
 
-def _portal_of(arguments: tuple[Any, ...], options: dict[str, Any]) -> Portal:
-    for given in (*arguments, *options.values()):
-        if isinstance(given, Facade):
-            return given._portal
-    return the_portal()
-
-
-def unwrapped(*given: Any) -> tuple[Portal, list[Any]]:
+def unwrapped(first: Any, *others: Any) -> tuple[Portal, list[Any]]:
     """Return the portal of some facades, and the objects that they wrap."""
-    return _portal_of(given, {}), list(map(_to_async, given))
+    return first._portal, [each._target for each in (first, *others)]
 
 
 def mirrored(exported: Any) -> Any:

@@ -4,7 +4,7 @@ from typing import Final
 
 from coord_protocol.jute import Record
 
-PACKAGES: Final = ("coord", "coord.admin", "coord_client", "coord_client.recipes", "coord_client.sync")
+PACKAGES: Final = ("coord", "coord.admin", "coord_client", "coord_client.sync")
 
 FIXTURES: Final = "coord.testing.local.pytest_plugin"
 

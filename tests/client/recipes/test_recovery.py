@@ -5,7 +5,6 @@ from contextlib import suppress
 import anyio
 import pytest
 
-from coord_client import recipes
 from coord_protocol.errors import WaitTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
@@ -15,7 +14,7 @@ from tests.client.lost_answers import AtWrite, at_every_write
 from tests.client.opening import client_of
 from tests.client.records import registered
 
-SCOPES = ("Election", "Lock", "Reader", "Semaphore", "register")
+SCOPES = ("election", "lock", "reader", "semaphore", "register")
 
 
 def fail_at(server: InlineServer, fatal: OpCode, action: Action) -> None:
@@ -105,7 +104,7 @@ async def test_recipes_leave_nothing_wherever_they_are_cancelled() -> None:
             server.on_request = AtWrite(Action.HOLD, position)
             async with client_of(server) as client:
                 with anyio.move_on_after(1):
-                    async with USES[name](recipes, client, "/a/b"):
+                    async with USES[name](client, "/a/b"):
                         await anyio.sleep_forever()
                 server.links[0].release()
                 await anyio.sleep(10)

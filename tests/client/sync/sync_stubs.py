@@ -1,15 +1,15 @@
-"""Generate the stubs of `coord_client.sync`, from which type checkers and editors read its signatures.
+"""Generate the stub of `coord_client.sync`, from which type checkers and editors read its signatures.
 
     uv run --group ci python -m tests.client.sync.sync_stubs
 
 The synchronous classes are created at run time (`coord_client.sync._facade`), where type checkers cannot see them. So
 this module applies the same rule to the declarations of the async classes: `def` for `async def`, `Iterator` for
-`AsyncIterator`, and so on. The stubs contain declarations only; there is no second implementation. `test_sync_stubs`
-fails if the stubs are out of date.
+`AsyncIterator`, and so on. The stub contains declarations only; there is no second implementation. `test_sync_stubs`
+fails if the stub is out of date.
 
-A stub declares the classes that `coord_client` and `coord_client.recipes` export and, with a leading underscore, the
-classes that their functions return. The type of an attribute is its annotation, or the type of the argument or literal
-assigned to it in `__init__`; otherwise `Any`.
+The stub declares the classes that `coord_client` exports and, with a leading underscore, the classes that their
+functions return. The type of an attribute is its annotation, or the type of the argument or literal assigned to it in
+`__init__`; otherwise `Any`.
 """
 
 import ast
@@ -23,11 +23,9 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import coord_client
-from coord_client import recipes
 from coord_client.sync import _facade
 
-DIRECTORY: Final = Path(inspect.getfile(_facade)).parent
-TARGETS: Final = {"coord_client.sync": "__init__.pyi", "coord_client.sync.recipes": "recipes.pyi"}
+PATH: Final = Path(inspect.getfile(_facade)).with_name("__init__.pyi")
 HEAD: Final = '"""{}\n\nWritten by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""\n'
 
 _RENAMED: Final = {
@@ -42,7 +40,6 @@ _DUNDERS: Final = {
     "__aiter__": "__iter__",
     "__anext__": "__next__",
     "__exit__": "__exit__",
-    "__init__": "__init__",
     **{name: name for name in _facade._FORWARDED},
 }
 
@@ -75,16 +72,16 @@ source_of = cache(Source)
 
 
 class Stub:
-    """One stub file under construction."""
+    """The stub file under construction."""
 
-    def __init__(self, target: str, stubs: "Stubs") -> None:
-        self.target = target
-        self._stubs = stubs
+    def __init__(self) -> None:
         self.foreign: set[str] = set()
         """Classes of the API that are referenced but have no stub, because no function returns them."""
         self._imports: dict[str, str] = {}
         self._values: dict[str, object] = {}
         self._bodies: list[str] = []
+        self._names: dict[type, str] = {}
+        self._to_write: list[type] = []
 
     def import_value(self, name: str, module: str, original: str | None) -> str:
         """Import a name into the stub. Return its local name, which differs if two modules use the same name."""
@@ -98,31 +95,58 @@ class Stub:
         self._imports.setdefault(name, line)
         return name
 
-    def reserve(self, name: str, kind: type) -> None:
-        """Reserve the name of a facade that is declared in this stub."""
-        self._values[name] = kind
-
-    def import_facade(self, name: str, target: str) -> None:
-        """Import a class of another stub. Return its local name."""
-        self._imports[name] = f"from {target} import {name}"
-
-    def add(self, declaration: ast.stmt) -> None:
-        """Add a class or function."""
-        self._bodies.append(ast.unparse(ast.fix_missing_locations(declaration)))
+    def name_of(self, kind: type, *, may_add: bool) -> str | None:
+        """Return the name of a class of the API in the stub; None if the stub does not declare the class."""
+        if kind not in self._names and may_add:
+            self._declare_later(kind, f"_{kind.__name__.lstrip('_')}")
+        return self._names.get(kind)
 
     def text(self) -> str:
         """Return the text of the file, formatted with ruff."""
-        module = importlib.import_module(self.target)
-        doc = (module.__doc__ or "").partition("\n")[0]
-        exported = f"__all__ = {module.__all__!r}"
-        return _formatted("\n".join([HEAD.format(doc), *sorted(self._imports.values()), exported, *self._bodies]))
+        for name in sorted(coord_client.__all__):
+            exported = getattr(coord_client, name)
+            if isinstance(exported, type) and _facade.is_of_api(exported):
+                self._declare_later(exported, name)
+            elif name not in ("connect", "stop_on_signals"):
+                self.import_value(name, "coord_client", name)
+        self.import_value("ScopeEnded", "coord_client._runtime.validity", "ScopeEnded")
+        self._add(self._connect())
+        self._add(self._stop_on_signals())
+        while self._to_write:
+            kind = self._to_write.pop(0)
+            self._add(Declared(kind, self._names[kind], self).declaration())
+        head = HEAD.format((coord_client.sync.__doc__ or "").partition("\n")[0])
+        names = f"__all__ = {coord_client.sync.__all__!r}"
+        return _formatted("\n".join([head, *sorted(self._imports.values()), names, *self._bodies]))
+
+    def _declare_later(self, kind: type, name: str) -> None:
+        self._names[kind] = name
+        self._values[name] = kind
+        self._to_write.append(kind)
+
+    def _add(self, declaration: ast.stmt) -> None:
+        self._bodies.append(ast.unparse(ast.fix_missing_locations(declaration)))
+
+    def _connect(self) -> ast.stmt:
+        source = source_of("coord_client._connecting")
+        made = _function(source.declaration("connect"), source, self)
+        made.returns = ast.Name("Client")
+        made.decorator_list = []
+        made.body = _body(coord_client.sync.connect.__doc__)
+        return made
+
+    def _stop_on_signals(self) -> ast.stmt:
+        source = source_of("coord_client._signals")
+        made = _function(source.declaration("stop_on_signals"), source, self)
+        made.body = _body(coord_client.sync.stop_on_signals.__doc__)
+        return made
 
     # Types.
 
     def type_of(self, annotation: ast.expr, source: Source, *, is_result: bool) -> ast.expr:
         """Convert an annotation to its synchronous form."""
         copied = ast.parse(ast.unparse(annotation), mode="eval").body
-        seen: ast.expr = _Types(self, self._stubs, source, is_result=is_result).visit(copied)
+        seen: ast.expr = _Types(self, source, is_result=is_result).visit(copied)
         return seen
 
 
@@ -136,9 +160,8 @@ def _are_alike(one: object, other: object) -> bool:
 class _Types(ast.NodeTransformer):
     """Rewrites an annotation and imports the names in it."""
 
-    def __init__(self, stub: Stub, stubs: "Stubs", source: Source, *, is_result: bool) -> None:
+    def __init__(self, stub: Stub, source: Source, *, is_result: bool) -> None:
         self._stub = stub
-        self._stubs = stubs
         self._source = source
         self._is_result = is_result
 
@@ -176,70 +199,10 @@ class _Types(ast.NodeTransformer):
         if original is not None:
             value = getattr(value, original)
         if isinstance(value, type) and _facade.is_of_api(value) and value.__module__.startswith("coord_client."):
-            place = self._stubs.place_of(value, may_add=self._is_result)
-            if place is not None:
-                target, name = place
-                if target != self._stub.target:
-                    self._stub.import_facade(name, target)
-                return ast.Name(name)
+            if (declared := self._stub.name_of(value, may_add=self._is_result)) is not None:
+                return ast.Name(declared)
             self._stub.foreign.add(found.id)
         return ast.Name(self._stub.import_value(found.id, module, original))
-
-
-class Stubs:
-    """All stub files."""
-
-    def __init__(self) -> None:
-        self._by_target = {target: Stub(target, self) for target in TARGETS}
-        self._names: dict[type, tuple[str, str]] = {}
-        self._to_write: list[type] = []
-
-    def place_of(self, kind: type, *, may_add: bool) -> tuple[str, str] | None:
-        """Return the stub that declares the class, and its name there."""
-        if kind not in self._names and may_add:
-            is_recipe = kind.__module__.startswith("coord_client.recipes.")
-            target = "coord_client.sync.recipes" if is_recipe else "coord_client.sync"
-            self._add(kind, target, f"_{kind.__name__.lstrip('_')}")
-        return self._names.get(kind)
-
-    def _add(self, kind: type, target: str, name: str) -> None:
-        self._names[kind] = (target, name)
-        self._to_write.append(kind)
-        self._by_target[target].reserve(name, kind)
-
-    def written(self) -> dict[Path, str]:
-        """File paths with their text."""
-        main = self._by_target["coord_client.sync"]
-        for module, target in ((coord_client, "coord_client.sync"), (recipes, "coord_client.sync.recipes")):
-            for name in sorted(module.__all__):
-                exported = getattr(module, name)
-                if isinstance(exported, type) and _facade.is_of_api(exported):
-                    self._add(exported, target, name)
-                elif name not in ("connect", "stop_on_signals"):
-                    self._by_target[target].import_value(name, module.__name__, name)
-        main.import_value("ScopeEnded", "coord_client._runtime.validity", "ScopeEnded")
-        main.add(self._connect(main))
-        main.add(self._stop_on_signals(main))
-        while self._to_write:
-            kind = self._to_write.pop(0)
-            target, name = self._names[kind]
-            stub = self._by_target[target]
-            stub.add(Declared(kind, name, stub).declaration())
-        return {DIRECTORY / TARGETS[target]: stub.text() for target, stub in self._by_target.items()}
-
-    def _connect(self, main: Stub) -> ast.stmt:
-        source = source_of("coord_client._connecting")
-        made = _function(source.declaration("connect"), source, main)
-        made.returns = ast.Name("Client")
-        made.decorator_list = []
-        made.body = _body(coord_client.sync.connect.__doc__)
-        return made
-
-    def _stop_on_signals(self, main: Stub) -> ast.stmt:
-        source = source_of("coord_client._signals")
-        made = _function(source.declaration("stop_on_signals"), source, main)
-        made.body = _body(coord_client.sync.stop_on_signals.__doc__)
-        return made
 
 
 class Declared:
@@ -279,10 +242,7 @@ class Declared:
                 continue
             if is_overload:
                 overloaded.add(member.name)
-            self._stub.foreign.clear()
-            function = _function(member, source, self._stub)
-            if member.name != "__init__" or not self._stub.foreign:
-                made.append(function)  # otherwise the constructor is private: only recipes create such objects
+            made.append(_function(member, source, self._stub))
         return made
 
     def _attributes(self) -> Iterator[ast.stmt]:
@@ -335,7 +295,7 @@ def _function(original: Function, source: Source, stub: Stub) -> ast.FunctionDef
     decorators = [ast.unparse(each) for each in original.decorator_list]
     is_scope = not {"asynccontextmanager", "contextmanager", "scope_function"}.isdisjoint(decorators)
     decorators = ["property" if each == "cached_property" else each for each in decorators]
-    kept = [each for each in decorators if each in {"overload", "property", "staticmethod", "classmethod"}]
+    kept = [each for each in decorators if each in {"overload", "property"}]
     if "overload" in kept:
         stub.import_value("overload", "typing", "overload")
     returns = None if original.returns is None else stub.type_of(original.returns, source, is_result=True)
@@ -390,15 +350,14 @@ def _body(doc: str | None) -> list[ast.stmt]:
 
 def _formatted(text: str) -> str:
     for arguments in (["check", "--fix-only", "--quiet"], ["format", "--quiet"]):
-        command = [sys.executable, "-m", "ruff", *arguments, "--stdin-filename", str(DIRECTORY / "__init__.pyi"), "-"]
+        command = [sys.executable, "-m", "ruff", *arguments, "--stdin-filename", str(PATH), "-"]
         text = subprocess.run(command, input=text, capture_output=True, text=True, check=True).stdout
     return text
 
 
 def main() -> int:
-    """Write all stub files."""
-    for path, text in Stubs().written().items():
-        path.write_text(text)
+    """Write the stub file."""
+    PATH.write_text(Stub().text())
     return 0
 
 

@@ -7,14 +7,12 @@ import pytest
 
 import coord_client.sync
 from coord_client.sync import Client, Contender, Held, Lock, Set, Stat, Stream, Watch, WatchStream, Znode
-from tests.client.sync.sync_stubs import Stubs
+from tests.client.sync.sync_stubs import PATH, Stub
 
 
 @pytest.mark.needs("ci group")
 def test_stubs_are_up_to_date() -> None:
-    stale = [path.name for path, text in Stubs().written().items() if not path.exists() or path.read_text() != text]
-
-    assert stale == [], "run `uv run --group ci python -m tests.client.sync.sync_stubs`"
+    assert PATH.read_text() == Stub().text(), "run `uv run --group ci python -m tests.client.sync.sync_stubs`"
 
 
 def test_declared_names_exist_at_run_time() -> None:
