@@ -30,7 +30,7 @@ from tests.docs.reader import (
 
 NEED_ONLY_THE_CLIENT = (
     *("connecting", "configuration", "elections", "workers", "queues", "partitions", "replicated-state"),
-    *("other-recipes", "frameworks", "from-kazoo-or-redis", "locks"),
+    *("groups", "other-recipes", "frameworks", "from-kazoo-or-redis", "locks"),
 )
 """The guides whose examples run on asyncio without the server's package, and then on trio."""
 PAGES = {  # and the pages that say what to install for them

@@ -30,8 +30,6 @@ class StateBroadcast:
 
     def __init__(self) -> None:
         self.current = SessionState.SUSPENDED
-        self.connections = 0
-        """Number of times that the state has become CONNECTED."""
         self._readers: list[Mailbox[SessionState]] = []
         self._changed = new_event()
         self._is_closed = False
@@ -40,8 +38,6 @@ class StateBroadcast:
 
     def set(self, state: SessionState) -> None:
         """Change the state, and wake all readers and waiting tasks."""
-        if state is SessionState.CONNECTED:
-            self.connections += 1
         self.current = state
         for reader in self._readers:
             reader.put_over_oldest(state)

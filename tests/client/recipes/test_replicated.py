@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 from typing import Any, assert_type
 
 import anyio
@@ -23,9 +24,11 @@ from coord_client import (
     RequestTooLarge,
     SessionExpired,
 )
+from coord_client._session.lineage import Lineage
+from coord_client.recipes.replicated._backlog import LONGEST_PAUSE
 from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
-from tests.client.backends import backend_of, on_both_backends
+from tests.client.backends import backend_of, block, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.lost_answers import at_every_write, cut_off_at_next_append
 from tests.client.opening import client_of, cut
@@ -185,6 +188,73 @@ def test_function_runs_again_if_what_it_has_read_changes(name: str, ending: str)
             assert accounts.get("runs") == (Account(2) if ending == "writes" else None)
 
     on_both_backends(story)(backend_of(len(name) + len(ending)))
+
+
+@on_both_backends
+async def test_listing_is_checked_although_a_later_update_of_its_commit_lists_nothing() -> None:
+    def insert_if_empty(draft: Draft[Account]) -> None:
+        if not draft:
+            draft["first"] = Account()
+            if not server.children(PATH):
+                server.create(f"{PATH}/eve", b"{}")
+
+    async with open_bank() as (server, _, accounts):
+        server.create("/app")
+        server.create(PATH)
+        await accounts.sync()
+
+        server.on_request = Once(Action.HOLD, OpCode.SYNC)  # the next two updates wait, and then share a commit
+        async with anyio.create_task_group() as tasks:
+            for call in (
+                accounts.sync,
+                partial(accounts.update, insert_if_empty),
+                partial(accounts.set, "ann", Account()),
+            ):
+                tasks.start_soon(call)
+                await anyio.sleep(0.01)
+            server.links[0].release()
+
+        assert sorted(accounts) == ["ann", "eve"]
+
+
+@on_both_backends
+async def test_commit_is_not_sent_after_the_cluster_of_its_reads_was_replaced() -> None:
+    """Zxids may repeat in a restored cluster, so the checks of the commit could pass there."""
+
+    def deposit(draft: Draft[Account]) -> None:
+        draft["ann"].balance += 1
+        if client.session.lineage is first:
+            first.lost_because, client.session.lineage = "it was restored", Lineage()
+            server.seen.clear()
+
+    async with open_bank(ann=0) as (server, client, accounts):
+        first = client.session.lineage
+
+        await accounts.update(deposit)
+
+        sent = [opcode for opcode, _ in server.seen]
+        assert sent.index(OpCode.READ_CHILDREN) < sent.index(OpCode.MULTI)
+
+
+@on_both_backends
+async def test_update_that_keeps_losing_pauses_for_random_times_after_each_second_conflict() -> None:
+    commit_seconds, runs = 0.01, list[float]()
+
+    def lose(draft: Draft[Account]) -> None:
+        draft["ann"].balance += 1
+        runs.append(anyio.current_time())
+        block(commit_seconds)
+        if len(runs) <= 20:
+            write(server, "ann", 100 + len(runs))
+
+    async with open_bank(ann=0) as (server, _, accounts):
+        await accounts.update(lose)
+
+        assert balances(accounts) == {"ann": 121}
+    pauses = [round((later - earlier) / commit_seconds - 1, 2) for earlier, later in pairwise(runs)]
+    assert set(pauses[::2]) == {0}
+    assert len(set(pauses[1::2])) > 5
+    assert LONGEST_PAUSE / 2 < max(pauses) <= LONGEST_PAUSE
 
 
 @on_both_backends

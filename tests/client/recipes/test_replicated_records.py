@@ -1,9 +1,11 @@
 """The conversion of replicated records: keys, supported types, refused values, and the fields of other releases."""
 
+import copy
 import json
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
 from enum import Enum, IntEnum
 from fractions import Fraction
@@ -121,11 +123,11 @@ TICKET = {"soldAt": "2026-05-01T12:00:00Z", "price": 10}
     ],
 )
 def test_record_is_stored_as_readable_json(kind: Any, value: Any, plain: Any) -> None:
-    def copy(draft: Draft[Any]) -> None:
+    def duplicate(draft: Draft[Any]) -> None:
         assert draft["old"] == value
         draft["new"] = value
 
-    assert after_update(kind, {"old": plain}, copy) == {"old": plain, "new": plain}
+    assert after_update(kind, {"old": plain}, duplicate) == {"old": plain, "new": plain}
 
 
 @dataclass
@@ -165,18 +167,66 @@ def test_value_that_would_not_come_back_equal_is_refused(kind: Any, value: Any, 
         after_update(kind, {}, lambda draft: draft.update(key=value))
 
 
-@pytest.mark.parametrize("fold", [0, 1])
-def test_time_in_the_hour_that_daylight_saving_time_repeats_is_stored(fold: int) -> None:
-    when = datetime(2026, 10, 25, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"), fold=fold)
-    text = f"2026-10-25T02:30:00+0{2 - fold}:00"
+BERLIN = ZoneInfo("Europe/Berlin")
+NINE = datetime(2026, 1, 1, 9, tzinfo=BERLIN)
 
-    result = after_update(tuple[datetime, Ticket], {}, lambda draft: draft.update(key=(when, Ticket(soldAt=when))))
 
-    assert result == {"key": [text, TICKET | {"soldAt": text}]}
+@attrs.define
+class Plan:
+    days: dict[str, frozenset[datetime]]
+
+
+class Alarm(pydantic.BaseModel):
+    at: time | None = None
+    counts: dict[datetime, int] = {}
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (datetime, NINE),
+        (Plan, Plan({"first": frozenset({NOON, NINE})})),
+        (Order, Order(None, [Ticket(soldAt=NINE)], "open")),
+        (Alarm, Alarm(counts={NINE: 1})),
+        (Alarm, Alarm(at=time(9, tzinfo=BERLIN))),
+    ],
+)
+def test_time_that_would_lose_its_named_zone_is_refused(kind: Any, value: Any) -> None:
+    with pytest.raises(InvalidRecord, match=r"/r/key: .*zone Europe/Berlin.*store the time in UTC"):
+        after_update(kind, {}, lambda draft: draft.update(key=value))
+
+
+@pytest.mark.parametrize("zone", [None, UTC, ZoneInfo("UTC"), timezone(timedelta(hours=1), "CET")], ids=repr)
+def test_time_without_a_changing_offset_is_stored(zone: tzinfo | None) -> None:
+    when = NINE.replace(tzinfo=zone)
+
+    assert after_update(datetime, {}, lambda draft: draft.update(key=when)) == {"key": when.isoformat()}
+
+
+def test_converter_that_keeps_the_named_zone_may_store_it() -> None:
+    converter = make_converter()
+    converter.register_unstructure_hook(datetime, lambda when: [when.timestamp(), str(when.tzinfo)])
+    converter.register_structure_hook(datetime, lambda plain, _: datetime.fromtimestamp(plain[0], ZoneInfo(plain[1])))
+
+    stored = after_update(datetime, {}, lambda draft: draft.update(key=NINE), converter)
+
+    assert stored == {"key": [NINE.timestamp(), "Europe/Berlin"]}
+
+
+@on_both_backends
+async def test_records_are_bytes_by_default() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client.replicated("/r") as records:
+        await records.update(lambda draft: draft.update(empty=b"", binary=b"\xff"))
+        with pytest.raises(TypeError, match="/r/text: the value must be bytes, not str"):
+            await records.set("text", "a")  # type: ignore[arg-type]
+
+        assert dict(records) == {"empty": b"", "binary": b"\xff"}
+        assert server.znodes["/r/binary"].data == b"\xff"
 
 
 def test_change_that_the_json_does_not_show_is_refused() -> None:
-    with pytest.raises(InvalidRecord, match="hits=1"):
+    with pytest.raises(InvalidRecord, match=r"1 would be read again as 0 @ \$.hits"):
         after_update(Cached, {"key": {}}, lambda draft: setattr(draft["key"], "hits", 1))
 
 
@@ -218,6 +268,7 @@ class Cart:
     tags: tuple[Tag, ...] = ()
     labels: frozenset[Tag] = frozenset()
     saved: dict[str, Line] = field(default_factory=dict)
+    total: int = 0
 
 
 TEA, JAM, OIL = (
@@ -229,98 +280,107 @@ RED, BLUE = {"name": "red", "by": "ann"}, {"name": "blue", "by": "bob"}
 CART = {"lines": [TEA, JAM, OIL], "tags": [RED, BLUE], "labels": [], "saved": {"a": TEA}, "owner": {"id": "\ud83d"}}
 
 
-def rotate(cart: Cart) -> None:
-    cart.lines.pop(0)
-    cart.lines[1].count = 2
-    cart.lines.append(Line("new"))
+def test_change_of_one_field_keeps_the_unknown_fields_of_the_record_and_of_its_other_fields() -> None:
+    stored = CART | {"labels": [{"name": f"label-{number}", "number": number} for number in range(20)]}
+
+    result = after_update(Cart, {"key": stored}, lambda draft: setattr(draft["key"], "total", 5))
+
+    assert result == {"key": stored | {"total": 5}}
 
 
-def refill(cart: Cart) -> None:
-    cart.lines = [Line("new")]
-
-
-def double_all_but_the_first(cart: Cart) -> None:
-    cart.lines = [Line("new"), *(replace(line, count=2) for line in cart.lines[1:])]
-
-
-def rotate_tags(cart: Cart) -> None:
-    cart.tags = (cart.tags[1], Tag("new"))
-
-
-def copy_all_but_the_first(cart: Cart) -> None:
-    cart.lines = [replace(line) for line in cart.lines[1:]]
-    cart.tags = tuple(replace(tag) for tag in cart.tags[1:])
-
-
-def save_another(cart: Cart) -> None:
-    cart.saved = {"b": cart.lines.pop(), "a": replace(cart.saved["a"], count=3)}
+def merge_into_another_cart(draft: Draft[Cart]) -> None:
+    draft["other"] = Cart(draft.pop("key").lines)
 
 
 @pytest.mark.parametrize(
-    ("change", "changed"),
+    ("function", "place"),
     [
-        (rotate, {"lines": [JAM, OIL | {"count": 2}, {"name": "new", "count": 1}]}),
-        (refill, {"lines": [{"name": "new", "count": 1}]}),
-        (double_all_but_the_first, {"lines": [{"name": "new", "count": 1}, JAM | {"count": 2}, OIL | {"count": 2}]}),
-        (rotate_tags, {"tags": [BLUE, {"name": "new"}]}),
-        (copy_all_but_the_first, {"lines": [JAM, OIL], "tags": [BLUE]}),
-        (save_another, {"lines": [TEA, JAM], "saved": {"a": TEA | {"count": 3}, "b": OIL}}),
-        (lambda cart: cart.saved.clear(), {"saved": {}}),
+        (lambda draft: draft["key"].lines.pop(0), "$.lines[].coupon"),
+        (lambda draft: draft["key"].lines.append(Line("new")), "$.lines[].coupon"),
+        (lambda draft: setattr(draft["key"].saved["a"], "count", 2), "$.saved.a.gift"),
+        (lambda draft: draft.update(key=replace(draft["key"], tags=())), "$.tags[].by"),
+        (lambda draft: draft.update(key=Cart()), "$.lines[].coupon"),
+        (merge_into_another_cart, "$.lines[].coupon"),
     ],
 )
-def test_unknown_fields_stay_with_their_objects(change: Callable[[Cart], None], changed: dict[str, Any]) -> None:
-    assert after_update(Cart, {"key": CART}, lambda draft: change(draft["key"])) == {"key": CART | changed}
+def test_update_that_could_drop_a_nested_unknown_field_is_refused(
+    function: Callable[[Draft[Cart]], object], place: str
+) -> None:
+    with pytest.raises(InvalidRecord, match=f"/r/key: .*drop the field {re.escape(place)}, .*run a release"):
+        after_update(Cart, {"key": CART}, function)
 
 
-def test_unknown_fields_stay_with_the_elements_of_a_set() -> None:
-    labels = [{"name": f"label-{number}", "number": number} for number in range(20)]
+@pytest.mark.parametrize(("kind", "stored"), [(list[Line], [TEA]), (dict[str, Line], {"a": TEA})])
+def test_record_that_is_a_collection_is_refused_if_it_would_drop_a_field(kind: Any, stored: Any) -> None:
+    def change(draft: Draft[Any]) -> None:
+        draft["key"][0 if isinstance(stored, list) else "a"].count = 2
 
-    result = after_update(Cart, {"key": CART | {"labels": labels}}, lambda draft: draft["key"].lines.clear())
+    with pytest.raises(InvalidRecord, match="gift"):
+        after_update(kind, {"key": stored}, change)
 
-    assert sorted(result["key"]["labels"], key=lambda label: label["number"]) == labels
+
+def test_record_with_nested_unknown_fields_can_be_read_moved_and_deleted() -> None:
+    def change(draft: Draft[Cart]) -> None:
+        draft["moved"] = draft.pop("old")
+        draft["moved"].total = len(draft["read"].lines)
+        del draft["deleted"]
+
+    result = after_update(Cart, dict.fromkeys(["old", "read", "deleted"], CART), change)
+
+    assert result == {"moved": CART | {"total": 3}, "read": CART}
+
+
+def test_copy_of_a_deleted_record_has_no_unknown_fields() -> None:
+    def purge(draft: Draft[Cart]) -> None:
+        for key in draft:
+            draft[key] = copy.deepcopy(draft.pop(key))
+
+    stored = {"lines": [TEA], "owner": "ann"}
+    known = {"lines": [JAM | {"name": "tea"}], "tags": [], "labels": [], "saved": {}, "total": 0}
+
+    assert after_update(Cart, {"a": stored, "b": stored}, purge) == {"a": known, "b": known}
 
 
 def test_unknown_fields_follow_a_record_unless_it_is_deleted() -> None:
     def change(draft: Draft[Line]) -> None:
         draft["moved"] = draft.pop("old")
+        draft["same"] = draft.pop("same")
+        draft["same"].count = 2
         draft["replaced"] = Line("new")
         del draft["reset"]
         draft["reset"] = Line("jam")
 
-    result = after_update(Line, {"old": TEA, "replaced": OIL, "reset": OIL}, change)
+    result = after_update(Line, {"old": TEA, "same": TEA, "replaced": OIL, "reset": OIL}, change)
 
-    assert result == {"moved": TEA, "replaced": OIL | {"name": "new"}, "reset": JAM}
+    assert result == {"moved": TEA, "same": TEA | {"count": 2}, "replaced": OIL | {"name": "new"}, "reset": JAM}
 
 
 class Booking(pydantic.BaseModel):
     sold: list[Ticket] = pydantic.Field(alias="soldTickets")
 
 
-def test_model_of_pydantic_keeps_unknown_fields() -> None:
+def test_model_of_pydantic_keeps_its_own_unknown_fields_and_refuses_to_drop_nested_ones() -> None:
     def discount(draft: Draft[Booking]) -> None:
-        del draft["key"].sold[0]
         draft["key"].sold[0].price = 5
 
-    stored = {"soldTickets": [TICKET | {"seat": 1}, TICKET | {"seat": 2}], "hall": "A"}
-
-    assert after_update(Booking, {"key": stored}, discount) == {
-        "key": {"soldTickets": [TICKET | {"price": 5, "seat": 2}], "hall": "A"}
+    assert after_update(Booking, {"key": {"soldTickets": [TICKET], "hall": "A"}}, discount) == {
+        "key": {"soldTickets": [TICKET | {"price": 5}], "hall": "A"}
     }
+    with pytest.raises(InvalidRecord, match=r"soldTickets\[\].seat"):
+        after_update(Booking, {"key": {"soldTickets": [TICKET | {"seat": 1}]}}, discount)
 
 
 class Renamed(pydantic.BaseModel):
     balance: int = pydantic.Field(validation_alias=pydantic.AliasChoices("amount", "balance"))
-    by_day: dict[datetime, int]
 
 
 def test_field_that_a_class_reads_under_another_name_does_not_undo_a_change() -> None:
     def change(draft: Draft[Renamed]) -> None:
         draft["key"].balance -= 30
-        draft["key"].by_day.clear()
 
-    stored = {"amount": 100, "by_day": {"2026-05-01T12:00:00+00:00": 1}, "note": "kept"}
+    stored = {"amount": 100, "note": "kept"}
 
-    assert after_update(Renamed, {"key": stored}, change) == {"key": {"balance": 70, "by_day": {}, "note": "kept"}}
+    assert after_update(Renamed, {"key": stored}, change) == {"key": {"balance": 70, "note": "kept"}}
 
 
 class Fruit(str, Enum):  # noqa: UP042  (unlike a `StrEnum`, it is formatted as "Fruit.APPLE")

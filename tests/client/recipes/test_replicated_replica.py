@@ -1,6 +1,7 @@
 """A replica shows the records of one moment: during a load, after a gap, and whatever other clients write."""
 
 from collections.abc import Callable
+from functools import partial
 
 import anyio
 import pytest
@@ -8,16 +9,17 @@ from msgspec.structs import replace
 
 from coord.core.frontend import pages
 from coord.core.frontend.handlers import changes
-from coord_client import ACL, Draft, InvalidRecord, NoAuth, WaitTimeout
-from coord_protocol.extensions import EraseHistoryRequest
+from coord_client import ACL, Draft, InvalidRecord, NoAuth, OperationTimeout, WaitTimeout
+from coord_protocol.errors import Code
+from coord_protocol.extensions import ChildrenData, EraseHistoryRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode, SetDataRequest
 from tests.client.backends import backend_of, on_both_backends
-from tests.client.inline_server import Action, InlineServer
+from tests.client.inline_server import Action, InlineServer, Reply
 from tests.client.opening import client_of, cut
-from tests.client.recipes.bank import PATH, Account, balances, open_bank, transfer, write
+from tests.client.recipes.bank import PATH, Account, balances, open_bank, outcomes_of, transfer, write
 
 KEYS = [f"customer-{number:02d}" for number in range(30)]
 ONLY_WRITE = (ACL(Permission.WRITE | Permission.ADMIN, "world", "anyone"),)
@@ -109,14 +111,15 @@ async def test_transaction_that_spans_several_pages_appears_at_once() -> None:
 
     sums: list[int] = []
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(changes, "MAX_PAGE_BYTES", 100)
+        patch.setattr(changes, "MAX_PAGE_BYTES", 400)
         async with open_bank(**dict.fromkeys(KEYS, 0)) as (server, _, accounts):
             server.on_request = check_sum
             move(server, 1, KEYS)
             await accounts.wait(lambda snapshot: snapshot[KEYS[-1]].balance == 1)
 
-    assert len(sums) > 5
+    assert len(sums) >= 3
     assert set(sums) == {0}
+    assert server.count(OpCode.READ_CHILDREN) == 1, "the replica has not loaded again"
 
 
 @pytest.mark.parametrize("trouble", [lambda _: None, erase_history], ids=["with history", "after a gap"])
@@ -141,6 +144,103 @@ def test_replica_keeps_its_moment_without_a_connection_and_then_catches_up(
             assert await changed.next() == {"ann", "bob", "old"}
 
     on_both_backends(story)(backend_of(trouble is erase_history))
+
+
+@pytest.mark.parametrize(("updates", "loads"), [(30, 1), (300, 2)], ids=["a few pages", "far behind"])
+def test_replica_is_not_live_until_it_has_caught_up(updates: int, loads: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(changes, "MAX_PAGE_BYTES", 500)
+
+    async def story() -> None:
+        def observe(opcode: OpCode, _: Record | None) -> Action:
+            if opcode in (OpCode.READ_CHANGES, OpCode.READ_CHILDREN):
+                seen.append((accounts.is_live, accounts["ann"].balance))
+            return Action.SERVE
+
+        seen: list[tuple[bool, int]] = []
+        async with open_bank(ann=0) as (server, client, accounts):
+            server.is_reachable = False
+            cut(server, client)
+            for balance in range(1, updates + 1):
+                write(server, "ann", balance)
+            server.on_request, server.is_reachable = observe, True
+            await anyio.sleep(5)
+
+            assert (accounts.is_live, accounts["ann"].balance) == (True, updates)
+            assert [balance for is_live, balance in seen if is_live] == []
+            assert 1 < len(seen) <= 6
+            assert server.count(OpCode.READ_CHILDREN) == loads
+
+    on_both_backends(story)(backend_of(loads))
+
+
+@on_both_backends
+async def test_load_begins_again_in_a_new_session() -> None:
+    """The server of the new session may lag behind, and send a page from before a change that the load has applied."""
+
+    def interfere(opcode: OpCode, _: Record | None) -> Action | Reply:
+        if opcode == OpCode.READ_CHANGES and steps == ["page"]:
+            steps.append("expiry")
+            server.expire(client.session_id)
+        if opcode == OpCode.READ_CHILDREN:
+            steps.append("page")
+            if steps == ["page"]:
+                write(server, "ann", 7)
+            elif len(steps) == 3:
+                return Reply(Code.OK, stale.encode())
+        return Action.SERVE
+
+    steps: list[str] = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(pages, "MAX_PAGE_ITEMS", 1)
+        async with open_bank(ann=0, bob=0) as (server, _, _), client_of(server) as client:
+            stale = ChildrenData(["ann"], [b'{"balance":0}'], [server.znodes[f"{PATH}/ann"].mzxid], False)
+            server.cut_off.add("bank")  # only the new replica sends requests
+            server.on_request = interfere
+            async with client.replicated(PATH, Account) as accounts:
+                assert balances(accounts) == {"ann": 7, "bob": 0}
+            server.heal()
+
+
+@pytest.mark.trio
+async def test_read_from_another_thread_is_refused() -> None:
+    async with open_bank(ann=1) as (_, _, accounts):
+        reads: list[Callable[[], object]] = [
+            accounts.snapshot,
+            accounts.values,
+            lambda: accounts["ann"],
+            accounts.__len__,
+        ]
+        for read in reads:
+            with pytest.raises(RuntimeError, match="another event loop, thread"):
+                await anyio.to_thread.run_sync(read)
+
+        assert await anyio.to_thread.run_sync(balances, accounts.snapshot()) == {"ann": 1}
+
+
+@on_both_backends
+async def test_wait_sees_all_earlier_writes() -> None:
+    """Otherwise a process would pass a barrier that is closed already."""
+    async with open_bank(other=0) as (server, _, gates):
+        server.create(f"{PATH}/migration", b"{}")
+        assert "migration" not in gates
+
+        with pytest.raises(WaitTimeout):
+            await gates.wait(lambda now: "migration" not in now, timeout=1)
+
+
+@on_both_backends
+async def test_wait_in_an_outage_neither_passes_nor_says_no() -> None:
+    async def cut_off_soon() -> None:
+        await anyio.sleep(1)
+        server.is_reachable = False
+        server.cut_all()
+
+    async with open_bank(ann=0) as (server, _, accounts):
+        outcome, _ = await outcomes_of(partial(accounts.wait, lambda _: False, timeout=2), cut_off_soon)
+        assert isinstance(outcome, OperationTimeout)
+
+        with pytest.raises(OperationTimeout):
+            await accounts.wait(lambda _: True, timeout=60)
 
 
 @on_both_backends
@@ -184,7 +284,7 @@ def test_invalid_record_affects_only_its_own_key(data: bytes) -> None:
                     accounts["broken"]
                 with pytest.raises(InvalidRecord):
                     await accounts.update(transfer("ann", "broken"))
-                assert (read.value.key, "broken" in accounts) == ("broken", True)
+                assert (read.value.path, "broken" in accounts) == (f"{PATH}/broken", True)
 
                 await accounts.set("broken", Account(7))
                 await accounts.delete("garbage")

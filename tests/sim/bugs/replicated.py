@@ -30,12 +30,12 @@ from tests.sim.programs.replicated import ALL_KEYS_NAMED, OWN_REFUSAL
 @bug(scenarios.CONTENDED_REPLICAS, rules.SERIAL, is_slow=True)
 def absent_keys_are_not_checked(patch: pytest.MonkeyPatch) -> None:
     """An update commits although another client has created a record that the function has found absent."""
-    checks = _batch._checks
+    checks = _batch.checks_of
 
     def only_present(path: str, pzxid: int, mzxids: dict[str, int]) -> object:
         return checks(path, pzxid, {key: mzxid for key, mzxid in mzxids.items() if mzxid})
 
-    patch.setattr(_batch, "_checks", only_present)
+    patch.setattr(_batch, "checks_of", only_present)
     on_refusal = Backlog.on_refusal
 
     def try_again(self: Backlog, batch: Batch, suspects: list[Update], error: Exception) -> None:
@@ -49,8 +49,8 @@ def absent_keys_are_not_checked(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CONTENDED_REPLICAS, rules.SERIAL, is_slow=True)
 def listing_is_not_checked(patch: pytest.MonkeyPatch) -> None:
     """An update commits although the keys over which its function has iterated have changed."""
-    checks = _batch._checks
-    patch.setattr(_batch, "_checks", lambda path, _, mzxids: checks(path, ANY_ZXID, mzxids))
+    checks = _batch.checks_of
+    patch.setattr(_batch, "checks_of", lambda path, _, mzxids: checks(path, ANY_ZXID, mzxids))
 
 
 @bug(scenarios.REPLICAS, rules.SERIAL, rules.WHOLE, is_slow=True)
@@ -167,12 +167,14 @@ def replica_applies_a_part_of_a_transaction(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS, rules.ONE_MOMENT, is_slow=True)
 def load_does_not_replay_the_changes(patch: pytest.MonkeyPatch) -> None:
     """A replica that was loaded during updates has records of different moments."""
-    apply_to = Replica._apply_to
+    follow = Replica._follow
 
-    def skip_during_load(self: Replica, moment: Moment, changes: list[ChangeRecord]) -> set[str]:
-        return apply_to(self, moment, changes) if moment is self.moment else set()
+    async def skip_during_load(
+        self: Replica, reader: TransactionReader, apply: Any, *more: Any, **options: Any
+    ) -> None:
+        await follow(self, reader, apply if reader is self._reader else lambda _: None, *more, **options)
 
-    patch.setattr(Replica, "_apply_to", skip_during_load)
+    patch.setattr(Replica, "_follow", skip_during_load)
 
 
 @bug(scenarios.REPLICAS_IN_SHORT_HISTORY, rules.FORWARD, is_slow=True)

@@ -25,8 +25,11 @@ from coord_protocol.errors import CoordError
 LONGEST_BATCH: Final = 0.1
 """Seconds after which a batch runs no further function, so that other tasks get the event loop."""
 
-LONGEST_PAUSE: Final = 16
-"""Longest pause after a conflict, as a multiple of the time of one commit."""
+LONGEST_PAUSE: Final = 2
+"""Longest pause after a conflict, as a multiple of the time of one commit.
+
+Longer pauses mainly lengthen the losers' wait. With 16, three writers of one key waited four times as long.
+"""
 
 
 class Backlog:

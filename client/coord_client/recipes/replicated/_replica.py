@@ -86,7 +86,7 @@ class Replica:
     @property
     def is_caught_up(self) -> bool:
         """Whether the latest page had all changes of the server, and came through the latest connection."""
-        return self.is_loaded and self._caught_up_on == self._session.states.connections
+        return self.is_loaded and self._caught_up_on == self._session.connections
 
     @property
     def is_outdated(self) -> bool:
@@ -151,7 +151,7 @@ class Replica:
                 apply(changes)
             if reader.next_change is not None:
                 reader.next_change.add_callback(lambda _: self._on_outdated())
-                self._budget, self._caught_up_on = None, self._session.states.connections
+                self._budget, self._caught_up_on = None, self._session.connections
             else:
                 self._caught_up_on = None
                 if reader is self._reader:  # a load must not begin again

@@ -1,0 +1,160 @@
+"""A registered record exists while its block runs, through each fault, and no longer."""
+
+import anyio
+import pytest
+
+from coord_client import NodeExists
+from coord_protocol.errors import Code
+from coord_protocol.jute import Record
+from coord_protocol.records import OPEN_ACL_UNSAFE
+from coord_protocol.requests import CreateMode, CreateRequest, OpCode
+from tests.client.backends import on_both_backends
+from tests.client.inline_server import Action, InlineServer, Reply
+from tests.client.lost_answers import at_every_write
+from tests.client.opening import client_of
+from tests.client.records import Total, registered
+from tests.client.ways import ClientWorld, in_every_way
+
+PATH = "/services/mail"
+
+
+def stored(server: InlineServer) -> dict[str, tuple[bytes | None, int]]:
+    """Return the data and the owning session of each record."""
+    znodes = {name: server.znodes[f"{PATH}/{name}"] for name in server.children(PATH)}
+    return {name: (znode.data, znode.owner) for name, znode in znodes.items()}
+
+
+@in_every_way(extensions=True)
+async def test_other_processes_see_a_record_during_its_block(world: ClientWorld) -> None:
+    async with (
+        world.connect() as one,
+        world.connect() as two,
+        one.replicated(PATH, int) as ours,
+        two.replicated(PATH, int) as theirs,
+    ):
+        async with ours.register("a/1", 25), theirs.register("b", 26):
+            assert ours["a/1"] == 25
+            await ours.set("a/1", 587)
+
+            assert dict(await theirs.wait(lambda now: len(now) >= 2)) == {"a/1": 587, "b": 26}
+
+        assert not await theirs.wait(lambda now: not now, timeout=10)
+
+
+@on_both_backends
+async def test_record_returns_with_its_latest_value_after_an_expiry_or_a_deletion() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, registered(client, PATH, "a") as servers:
+        await servers.set("a", Total(2))
+        for trouble in lambda: server.expire(client.session_id), lambda: server.remove(f"{PATH}/a"):
+            trouble()
+            assert stored(server) == {}
+            await anyio.sleep(2)
+
+            assert stored(server) == {"a": (b'{"amount":2}', client.session_id)}
+
+
+@on_both_backends
+async def test_write_while_the_record_is_missing_creates_no_persistent_record() -> None:
+    """The registration cannot read its znode here, so the write comes first, as it often does after an expiry."""
+    server = InlineServer()
+    async with client_of(server) as client, registered(client, PATH, "a") as servers:
+        server.on_request = lambda opcode, _: Reply(Code.NO_AUTH) if opcode == OpCode.EXISTS else Action.SERVE
+        server.expire(client.session_id)
+        await anyio.sleep(2)
+        assert stored(server) == {}
+
+        await servers.set("a", Total(2))
+
+        assert stored(server) == {"a": (b'{"amount":2}', client.session_id)}
+
+
+@on_both_backends
+async def test_restarted_process_replaces_its_old_record() -> None:
+    server = InlineServer()
+    async with (
+        client_of(server) as old,
+        client_of(server) as new,
+        old.replicated(PATH) as before,
+        new.replicated(PATH) as servers,
+        before.register("a", b"old"),
+    ):
+        async with servers.register("a", b"new"):
+            writes = server.count(OpCode.MULTI)
+            await anyio.sleep(5)
+            assert (stored(server), server.count(OpCode.MULTI)) == ({"a": (b"new", new.session_id)}, writes)
+        await anyio.sleep(1)
+        assert stored(server) == {"a": (b"old", old.session_id)}, "the old process is still alive"
+
+
+@on_both_backends
+async def test_process_that_ends_spares_the_record_of_its_successor() -> None:
+    """The successor's znode replaces ours directly before our deletion, and has the same version."""
+
+    def replace(opcode: OpCode, _: Record | None) -> Action:
+        if opcode == OpCode.MULTI:
+            server.on_request = lambda *_: Action.SERVE
+            server.remove(f"{PATH}/a")
+            server.request(OpCode.CREATE, CreateRequest(f"{PATH}/a", b"new", OPEN_ACL_UNSAFE, CreateMode.EPHEMERAL))
+        return Action.SERVE
+
+    server = InlineServer()
+    async with client_of(server) as client, registered(client, PATH, "a"):
+        server.on_request = replace
+
+    assert server.znodes[f"{PATH}/a"].data == b"new"
+
+
+@on_both_backends
+async def test_key_of_a_persistent_record_or_of_an_own_registration_is_refused() -> None:
+    async with client_of(InlineServer()) as client, registered(client, PATH, "a") as servers:
+        await servers.set("kept", Total(7))
+
+        with pytest.raises(NodeExists, match=f"{PATH}/kept: .*persistent record; delete it"):
+            await servers.register("kept", Total()).__aenter__()
+        with pytest.raises(ValueError, match="registered 'a' already"):
+            await servers.register("a", Total(1)).__aenter__()
+
+        await servers.sync()
+        assert dict(servers) == {"a": Total(), "kept": Total(7)}
+
+
+@pytest.mark.ci
+@at_every_write
+async def test_record_exists_only_during_its_block_if_a_request_or_reply_is_lost(server: InlineServer) -> None:
+    async with client_of(server) as client:
+        async with registered(client, PATH, "a") as servers:
+            await servers.set("a", Total(1))
+            assert stored(server) == {"a": (b'{"amount":1}', client.session_id)}
+        await anyio.sleep(5)
+
+        assert stored(server) == {}
+
+
+@on_both_backends
+async def test_record_whose_block_ends_in_an_outage_is_deleted_after_the_reconnect() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        async with registered(client, PATH, "a"):
+            session = client.session_id
+            server.is_reachable = False
+            server.cut_all()
+            await anyio.sleep(1)
+        server.is_reachable = True
+        await anyio.sleep(3)
+
+        assert (stored(server), client.session_id) == ({}, session)
+
+
+@on_both_backends
+async def test_registration_without_a_server_fails_and_leaves_no_record() -> None:
+    server = InlineServer()
+    async with client_of(server, retry_timeout=1) as client, client.replicated(PATH) as servers:
+        server.is_reachable = False
+        server.cut_all()
+        with pytest.raises(TimeoutError):
+            await servers.register("a", b"").__aenter__()
+        server.is_reachable = True
+        await anyio.sleep(3)
+
+        assert stored(server) == {}
