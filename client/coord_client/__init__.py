@@ -47,7 +47,7 @@ from coord_client._operations.leases import Lease, Leases
 from coord_client._operations.transaction import Check, Create, Delete, Op, Set
 from coord_client._runtime.streams import Stream
 from coord_client._session.session_state import SessionState
-from coord_client._session.watches import Watch, WatchEvent, WatchStream
+from coord_client._session.watches import Watch, WatchEvent
 from coord_client._signals import stop_on_signals
 from coord_client._znode import Znode
 from coord_client.crdt import Crdts
@@ -92,7 +92,6 @@ from coord_protocol.errors import (
     StaleState,
     StaleToken,
     WaitTimeout,
-    WatchOverflow,
 )
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.records import (
@@ -177,8 +176,6 @@ __all__ = [
     "WaitTimeout",
     "Watch",
     "WatchEvent",
-    "WatchOverflow",
-    "WatchStream",
     "Znode",
     "ZnodeEvent",
     "connect",

@@ -18,7 +18,6 @@
     ├── SessionExpired                  the ephemeral znodes and locks are deleted
     ├── ClientClosed                    the client was closed before or during the call
     ├── ExtensionUnavailable            the server is a plain ZooKeeper, without this request
-    ├── WatchOverflow                   events came faster than they were read; some are lost
     ├── ClusterReset                    the cluster was restored or replaced, and may have lost writes
     ├── LockLost                        the lock was lost, and the body was cancelled
     ├── LeaseLost                       the lease ended, and the body was cancelled
@@ -379,12 +378,6 @@ class ExtensionUnavailable(CoordError):
     """
 
     code = Code.UNIMPLEMENTED
-    definite = True
-
-
-class WatchOverflow(CoordError):
-    """Too many watch events were not read in time: read the state again, then watch again."""
-
     definite = True
 
 

@@ -30,7 +30,6 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "max_age must be a number of seconds, not str": lambda client: client.reads(max_age="5"),
     "name must be str, not int": lambda client: client.lock("/a", name=7).__aenter__(),
     "at_least must be int, not str": lambda client: client.sync(at_least="5"),
-    "size must be int, not str": lambda client: client.watch("/a", size="5").__aenter__(),
     "permits must be int, not float": lambda client: client.lock("/a", permits=2.0),
     "converter must be Converter, not dict": lambda client: client.replicated("/a", converter={}).__aenter__(),
     "path must be str, not int": lambda client: client.replicated(7).__aenter__(),

@@ -4,23 +4,18 @@ import anyio
 import pytest
 
 from coord.admin import Admin
-from coord_client import OPEN_ACL_UNSAFE, Check, Create, Delete, EventType, Set
-from coord_client._session.watches import WatchStream
+from coord_client import OPEN_ACL_UNSAFE, Check, Create, Delete, Set
 from coord_protocol.errors import (
     BadVersion,
-    Code,
     ConnectionLost,
     ExtensionUnavailable,
     NodeExists,
     NoNode,
     NotEmpty,
-    SessionExpired,
-    WatchOverflow,
 )
-from coord_protocol.jute import Record
-from coord_protocol.requests import OpCode, RemoveWatchesRequest, WatcherType
+from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.inline_server import Action, InlineServer, Reply
+from tests.client.inline_server import Action, InlineServer
 from tests.client.opening import client_of
 
 
@@ -98,9 +93,9 @@ async def test_chroot_is_hidden_from_the_caller() -> None:
         await client.ensure_path("/a")
         assert await client.create("/a/b") == "/a/b"
         assert await client.get_children("/") == ["a"]
-        async with client.watch("/", recursive=True) as events:
+        async with client.watch("/", recursive=True) as changes:
             await client.transaction(Set("/a", b"x"), Create("/c"))
-            assert [(await anext(events)).path for _ in range(2)] == ["/a", "/c"]
+            assert [event.path for event in (await anext(changes)).events] == ["/a", "/c"]
         with pytest.raises(NoNode, match=r"^/x: "):
             await client.get("/x")
         with pytest.raises(NoNode, match=r"^/y: "):
@@ -171,122 +166,6 @@ async def test_empty_transaction_succeeds() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         assert await client.transaction() == []
-
-
-# Watches.
-
-
-@on_both_backends
-async def test_watch_reports_all_changes_until_closed() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        async with client.watch("/a") as events:
-            await client.create("/a")
-            await client.set("/a", b"1")
-            await client.create("/a/b")
-            await client.delete("/a/b")
-            await client.delete("/a")
-
-            assert [(await anext(events)).type for _ in range(5)] == [
-                EventType.CREATED,
-                EventType.DATA_CHANGED,
-                EventType.CHILDREN_CHANGED,
-                EventType.CHILDREN_CHANGED,
-                EventType.DELETED,
-            ]
-
-        assert (await Admin(client).status()).watches == 0
-
-
-@on_both_backends
-async def test_shared_watch_stays_until_last_reader_leaves() -> None:
-    server = InlineServer()
-    async with client_of(server) as client, client.watch("/a", recursive=True) as first:
-        async with client.watch("/a", recursive=True) as second:
-            await client.create("/a")
-            assert (await anext(second)).path == "/a"
-        await client.create("/a/b")
-
-        assert [(await anext(first)).path for _ in range(2)] == ["/a", "/a/b"]
-
-
-@on_both_backends
-async def test_slow_reader_gets_overflow_error() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        await client.create("/a")
-        async with client.watch("/a", size=3) as events:
-            for _ in range(5):
-                await client.set("/a", b"")
-
-            with pytest.raises(WatchOverflow):
-                await count(events)
-
-
-async def count(events: WatchStream) -> int:
-    """Count the events until the stream ends."""
-    return len([event async for event in events])
-
-
-@on_both_backends
-async def test_watch_reports_gap_after_reconnect() -> None:
-    """Changes during the interruption are not reported. The gap event tells the reader to read again."""
-    server = InlineServer()
-    async with client_of(server) as client, client.watch("/a", recursive=True) as events:
-        server.cut_all()
-        await client.sync()
-        await client.create("/a")
-
-        seen = [await anext(events) for _ in range(2)]
-        assert [event.is_gap for event in seen] == [True, False]
-        assert seen[1].path == "/a"
-
-
-@on_both_backends
-async def test_watch_ends_when_session_expires() -> None:
-    server = InlineServer()
-    async with client_of(server) as client, client.watch("/a") as events:
-        server.expire(client.session_id)
-
-        with pytest.raises(SessionExpired):
-            await anext(events)
-
-
-@on_both_backends
-async def test_closing_watch_without_connection_does_not_block() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        async with client.watch("/a"):
-            server.is_reachable = False
-            server.cut_all()
-            await anyio.sleep(0.5)
-            left_at = anyio.current_time()
-        assert anyio.current_time() == left_at
-        server.is_reachable = True
-        await client.sync()
-
-        assert server.count(OpCode.SET_WATCHES2) == 0
-
-
-@on_both_backends
-async def test_watch_is_removed_on_zookeeper_without_persistent_type() -> None:
-    """ZooKeeper 3.8 replies with MarshallingError. Then ANY removes the watch, unless it would remove others too."""
-
-    def refuse_persistent_types(_: OpCode, record: Record | None) -> Action | Reply:
-        is_unknown = isinstance(record, RemoveWatchesRequest) and record.type != WatcherType.ANY
-        return Reply(Code.MARSHALLING_ERROR) if is_unknown else Action.SERVE
-
-    server = InlineServer()
-    server.on_request = refuse_persistent_types
-    async with client_of(server) as client:
-        async with client.watch("/a"):
-            pass
-        assert (await Admin(client).status()).watches == 0
-
-        async with client.watch("/a"):
-            _, change = await client.exists_and_watch("/a")
-        await client.create("/a")
-        assert (await change.wait()).type is EventType.CREATED
 
 
 # Extensions.

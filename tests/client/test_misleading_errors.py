@@ -53,7 +53,7 @@ async def test_configuration_reports_a_missing_permission_until_it_returns() -> 
 
             server.set_acl("/app/key", OPEN_ACL_UNSAFE)
             await anyio.sleep(10)
-            assert (config.value, config.is_live, config.refused) == (b"2", True, None)
+            assert (config.value, config.is_live, bool(config.refused)) == (b"2", True, False)
 
 
 @on_both_backends

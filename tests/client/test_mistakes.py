@@ -122,7 +122,6 @@ async def test_loop_over_a_stream_after_its_scope_is_refused() -> None:
         for scope in (
             *(
                 client.watch("/a"),
-                client.watch("/a", after="now"),
                 client.election("/a").watch_leader(),
                 cache.changes(),
                 replica.changes(),

@@ -102,25 +102,14 @@ async def test_identities_and_acls(world: ClientWorld) -> None:
 
 
 @in_every_way
-async def test_one_shot_and_persistent_watches(world: ClientWorld) -> None:
-    """Uses separate paths, because ZooKeeper 3.8.0 supports only one kind of watch per path (ZOOKEEPER-4466)."""
+async def test_one_shot_watches(world: ClientWorld) -> None:
     async with world.connect() as client:
         _, created = await client.exists_and_watch("/a/b")
         _, child = await client.get_children_and_watch("/")
-        async with client.watch("/a", recursive=True) as events:
-            await client.create("/a")
-            await client.create("/a/b")
-            await client.set("/a/b", b"1")
-            await client.delete("/a/b")
-            with anyio.fail_after(5):
-                assert (await created.wait()).type is EventType.CREATED
-                assert (await child.wait()).type is EventType.CHILDREN_CHANGED
-                assert [(await anext(events))[:2] for _ in range(4)] == [
-                    (EventType.CREATED, "/a"),
-                    (EventType.CREATED, "/a/b"),
-                    (EventType.DATA_CHANGED, "/a/b"),
-                    (EventType.DELETED, "/a/b"),
-                ]
+        await client.create("/a/b", make_parents=True)
+        with anyio.fail_after(5):
+            assert (await created.wait()).type is EventType.CREATED
+            assert (await child.wait()).type is EventType.CHILDREN_CHANGED
 
 
 @in_every_way
@@ -136,20 +125,12 @@ async def test_watches_and_ephemeral_znodes_survive_reconnect(world: ClientWorld
         session_id = client.session_id
         await client.create("/mine", ephemeral=True)
         _, change = await client.get_and_watch("/mine")
-        async with client.watch("/other") as events:
-            with client.states() as states:
-                sockets[-1].shutdown(socket.SHUT_RDWR)
-                assert [(await anext(states)).value for _ in range(3)] == [
-                    "connected",
-                    "suspended",
-                    "connected",
-                ]
-            await client.set("/mine", b"1")
-            await client.create("/other")
-            with anyio.fail_after(5):
-                assert (await change.wait()).type is EventType.DATA_CHANGED
-                assert (await anext(events)).is_gap
-                assert (await anext(events)).type is EventType.CREATED
+        with client.states() as states:
+            sockets[-1].shutdown(socket.SHUT_RDWR)
+            assert [(await anext(states)).value for _ in range(3)] == ["connected", "suspended", "connected"]
+        await client.set("/mine", b"1")
+        with anyio.fail_after(5):
+            assert (await change.wait()).type is EventType.DATA_CHANGED
 
         assert client.session_id == session_id
         assert len(sockets) == 2

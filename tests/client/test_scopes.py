@@ -24,10 +24,10 @@ async def test_waiting_call_of_holder_ends_with_its_lock(world: ClientWorld) -> 
     """A call that waits for an event must end when the lock is lost."""
 
     async def wait_while_holding(client: Client, other: Client) -> None:
-        async with client.lock("/lock") as held, client.watch("/never") as events:
+        async with client.lock("/lock") as held:
+            _, watch = await client.exists_and_watch("/never")
             await other.delete(held.znode)
-            async for _ in events:
-                raise AssertionError("nothing happens there")
+            await watch.wait()
 
     async with world.connect() as client, world.connect() as other:
         with anyio.fail_after(5), pytest.raises(LockLost):
@@ -60,8 +60,9 @@ async def test_lost_lock_closes_inner_scopes_first(world: ClientWorld) -> None:
             try:
                 async with client.lock("/inner"):
                     await other.delete(outer.znode)
-                    async with client.watch("/never") as events:
-                        await anext(events)
+                    async with client.config("/never", default=b"") as config, config.changes() as changes:
+                        async for _ in changes:
+                            continue
             finally:
                 left.append("inner")
 

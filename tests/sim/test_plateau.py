@@ -27,6 +27,8 @@ from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.timing.scheduler import virtual_time
 from coord.testing.sim.trace import Trace
 from coord_client import Client, Draft, Replicated
+from coord_client._session.request import Request
+from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode, RemoveWatchesRequest, WatcherType
 from tests.sim.generator.limits import applied
 
 pytestmark = pytest.mark.ci
@@ -112,8 +114,11 @@ async def use_and_release(host: Host, client: Client, total: Replicated[Total], 
     """Use a new session, locks, a lease and watches with new paths, and leave none of them behind."""
     async with host.connect([number % 3 + 1]) as visitor, visitor.lock(f"/locks/short-{number}"):
         await visitor.exists_and_watch(f"/never/{number}")
-    async with client.lock(f"/locks/long-{number}"), client.lease(2), client.watch(f"/watched-{number}"):
+    async with client.lock(f"/locks/long-{number}"), client.lease(2):
+        path = f"/watched-{number}"
+        await client.session.call(Request(OpCode.ADD_WATCH, AddWatchRequest(path, AddWatchMode.PERSISTENT).encode()))
         await total.update(add_one)
+        await client.session.call(Request(OpCode.REMOVE_WATCHES, RemoveWatchesRequest(path, WatcherType.ANY).encode()))
 
 
 async def run_round(

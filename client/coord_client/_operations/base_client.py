@@ -8,10 +8,8 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
-from typing import Final, Literal, TypeVar, overload
-
-import anyio
+from contextlib import AbstractContextManager, suppress
+from typing import Literal, TypeVar, overload
 
 from coord_client._operations.changes import ChangeStream, open_changes
 from coord_client._operations.deletion import delete_subtree
@@ -26,13 +24,13 @@ from coord_client._operations.transaction import (
     missing_parent,
     not_creatable,
 )
-from coord_client._runtime.misuse import checked_scope
+from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.streams import Stream
 from coord_client._session.lineage import FIRST_POSITION
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
-from coord_client._session.watches import DEFAULT_STREAM_SIZE, Watch, WatchStream
+from coord_client._session.watches import Watch
 from coord_client._znode import Znode
 from coord_client.reads import ReadConsistency, Reads
 from coord_protocol.arguments import require_type, wrong_type
@@ -49,8 +47,6 @@ from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
     ANY_VERSION,
     SASL_SCHEMES,
-    AddWatchMode,
-    AddWatchRequest,
     AuthPacket,
     Create2Response,
     CreateRequest,
@@ -75,8 +71,6 @@ from coord_protocol.requests import (
 )
 
 T = TypeVar("T")
-
-UNWATCH_TIMEOUT: Final = 1.0  # seconds to remove a watch from the server; after that, its events are ignored
 
 
 class BaseClient:
@@ -458,75 +452,35 @@ class BaseClient:
 
     # Watches.
 
-    @overload
-    def watch(
-        self, path: str, *, recursive: bool = ..., size: int = ...
-    ) -> AbstractAsyncContextManager[WatchStream]: ...
-
-    @overload
-    def watch(
-        self, path: str, *, recursive: bool = ..., after: int | Literal["now"]
-    ) -> AbstractAsyncContextManager[ChangeStream]: ...
-
-    def watch(
-        self,
-        path: str,
-        *,
-        recursive: bool = False,
-        after: int | Literal["now"] | None = None,
-        size: int = DEFAULT_STREAM_SIZE,
-    ) -> AbstractAsyncContextManager[WatchStream] | AbstractAsyncContextManager[ChangeStream]:
-        """`async with client.watch(path) as events: async for event in events: …`: watch `path` until the scope ends.
-
-        The watch covers the znode and its list of children. With `recursive`, it covers all znodes in the subtree.
-        `path` need not exist. With `after`, a change of the list is reported as the child's creation or deletion.
-
-        With `after`, the watch misses nothing. It delivers one `ChangeSet` for each transaction after that zxid, with
-        the data and the `Stat` of each change, also across lost connections and expired sessions. "now" begins after
-        all writes that are acknowledged so far. Raises `HistoryCompacted` if the server lacks the zxid, and
-        `ExtensionUnavailable` on ZooKeeper. `coord_client._operations.changes` has the details.
-
-        `after` also takes a `ChangeStream.position`. A position of another cluster, or from before a restore, raises
-        `ClusterReset`.
-
-        Without `after`, the watch is ZooKeeper's persistent watch, whose `WatchEvent`s have no data. After a reconnect,
-        an event with `is_gap` says that events may be missing. The iteration raises `WatchOverflow` if the reader is
-        more than `size` events behind, and `SessionExpired` if the session expires.
-        """
-        if after is None:
-            return checked_scope("watch", self._watch_persistently(path, recursive=recursive, size=size))
-        return checked_scope("watch", self._watch_after(path, after, recursive=recursive))
-
-    @asynccontextmanager
-    async def _watch_after(
-        self, path: str, after: int | Literal["now"], *, recursive: bool
+    @scope_function
+    async def watch(
+        self, path: str, *, recursive: bool = False, after: int | Literal["now"] = "now"
     ) -> AsyncIterator[ChangeStream]:
-        if after == "now":
-            await self.sync(path)
-            after = self.position()
-        else:
+        """`async with client.watch(path) as changes: async for change_set in changes: …`: follow each change of `path`.
+
+        The watch covers the znode, and the creation and deletion of its children. With `recursive`, it covers all
+        znodes in the subtree. `path` need not exist.
+
+        The watch delivers one `ChangeSet` for each transaction, with the data and the `Stat` of each change. It misses
+        nothing, also across lost connections and expired sessions. `coord_client._operations.changes` has the details.
+
+        `after` is the beginning: a `ChangeStream.position` or a zxid. "now" begins after all writes that are
+        acknowledged so far. Raises `HistoryCompacted` if the server lacks the changes after it, and `ClusterReset` for
+        a position of another cluster, or from before a restore.
+
+        Raises `ExtensionUnavailable` on ZooKeeper. `get_and_watch` and `Client.config` work there.
+        """
+        if after != "now":
             if not isinstance(after, int):
                 raise wrong_type("after", after, 'a zxid (an int) or "now"')
             if after < 0:
                 raise ValueError(f'{path}: after is {after}; pass a zxid, or "now"')
+        self.session.require_own_loop()
+        await self.session.require_extensions(f"{path}: this watch needs coord's servers")
+        if after == "now":
+            await self.sync(path)
+            after = self.position()
+        else:
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
         async with open_changes(self.session, path, self.session.lineage.zxid_of(after), recursive=recursive) as stream:
             yield stream
-
-    @asynccontextmanager
-    async def _watch_persistently(self, path: str, *, recursive: bool, size: int) -> AsyncIterator[WatchStream]:
-        full = self.session.chroot.to_server(path)
-        mode = AddWatchMode.PERSISTENT_RECURSIVE if recursive else AddWatchMode.PERSISTENT
-        require_type("size", size, int)
-        stream = WatchStream(path, mode, size)
-        watches = self.session.watches
-        watches.add_stream(full, stream)  # before the request is sent, so that no event is missed
-        try:
-            await self.session.call(
-                Request(OpCode.ADD_WATCH, AddWatchRequest(full, mode).encode(), full, is_repeatable=True)
-            )
-            yield stream
-        finally:
-            if watches.remove_stream(full, stream):
-                with anyio.move_on_after(UNWATCH_TIMEOUT, shield=True):
-                    await self.session.unwatch(full, mode)

@@ -115,7 +115,7 @@ def new_event() -> Event:
 
 
 class Mailbox(Stream[T]):
-    """Queue of at most `size` items for one reader. After `close`, the iteration ends or raises the given error."""
+    """Queue of at most `size` items for one reader. After `close`, the iteration ends."""
 
     def __init__(self, size: int, require_answer: RequireAnswer | None = None) -> None:
         self._require_answer = require_answer
@@ -124,7 +124,6 @@ class Mailbox(Stream[T]):
         self._arrived = new_event()
         self._is_closed = False
         self._is_left = False
-        self._failure: Exception | None = None
 
     def put(self, item: T) -> bool:
         """Add an item. Return False, without adding it, if the mailbox is full or closed."""
@@ -140,15 +139,10 @@ class Mailbox(Stream[T]):
             self._items.popleft()
         self.put(item)
 
-    def close(self, failure: Exception | None = None) -> None:
-        """Close the mailbox. The reader gets the remaining items, then `failure` is raised, if given.
-
-        Later calls have no effect.
-        """
-        if not self._is_closed:
-            self._is_closed = True
-            self._failure = failure
-            self._arrived.set()
+    def close(self) -> None:
+        """Close the mailbox. The reader gets the remaining items, and then the iteration ends."""
+        self._is_closed = True
+        self._arrived.set()
 
     def leave(self) -> None:
         """Close the mailbox at the end of its scope. A loop that begins later raises `RuntimeError`."""
@@ -169,8 +163,6 @@ class Mailbox(Stream[T]):
     async def __anext__(self) -> T:
         await anyio.lowlevel.checkpoint()
         while not self._items:
-            if self._failure is not None:
-                raise self._failure
             if self._is_closed:
                 raise StopAsyncIteration
             self._arrived = new_event()

@@ -72,7 +72,6 @@ from coord_protocol.errors import (
     ConnectionLost,
     CoordError,
     ExtensionUnavailable,
-    MarshallingError,
     OperationTimeout,
     RequestTooLarge,
     SessionExpired,
@@ -82,11 +81,8 @@ from coord_protocol.extensions import NameSessionRequest, extension_error
 from coord_protocol.numbering import NUMBERED_WRITES
 from coord_protocol.policies import reason_for
 from coord_protocol.requests import (
-    AddWatchMode,
     OpCode,
-    RemoveWatchesRequest,
     SyncRequest,
-    WatcherType,
 )
 
 if TYPE_CHECKING:
@@ -94,15 +90,11 @@ if TYPE_CHECKING:
 
 CLOSE_TIMEOUT: Final = 2.0  # seconds to wait for the answer to closeSession; without it, the session expires later
 RECONNECT_TO_CLOSE: Final = 1.0  # seconds for a new connection and that answer; enough to reach another server
-_REMOVE_TYPES: Final = {
-    AddWatchMode.PERSISTENT: WatcherType.PERSISTENT,
-    AddWatchMode.PERSISTENT_RECURSIVE: WatcherType.PERSISTENT_RECURSIVE,
-}
 
 _READS: Final = frozenset(
     {
         *(OpCode.EXISTS, OpCode.GET_DATA, OpCode.GET_ACL, OpCode.GET_CHILDREN2, OpCode.GET_ALL_CHILDREN_NUMBER),
-        *(OpCode.CHILDREN_PAGE, OpCode.SYNC, OpCode.ADD_WATCH, OpCode.REMOVE_WATCHES, OpCode.AUTH, OpCode.WHO_AM_I),
+        *(OpCode.CHILDREN_PAGE, OpCode.SYNC, OpCode.AUTH, OpCode.WHO_AM_I),
         *(OpCode.STATUS, OpCode.PROVE, OpCode.LEASE_INFO, OpCode.LEASE_LIST, OpCode.READ_CHANGES, OpCode.READ_HISTORY),
         *(OpCode.CHILDREN_RANGE, OpCode.READ_CHILDREN),
     }
@@ -383,24 +375,6 @@ class Session:
         if self.transport is None:
             seconds = self.options.retry_timeout if timeout is None else timeout
             await self._next_transport(anyio.current_time() + seconds, self.lifetime.expiries)
-
-    async def unwatch(self, full: str, mode: AddWatchMode) -> None:
-        """Remove a persistent watch from the server. If that fails, the client ignores the watch's events."""
-        if self.states.current is not SessionState.CONNECTED:
-            return  # the watch is not set on the next connection
-        try:
-            await self._remove_watch(full, _REMOVE_TYPES[mode])
-        except MarshallingError:
-            # ZooKeeper before 3.9 does not know this type. ANY would also remove the one-shot watches.
-            if not self.watches.has_one_shot(full):
-                with suppress(CoordError):
-                    await self._remove_watch(full, WatcherType.ANY)
-        except CoordError:
-            return
-
-    async def _remove_watch(self, full: str, kind: WatcherType) -> None:
-        with suppress(ConnectionLost):
-            await self.call(Request(OpCode.REMOVE_WATCHES, RemoveWatchesRequest(full, kind).encode(), full))
 
     async def require_answer(self, subject: str) -> None:
         """Raise `OperationTimeout` unless a server answers now. `subject` begins the error's message.

@@ -38,7 +38,7 @@ class WatchRegistration:
         return requests
 
     def on_answered(self, request: Request) -> None:
-        """Register the one-shot watch that an answered read has set. Report the gap when all watches are restored."""
+        """Register the one-shot watch that an answered read has set."""
         if request.watch is not None:
             if request.err == Code.OK and request.opcode == OpCode.READ_CHANGES:
                 self._watches.arm_for_connection(EventType.HISTORY_GREW, request.path, request.watch)
@@ -48,8 +48,6 @@ class WatchRegistration:
                 self._watches.arm(_KINDS[request.opcode], request.path, request.watch)
             elif request.err == Code.NO_NODE and request.opcode == OpCode.EXISTS:
                 self._watches.arm(WatchKind.EXIST, request.path, request.watch)
-        elif request is self._last_restore and not request.err:
-            self._watches.report_gap()
 
     def _on_claimed(self, request: Request, watch: Watch) -> None:
         with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
@@ -65,4 +63,4 @@ class WatchRegistration:
         # `last_zxid`. The next server must then compare with the older zxid again.
         if self._last_restore is None or self._last_restore.state is RequestState.ANSWERED:
             self._watched_zxid = last_zxid
-        self._watches.on_disconnected(last_zxid, self._watched_zxid)
+        self._watches.on_disconnected(last_zxid)

@@ -1,36 +1,31 @@
 """Watches of a client: which task waits for which event, and which watches to set again after a reconnect.
 
-There are two kinds. A one-shot watch is set by a read and fires once: `Watch`. A persistent watch stays until it is
-removed, and may be recursive for a whole subtree: `WatchStream`. Several readers may share one watch on the server.
+A watch is set by a read, and fires once. Several tasks may share one watch on the server.
 
 A server forgets the watches of a connection when the connection ends, so the client sets them again (setWatches2).
-One-shot watches lose no events in a reconnect, as the server compares zxids and reports what happened in between.
-Persistent watches do lose events. Their streams then get an event of type NONE: the reader must read its data again,
-and later events are complete.
+That loses no event, as the server compares zxids and reports what happened in between.
 
-A watch that resumes from a zxid loses nothing, and needs a coord server. It is in `coord_client._operations.changes`.
+A watch that resumes from a zxid reports each change, and needs a coord server. It is built on these watches, in
+`coord_client._operations.changes`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from enum import Enum, auto
-from typing import NamedTuple, Self
+from typing import NamedTuple
 
 from coord_client._runtime.callbacks import call_application, call_listener
-from coord_client._runtime.event_loop import Mailbox, new_event
-from coord_client._runtime.streams import Stream
+from coord_client._runtime.event_loop import new_event
 from coord_client._runtime.timeouts import RequireAnswer, waiting
 from coord_client._session.chroot import Chroot
-from coord_protocol.errors import RequestTooLarge, WaitTimeout, WatchOverflow
+from coord_protocol.errors import RequestTooLarge, WaitTimeout
 from coord_protocol.frames import LENGTH
-from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
-from coord_protocol.requests import AddWatchMode, SetWatches2
+from coord_protocol.requests import SetWatches2
 
 MAX_REARM_BYTES = 128 * 1024  # size of one setWatches2, as in ZooKeeper's client
 EMPTY_REARM_BYTES = 36  # header, zxid and the counts of five lists
-DEFAULT_STREAM_SIZE = 1024  # events that a stream keeps for a slow reader
 
 
 class WatchEvent(NamedTuple):
@@ -39,13 +34,7 @@ class WatchEvent(NamedTuple):
     type: EventType
     path: str
     zxid: int
-    """zxid of the change; -1 from ZooKeeper before 3.9, which does not send it. For a gap, the zxid after which events
-    may be missing."""
-
-    @property
-    def is_gap(self) -> bool:
-        """True if the client has reconnected, so that events of a persistent watch may be missing before this one."""
-        return self.type is EventType.NONE
+    """zxid of the change; -1 from ZooKeeper before 3.9, which does not send it."""
 
 
 class WatchKind(Enum):
@@ -140,50 +129,12 @@ class Watch:
         self._fired.set()
 
 
-class WatchStream(Stream[WatchEvent]):
-    """Events of a persistent watch, for one reader: `async for event in stream`.
-
-    The stream keeps `size` events for a slow reader. If more events arrive, the reader gets the kept events and then
-    `WatchOverflow`.
-    """
-
-    def __init__(self, path: str, mode: AddWatchMode, size: int) -> None:
-        self.path = path
-        """Path of the watched znode."""
-        self._mode = mode
-        self._disconnected_at = 0
-        self._box: Mailbox[WatchEvent] = Mailbox(size)
-
-    def _put(self, event: WatchEvent) -> None:
-        """Add an event for the reader."""
-        if not self._box.put(event):
-            self._box.close(
-                WatchOverflow(f"{self.path}: more than {self._box.size} unread events; read the data again, then watch")
-            )
-
-    def _close(self, failure: Exception) -> None:
-        """End the stream with an exception."""
-        self._box.close(failure)
-
-    async def next(self, timeout: float | None = None) -> WatchEvent:
-        """Wait for the next event; see `Stream.next`. A `timeout` of 0 does not wait."""
-        return await self._box.next(timeout)
-
-    def __aiter__(self) -> Self:
-        aiter(self._box)  # raises an error if the scope was left
-        return self
-
-    async def __anext__(self) -> WatchEvent:
-        return await self._box.__anext__()
-
-
 class Watches:
     """All watches of one session. Methods take paths on the server. Events have paths without the chroot."""
 
     def __init__(self, chroot: Chroot) -> None:
         self._chroot = chroot
         self._one_shot: dict[WatchKind, dict[str, list[Watch]]] = {kind: {} for kind in WatchKind}
-        self._streams: dict[AddWatchMode, dict[str, list[WatchStream]]] = {mode: {} for mode in AddWatchMode}
         self._of_connection: dict[EventType, dict[str, list[Watch]]] = {
             EventType.HISTORY_GREW: {},
             EventType.ITEM_FREE: {},
@@ -198,29 +149,6 @@ class Watches:
         """Register the one-shot watch of a readChanges request, or of a claim without an item."""
         _arm(self._of_connection[event_type], path, watch)
 
-    def has_one_shot(self, path: str) -> bool:
-        """Return whether a task waits for a single change of `path`."""
-        return any(path in by_path for by_path in self._one_shot.values())
-
-    def add_stream(self, path: str, stream: WatchStream) -> None:
-        """Register a stream for the events of `path`, and of its subtree if the stream's mode is recursive."""
-        self._streams[stream._mode].setdefault(path, []).append(stream)
-
-    def remove_stream(self, path: str, stream: WatchStream) -> bool:
-        """End and remove a stream. Return True if the server's watch can be removed, too.
-
-        The watch can be removed if no other stream of the same mode is left on `path`. A loop over the stream that
-        begins later raises `RuntimeError`.
-        """
-        stream._box.leave()
-        by_path = self._streams[stream._mode]
-        streams = by_path.get(path, [])
-        if stream in streams:
-            streams.remove(stream)
-        if not streams:
-            by_path.pop(path, None)
-        return not streams
-
     def notify(self, event_type: int, path: str, zxid: int) -> None:
         """Wake all tasks that wait for this event."""
         event = WatchEvent(EventType(event_type), self._chroot.to_client(path), zxid)
@@ -231,13 +159,6 @@ class Watches:
         for kind in _FIRES.get(event.type, ()):
             for watch in self._one_shot[kind].pop(path, ()):
                 watch._fire(event)
-        for stream in self._streams[AddWatchMode.PERSISTENT].get(path, ()):
-            stream._put(event)
-        recursive = self._streams[AddWatchMode.PERSISTENT_RECURSIVE]
-        if recursive and event.type is not EventType.CHILDREN_CHANGED:
-            for ancestor in _with_ancestors(path):
-                for stream in recursive.get(ancestor, ()):
-                    stream._put(event)
 
     def rearm(self, last_zxid: int, limit: int = MAX_REARM_BYTES) -> list[SetWatches2]:
         """Return the requests that set all watches on a new connection, each of at most `limit` bytes.
@@ -246,10 +167,8 @@ class Watches:
         """
         packets: list[SetWatches2] = []
         size = MAX_REARM_BYTES
-        watched = [list(by_path) for by_path in self._one_shot.values()]
-        watched += [list(streams_by_path) for streams_by_path in self._streams.values()]
-        for position, paths in enumerate(watched):
-            for path in paths:
+        for position, by_path in enumerate(self._one_shot.values()):
+            for path in list(by_path):
                 length = LENGTH.size + len(path.encode())
                 if EMPTY_REARM_BYTES + length > limit:
                     self._fail_path(
@@ -260,14 +179,7 @@ class Watches:
                     packets.append(SetWatches2(last_zxid, [], [], [], [], []))
                     size = EMPTY_REARM_BYTES
                 packet = packets[-1]
-                lists = (
-                    packet.data,
-                    packet.exist,
-                    packet.child,
-                    packet.persistent,
-                    packet.persistent_recursive,
-                )
-                lists[position].append(path)
+                (packet.data, packet.exist, packet.child)[position].append(path)
                 size += length
         return packets
 
@@ -275,34 +187,17 @@ class Watches:
         for by_path in self._one_shot.values():
             for watch in by_path.pop(path, ()):
                 watch._fail(failure)
-        for streams_by_path in self._streams.values():
-            for stream in streams_by_path.pop(path, ()):
-                stream._close(failure)
 
-    def on_disconnected(self, last_zxid: int, watched_zxid: int) -> None:
+    def on_disconnected(self, last_zxid: int) -> None:
         """Handle the end of a connection, on which the client has seen the state `last_zxid`.
 
         The connection's own watches fire with the first zxid that the client has not seen, which may be a change.
-
-        `watched_zxid` is lower than `last_zxid` if the connection has ended before all watches were set again.
         """
         for by_path in self._of_connection.values():
             while by_path:
                 path, armed = by_path.popitem()
                 for watch in armed:
                     watch._fire(WatchEvent(EventType.NONE, self._chroot.to_client(path), last_zxid + 1))
-        for stream in self._all_streams():
-            stream._disconnected_at = watched_zxid
-
-    def report_gap(self) -> None:
-        """Tell the streams that events may be missing, after the watches were set on a new connection."""
-        for stream in self._all_streams():
-            stream._put(WatchEvent(EventType.NONE, stream.path, stream._disconnected_at))
-
-    def _all_streams(self) -> Iterator[WatchStream]:
-        for by_path in self._streams.values():
-            for streams in by_path.values():
-                yield from streams
 
     def fail(self, failure: Exception) -> None:
         """End all watches, at the end of the session."""
@@ -311,21 +206,12 @@ class Watches:
                 for watch in armed:
                     watch._fail(failure)
             by_path.clear()
-        for stream in self._all_streams():
-            stream._close(failure)
-        for streams_by_path in self._streams.values():
-            streams_by_path.clear()
 
 
 def end_early(watch: Watch, zxid: int) -> None:
-    """Cancel a watch, and wake its task with a gap before `zxid`, as at the end of the watch's connection."""
+    """Cancel a watch, and wake its task as at the end of the watch's connection. `zxid` may be a change."""
     watch.cancel()
     watch._fire(WatchEvent(EventType.NONE, "", zxid))
-
-
-def zxid_at_disconnect(stream: WatchStream) -> int:
-    """Return the zxid up to which the stream had got its events when the latest connection ended; 0 before that."""
-    return stream._disconnected_at
 
 
 def _arm(by_path: dict[str, list[Watch]], path: str, watch: Watch) -> None:
@@ -341,10 +227,3 @@ def _arm(by_path: dict[str, list[Watch]], path: str, watch: Watch) -> None:
                 del by_path[path]
 
     watch._forget = forget
-
-
-def _with_ancestors(path: str) -> Iterator[str]:
-    yield path
-    while path != "/":
-        path = parent_of(path)
-        yield path

@@ -4,9 +4,9 @@
 
     with connect("127.0.0.1:2181", name="worker 7") as client:
         job = client.create("/jobs/job-", b"sleep 10", sequence=True, make_parents=True)
-        with client.watch(job) as events, client.lock("/locks/jobs", timeout=30) as held:
+        with client.watch(job) as changes, client.lock("/locks/jobs", timeout=30) as held:
             client.transaction(held.fence(), Set(job, b"done"))
-            print(next(events))
+            print(next(changes).events)
 
 Functions block instead of being awaited, `async with` becomes `with`, `async for` becomes `for`. `_facade` has the
 exact rule; `_portal` and `_scope` implement it. Any number of threads may use one client. A client is open until

@@ -63,7 +63,6 @@ from coord_client import (
     Stat,
     WaitTimeout,
     WatchEvent,
-    WatchOverflow,
     Znode,
     ZnodeEvent,
 )
@@ -153,8 +152,6 @@ __all__ = [
     "WaitTimeout",
     "Watch",
     "WatchEvent",
-    "WatchOverflow",
-    "WatchStream",
     "Znode",
     "ZnodeEvent",
     "connect",
@@ -952,20 +949,6 @@ class Watch:
     def cancel(self) -> None:
         """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
 
-class WatchStream(Stream[WatchEvent]):
-    """Events of a persistent watch, for one reader: `for event in stream`.
-
-    The stream keeps `size` events for a slow reader. If more events arrive, the reader gets the kept events and then
-    `WatchOverflow`."""
-
-    path: str
-
-    def next(self, timeout: float | None = None) -> WatchEvent:
-        """Wait for the next event; see `Stream.next`. A `timeout` of 0 does not wait."""
-
-    def __iter__(self) -> Self: ...
-    def __next__(self) -> WatchEvent: ...
-
 class _BaseClient:
     """The state of a session, and its reads, writes, transactions and watches."""
 
@@ -1116,12 +1099,22 @@ class _BaseClient:
     def who_am_i(self) -> list[tuple[str, str]]:
         """Return the identities of the connection as (scheme, user)."""
 
-    @overload
-    def watch(self, path: str, *, recursive: bool = ..., size: int = ...) -> AbstractContextManager[WatchStream]: ...
-    @overload
     def watch(
-        self, path: str, *, recursive: bool = ..., after: int | Literal["now"]
-    ) -> AbstractContextManager[ChangeStream]: ...
+        self, path: str, *, recursive: bool = False, after: int | Literal["now"] = "now"
+    ) -> AbstractContextManager[ChangeStream]:
+        """`with client.watch(path) as changes: for change_set in changes: …`: follow each change of `path`.
+
+        The watch covers the znode, and the creation and deletion of its children. With `recursive`, it covers all
+        znodes in the subtree. `path` need not exist.
+
+        The watch delivers one `ChangeSet` for each transaction, with the data and the `Stat` of each change. It misses
+        nothing, also across lost connections and expired sessions. `coord_client._operations.changes` has the details.
+
+        `after` is the beginning: a `ChangeStream.position` or a zxid. "now" begins after all writes that are
+        acknowledged so far. Raises `HistoryCompacted` if the server lacks the changes after it, and `ClusterReset` for
+        a position of another cluster, or from before a restore.
+
+        Raises `ExtensionUnavailable` on ZooKeeper. `get_and_watch` and `Client.config` work there."""
 
 class _CrdtCounter:
     """A whole number that clients add to at any server, also without a quorum. `Crdts.counter` returns it.

@@ -166,7 +166,7 @@ class ClusterOptions:
     async def connect(self, **options: Any) -> AsyncIterator[Client]:
         """Open a new session. `options` are passed to `open_client`."""
         options.setdefault("default_acl", self.default_acl)
-        options.setdefault("prefer_near", False)  # a move would show as an interruption, such as a GAP of `watch`
+        options.setdefault("prefer_near", False)  # a move would show as an interruption, for example in `watch`
         if self.list_timeout is None:  # the user's --timeout includes the look-ups
             options.setdefault("look_up_timeout", LOOK_UP_TIMEOUT)
         is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)

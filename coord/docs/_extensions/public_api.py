@@ -20,7 +20,7 @@ INTERNAL: Final = {
 """Members that only coord's own modules use, by the class that defines them."""
 
 CREATED_BY_COORD: Final = {
-    *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream", "WatchStream"),
+    *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
     *("ConfigCache", "Counter", "Election", "Lock", "Partitioner", "Queue"),
     *("Held", "Item", "Leadership"),

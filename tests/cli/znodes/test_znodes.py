@@ -239,19 +239,20 @@ def test_get_on_terminal_shows_printable_data(shell: Shell) -> None:
 
 
 @pytest.fixture
-def watching(shell: Shell) -> Iterator[subprocess.Popen[bytes]]:
-    with shell.start(
+def watching(coord_address: str) -> Iterator[subprocess.Popen[bytes]]:
+    with Shell(coord_address).start(
         "watch", "/w", "-r", "--json", stdout=subprocess.PIPE, stderr=subprocess.PIPE, stdin=subprocess.DEVNULL
     ) as process:
         try:
             assert process.stderr is not None
-            assert process.stderr.readline() == b"watching /w\n"
+            assert process.stderr.readline().startswith(b"watching /w after zxid ")
             yield process
         finally:
             process.kill()
 
 
-def test_watch_prints_changes_until_interrupted(shell: Shell, watching: subprocess.Popen[bytes]) -> None:
+def test_watch_prints_changes_until_interrupted(coord_address: str, watching: subprocess.Popen[bytes]) -> None:
+    shell = Shell(coord_address)
     shell.ask("create", "/w/child", "--parents")
     shell.ask("set", "/w/child", "x")
     shell.ask("rm", "/w/child")
@@ -271,23 +272,29 @@ def test_watch_prints_changes_until_interrupted(shell: Shell, watching: subproce
     assert watching.wait(TEST_TIMEOUT) == 130
 
 
-async def test_watch_reports_gap_after_reconnect(tmp_path: Path) -> None:
+@pytest.mark.needs("zookeeper")
+def test_watch_says_that_it_needs_coord(zookeeper_address: str) -> None:
+    ended = Shell(zookeeper_address).ask("watch", "/w")
+
+    (line,) = ended.stderr.splitlines()
+    assert (ended.code != 0, "needs coord's servers" in line) == (True, True)
+
+
+async def test_watch_continues_after_reconnect(tmp_path: Path) -> None:
     async with running(tmp_path, size=1) as cluster:
         shell = Shell(cluster.servers)
-        with shell.start("watch", "/w", "-n", "2", stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        with shell.start("watch", "/w", "-n", "1", stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
             assert process.stdout is not None
             assert process.stderr is not None
-            assert process.stderr.readline() == b"watching /w\n"
+            assert process.stderr.readline().startswith(b"watching /w after zxid ")
 
             await cluster.kill(1)
             assert process.stderr.readline() == b"suspended: looking for a server\n"
             await cluster.start(1)
 
-            gap = await trio.to_thread.run_sync(process.stdout.readline)
-            assert gap.split()[1:] == [b"GAP", b"/w"]
             shell.coord("create", "/w")
             event = await trio.to_thread.run_sync(process.stdout.readline)
-            assert event.split()[1:] == [b"CREATED", b"/w"]
+            assert event.split()[1:3] == [b"CREATED", b"/w"]
             assert process.wait(TEST_TIMEOUT) == 0
 
 
@@ -296,7 +303,7 @@ def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
     shell.ask("create", "/resumed", "old")
     zxid = json.loads(shell.ask("stat", "/resumed", "--json").stdout)["mzxid"]
     shell.ask("set", "/resumed", "two\nlines")
-    assert shell.coord("watch", "/resumed", "--after", "now", "--initial", "-n1", "--", "cat").stdout == b"two\nlines"
+    assert shell.coord("watch", "/resumed", "--initial", "-n1", "--", "cat").stdout == b"two\nlines"
     shell.ask("rm", "/resumed")
     watch = ("watch", "/resumed", "--after", str(zxid))
 
@@ -310,12 +317,11 @@ def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
     assert shell.coord(*watch, "-n1", "--", "cat").stdout == b"two\nlines"
 
 
-@pytest.mark.parametrize("options", [(), ("--after", "now")])
-def test_late_watch_prints_the_times_of_the_changes(coord_address: str, options: tuple[str, ...]) -> None:
-    shell, path = Shell(coord_address), f"/late-{len(options)}"
+def test_late_watch_prints_the_times_of_the_changes(coord_address: str) -> None:
+    shell, path = Shell(coord_address), "/late"
     shell.ask("create", path)
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    with shell.start("watch", path, "--json", "-n3", *options, **pipes) as process:
+    with shell.start("watch", path, "--json", "-n3", **pipes) as process:
         assert process.stderr is not None
         assert process.stderr.readline().startswith(b"watching")
         process.send_signal(signal.SIGSTOP)
@@ -330,7 +336,6 @@ def test_late_watch_prints_the_times_of_the_changes(coord_address: str, options:
     assert [began - 0.001 <= datetime.fromisoformat(event["time"]).timestamp() <= ended for event in events] == [
         True
     ] * 3
-    assert all(event["is_time_of_change"] for event in events)
 
 
 def test_missing_path_gets_suggestion(shell: Shell) -> None:

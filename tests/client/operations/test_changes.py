@@ -77,7 +77,7 @@ async def test_watch_delivers_past_and_new_changes_with_data_and_stat(world: Cli
 
 @on_both_backends
 async def test_watch_without_recursive_covers_the_znode_and_its_list_of_children() -> None:
-    async with scene() as (_, client, writer), client.watch("/app", after="now") as changes:
+    async with scene() as (_, client, writer), client.watch("/app") as changes:
         await writer.create("/app/a", b"1")
         assert await drained(changes) == [[(CREATED, "/app/a", b"1")]]
         await writer.set("/app/a", b"2")
@@ -89,7 +89,7 @@ async def test_watch_without_recursive_covers_the_znode_and_its_list_of_children
 
 @on_both_backends
 async def test_failed_transaction_is_no_change_and_the_end_of_a_session_is_one() -> None:
-    async with scene() as (server, client, writer), client.watch("/app", recursive=True, after="now") as changes:
+    async with scene() as (server, client, writer), client.watch("/app", recursive=True) as changes:
         with pytest.raises(NoNode):
             await writer.transaction(Create("/app/never"), Delete("/missing"))
         await writer.create("/app/a", ephemeral=True)
@@ -106,7 +106,7 @@ async def test_failed_transaction_is_no_change_and_the_end_of_a_session_is_one()
 @pytest.mark.ci
 @on_both_backends
 async def test_watch_misses_nothing_without_a_connection_or_a_session() -> None:
-    async with scene() as (server, client, writer), client.watch("/app", recursive=True, after="now") as changes:
+    async with scene() as (server, client, writer), client.watch("/app", recursive=True) as changes:
         server.on_request = Once(Action.CUT_AFTER, OpCode.READ_CHANGES)
         await writer.create("/app/a")
         assert await drained(changes) == [[(CREATED, "/app/a", b"")]]
@@ -123,7 +123,7 @@ async def test_watch_misses_nothing_without_a_connection_or_a_session() -> None:
 @pytest.mark.ci
 @on_both_backends
 async def test_transaction_stays_whole_if_it_needs_many_pages() -> None:
-    async with scene() as (server, client, writer), client.watch("/app", recursive=True, after="now") as changes:
+    async with scene() as (server, client, writer), client.watch("/app", recursive=True) as changes:
         paths = [f"/app/{number}" for number in range(handler.MAX_PAGE_WORK // 10)]
         await writer.transaction(*(operation for path in paths for operation in (Create(path), Set("/other", b""))))
         pages = server.count(OpCode.READ_CHANGES)
@@ -140,7 +140,7 @@ async def test_transaction_stays_whole_if_it_needs_many_pages() -> None:
 @on_both_backends
 async def test_slow_watcher_costs_nothing_and_learns_that_it_is_too_late() -> None:
     async with scene(history_bytes=SHORT_HISTORY) as (server, client, writer):
-        async with client.watch("/app", after="now") as changes:
+        async with client.watch("/app") as changes:
             for _ in range(100):
                 await writer.set("/app", b"")
             assert server.count(OpCode.READ_CHANGES) == 1
@@ -156,7 +156,7 @@ async def test_slow_watcher_costs_nothing_and_learns_that_it_is_too_late() -> No
 @on_both_backends
 async def test_position_of_a_quiet_watch_follows_the_writes_elsewhere() -> None:
     async with scene(history_bytes=SHORT_HISTORY) as (server, client, writer):
-        async with client.watch("/app", after="now") as changes:
+        async with client.watch("/app") as changes:
             await write_elsewhere(writer)
             await writer.set("/app", b"connected")
             assert await drained(changes) == [[(CHANGED, "/app", b"connected")]]
@@ -204,7 +204,7 @@ async def test_old_position_is_accepted_if_the_tree_proves_that_nothing_has_chan
 
 @on_both_backends
 async def test_change_needs_the_permission_to_read_then_and_now() -> None:
-    async with scene() as (server, client, writer), client.watch("/app", recursive=True, after="now") as changes:
+    async with scene() as (server, client, writer), client.watch("/app", recursive=True) as changes:
         await writer.transaction(Create("/app/opened", b"secret", acl=UNREADABLE), Create("/app/open"))
         await writer.create("/app/closed", b"secret")
         server.set_acl("/app/opened", OPEN_ACL_UNSAFE)
@@ -219,7 +219,7 @@ async def test_change_needs_the_permission_to_read_then_and_now() -> None:
         assert await drained(changes) == [[(CHANGED, "/app/opened", b"public")]]
 
         with pytest.raises(NoAuth):
-            async with client.watch("/app/closed", after="now"):
+            async with client.watch("/app/closed"):
                 pass
 
 
@@ -228,7 +228,7 @@ async def test_paths_are_relative_to_the_chroot() -> None:
     async with (
         scene() as (server, _, writer),
         client_of(server, hosts="a:1/app") as client,
-        client.watch("/", recursive=True, after="now") as changes,
+        client.watch("/", recursive=True) as changes,
     ):
         await writer.create("/app/a")
 
@@ -239,7 +239,7 @@ async def test_paths_are_relative_to_the_chroot() -> None:
 async def test_end_of_the_scope_ends_the_iteration_of_another_task() -> None:
     async with scene() as (_, client, _), anyio.create_task_group() as tasks:
         started = anyio.current_time()
-        async with client.watch("/app", after="now") as changes:
+        async with client.watch("/app") as changes:
             tasks.start_soon(drained, changes)
             await anyio.sleep(1)
 
@@ -264,7 +264,7 @@ async def test_invalid_positions_and_zookeeper_are_reported() -> None:
 async def test_watch_continues_at_other_members_and_after_a_restart_of_all() -> None:
     async with coord.simulated(servers=3) as world:
         client, writer = await world.connect(), await world.connect(retry_timeout=60.0)
-        async with client.watch("/app", after="now") as changes:
+        async with client.watch("/app") as changes:
             for server in (1, 2, 3):
                 world.kill(server)
                 await writer.sync()

@@ -62,8 +62,9 @@ async def test_invalid_value_does_not_replace_valid_one(world: ClientWorld) -> N
             state = await anext(changes)
             assert state.value == config.value == 1
             assert config.version == 0
-            assert state.refused.data == config.refused.data == b"oops"
-            assert state.refused.stat.version == 1
+            assert state.refused is not None
+            assert state.refused == config.refused
+            assert state.refused[:2] == (b"oops", await other.exists(PATH))
             assert isinstance(state.refused.error, ValueError)
 
             await other.set(PATH, b"2")
@@ -124,6 +125,7 @@ async def test_write_with_version_does_not_overwrite_newer_value(world: ClientWo
     async with world.connect() as client, world.connect() as other:
         await client.create(PATH, b"1", make_parents=True)
         async with client.config(PATH, parse=int) as config:
+            assert config.version is not None
             await client.set(PATH, b"2", config.version)
             await config.refresh()
             assert config.value == 2

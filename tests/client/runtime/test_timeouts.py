@@ -97,7 +97,6 @@ async def test_timeout_of_zero_does_not_wait_for_other_clients() -> None:
     async with client_of(InlineServer()) as client:
         await client.create("/closed")
         async with (
-            client.watch("/closed") as events,
             client.lock("/lock") as held,
             client.replicated("/totals", Total) as totals,
             totals.changes() as changes,
@@ -106,7 +105,6 @@ async def test_timeout_of_zero_does_not_wait_for_other_clients() -> None:
             for call in (
                 client.queue("/jobs").take(timeout=0).__aenter__(),
                 (await client.get_and_watch("/closed"))[1].wait(0),
-                events.next(0),
                 held.wait_lost(0),
                 changes.next(0),
                 totals.wait(lambda _: False, timeout=0),
@@ -118,12 +116,17 @@ async def test_timeout_of_zero_does_not_wait_for_other_clients() -> None:
 
 @on_both_backends
 async def test_timeout_of_zero_returns_what_has_happened_already() -> None:
-    async with client_of(InlineServer()) as client, client.watch("/a") as events:
+    async with (
+        client_of(InlineServer()) as client,
+        client.config("/a", default=b"") as config,
+        config.changes() as states,
+    ):
         _, change = await client.exists_and_watch("/a")
         async with client.lock("/lock") as held:
             await client.create("/a")
 
-        assert (await change.wait(0)).path == (await events.next(0)).path == "/a"
+        assert (await change.wait(0)).path == "/a"
+        assert (await states.next(0)).is_live
         assert await held.wait_lost(0)
 
 
@@ -158,16 +161,15 @@ async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
 async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None:
     async with world.connect() as client, AsyncExitStack() as stack:
         enter = stack.enter_async_context
-        with_state = [
-            await enter(client.election("/election").watch_leader()),
-        ]
-        assert [await stream.next(10) for stream in with_state] == [None]
-        streams: list[Stream[Any]] = [*with_state, await enter(client.watch("/a"))]
+        leaders = await enter(client.election("/election").watch_leader())
+        states = await enter((await enter(client.config("/a", default=b""))).changes())
+        assert (await leaders.next(10), (await states.next(10)).stat) == (None, None)
+        streams: list[Stream[Any]] = [leaders, states]
         if world.is_coord:
             totals = await enter(client.replicated("/totals", Total))
             changes = await enter(totals.changes())
             assert await changes.next(10) == set()
-            streams += [await enter(client.watch("/a", after="now")), changes]
+            streams += [await enter(client.watch("/a")), changes]
 
         for stream in streams:
             with pytest.raises(TimeoutError):
@@ -195,7 +197,7 @@ async def new_waits(client: Client, other: Client, stack: AsyncExitStack) -> dic
     async with other.once_per("/job", 60):
         pass
     _, watch = await client.exists_and_watch("/never")
-    changes = await open_(client.watch("/never", after="now"))
+    changes = await open_(client.watch("/never"))
     leaders = await open_(client.election("/election").watch_leader())
     totals = await open_(client.replicated("/totals", Total))
     keys = await open_(totals.changes())

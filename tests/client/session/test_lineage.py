@@ -100,10 +100,10 @@ async def test_each_kind_of_watch_raises_and_delivers_no_lost_change(change: str
         before = client.position()
         await client.set("/app", b"lost")
         _, one_shot = await client.get_and_watch("/app")
-        async with client.watch("/app") as persistent, client.watch("/app", after=before) as resuming:
+        async with client.watch("/app", after=before) as resuming:
             site.replace()
 
-            for wait in one_shot.wait, partial(anext, persistent), partial(anext, resuming):
+            for wait in one_shot.wait, partial(anext, resuming):
                 with pytest.raises(ClusterReset):
                     await wait()
 

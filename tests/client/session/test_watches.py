@@ -3,17 +3,11 @@
 import pytest
 
 from coord_client._session.chroot import Chroot
-from coord_client._session.watches import MAX_REARM_BYTES, Watch, Watches, WatchEvent, WatchKind, WatchStream
-from coord_protocol.errors import SessionExpired, WatchOverflow
+from coord_client._session.watches import MAX_REARM_BYTES, Watch, Watches, WatchEvent, WatchKind
+from coord_protocol.errors import SessionExpired
 from coord_protocol.records import EventType
-from coord_protocol.requests import AddWatchMode, SetWatches2
+from coord_protocol.requests import SetWatches2
 from tests.client.backends import on_both_backends
-
-
-async def drained(stream: WatchStream) -> list[tuple[EventType, str]]:
-    """All remaining events of the stream."""
-    stream._box.close(None)
-    return [(event.type, event.path) async for event in stream]
 
 
 def noting(kind: WatchKind, fired: list[tuple[WatchKind, WatchEvent]]) -> Watch:
@@ -79,32 +73,14 @@ async def test_cancelled_change_is_removed_alone() -> None:
     for watch in armed[:2]:
         watches.arm(WatchKind.CHILD, "/a", watch)
     armed[0].cancel()
-    assert watches.has_one_shot("/a")
+    assert watches.rearm(0)[0].child == ["/a"]
     armed[1].cancel()
-    assert not watches.has_one_shot("/a")
+    assert watches.rearm(0) == []
 
     armed[2].cancel()
     watches.arm(WatchKind.CHILD, "/a", armed[2])  # the reply arrived after the caller had been cancelled
 
     assert watches.rearm(0) == []
-
-
-@on_both_backends
-async def test_stream_gets_events_of_its_path_or_subtree() -> None:
-    watches = Watches(Chroot())
-    plain = WatchStream("/a", AddWatchMode.PERSISTENT, 10)
-    recursive = WatchStream("/a", AddWatchMode.PERSISTENT_RECURSIVE, 10)
-    everything = WatchStream("/", AddWatchMode.PERSISTENT_RECURSIVE, 10)
-    for path, stream in (("/a", plain), ("/a", recursive), ("/", everything)):
-        watches.add_stream(path, stream)
-
-    watches.notify(EventType.CREATED, "/a/b", 1)
-    watches.notify(EventType.CHILDREN_CHANGED, "/a", 1)
-    watches.notify(EventType.DATA_CHANGED, "/ab", 2)
-
-    assert await drained(plain) == [(EventType.CHILDREN_CHANGED, "/a")]
-    assert await drained(recursive) == [(EventType.CREATED, "/a/b")]
-    assert await drained(everything) == [(EventType.CREATED, "/a/b"), (EventType.DATA_CHANGED, "/ab")]
 
 
 @on_both_backends
@@ -123,10 +99,8 @@ async def test_all_watches_are_registered_at_new_server() -> None:
     watches = Watches(Chroot())
     for kind in WatchKind:
         watches.arm(kind, f"/{kind.name}", Watch())
-    watches.add_stream("/p", WatchStream("/p", AddWatchMode.PERSISTENT, 1))
-    watches.add_stream("/r", WatchStream("/r", AddWatchMode.PERSISTENT_RECURSIVE, 1))
 
-    assert watches.rearm(9) == [SetWatches2(9, ["/DATA"], ["/EXIST"], ["/CHILD"], ["/p"], ["/r"])]
+    assert watches.rearm(9) == [SetWatches2(9, ["/DATA"], ["/EXIST"], ["/CHILD"], [], [])]
     assert Watches(Chroot()).rearm(9) == []
 
 
@@ -147,42 +121,13 @@ async def test_watches_are_registered_in_packets_of_limited_size() -> None:
 
 
 @on_both_backends
-async def test_slow_reader_gets_queued_events_and_then_overflow_error() -> None:
-    stream = WatchStream("/a", AddWatchMode.PERSISTENT, size=2)
-    for zxid in (1, 2, 3, 4):
-        stream._put(WatchEvent(EventType.DATA_CHANGED, "/a", zxid))
-
-    held = [(await anext(stream)).zxid, (await anext(stream)).zxid]
-
-    assert held == [1, 2]
-    with pytest.raises(WatchOverflow, match="more than 2 unread events"):
-        await anext(stream)
-
-
-@on_both_backends
-async def test_watch_is_removed_with_its_last_stream() -> None:
-    watches = Watches(Chroot())
-    first, second = (WatchStream("/a", AddWatchMode.PERSISTENT, 1) for _ in range(2))
-    other = WatchStream("/a", AddWatchMode.PERSISTENT_RECURSIVE, 1)
-    for stream in (first, second, other):
-        watches.add_stream("/a", stream)
-
-    assert not watches.remove_stream("/a", first)
-    assert watches.remove_stream("/a", second)
-    assert watches.rearm(0)[0].persistent_recursive == ["/a"]
-
-
-@on_both_backends
 async def test_session_expiry_ends_all_watches() -> None:
     watches = Watches(Chroot())
-    watch, stream = Watch(), WatchStream("/a", AddWatchMode.PERSISTENT, 5)
+    watch = Watch()
     watches.arm(WatchKind.DATA, "/a", watch)
-    watches.add_stream("/a", stream)
 
     watches.fail(SessionExpired())
 
     with pytest.raises(SessionExpired):
         await watch.wait()
-    with pytest.raises(SessionExpired):
-        await anext(stream)
     assert watches.rearm(0) == []

@@ -56,9 +56,9 @@ def reads_events_until_ctrl_c(server: str) -> None:
     """Read events until Ctrl-C, then continue to use the client."""
     with connect(server) as client:
         try:
-            with client.watch("/") as events:
+            with client.watch("/") as changes:
                 client.create("/watching")
-                for event in events:
+                for _, (event,), _ in changes:
                     report(event.type.name, "of", event.path)
         except KeyboardInterrupt:
             report("interrupted;", client.state.value)

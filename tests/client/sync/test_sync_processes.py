@@ -101,7 +101,7 @@ def test_ctrl_c_removes_waiting_thread_from_queue(server: str, client: Client) -
 def test_ctrl_c_stops_reading_events_but_not_the_client(server: str, client: Client) -> None:
     with running(sync_programs.reads_events_until_ctrl_c, server) as process:
         assert process.stdout is not None
-        assert process.stdout.readline() == "CHILDREN_CHANGED of /\n"
+        assert process.stdout.readline() == "CREATED of /watching\n"
 
         process.send_signal(signal.SIGINT)
 

@@ -6,7 +6,7 @@ from typing import assert_type
 import pytest
 
 import coord_client.sync
-from coord_client.sync import Client, Contender, Held, Lock, Set, Stat, Stream, Watch, WatchStream, Znode
+from coord_client.sync import ChangeStream, Client, Contender, Held, Lock, Set, Stat, Stream, Watch, Znode
 from tests.client.sync.sync_stubs import PATH, Stub
 
 
@@ -32,7 +32,7 @@ def what_a_type_checker_knows(client: Client, lock: Lock) -> None:
     assert_type(client.create("/a"), str)
     assert_type(client.create("/a", include_stat=True), tuple[str, Stat])
     assert_type(client.get_and_watch("/a")[1], Watch)
-    assert_type(client.watch("/a"), AbstractContextManager[WatchStream])
+    assert_type(client.watch("/a"), AbstractContextManager[ChangeStream])
     assert_type(client.transaction(Set("/a", b"")), list[str | Stat | None])
     assert_type(client.election("/a").watch_leader(), AbstractContextManager[Stream[Contender | None]])
     assert_type(lock.holders(), list[Contender])

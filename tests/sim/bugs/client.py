@@ -68,7 +68,7 @@ def parents_are_persistent(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(queueing, "Parent", partial(Parent, mode=CreateMode.PERSISTENT))
 
 
-@bug(scenarios.RECONNECTS, "event before the reply that reveals it", "a persistent watch fires once per change")
+@bug(scenarios.RECONNECTS, "event before the reply that reveals it")
 def watches_are_not_set_after_a_reconnect(patch: pytest.MonkeyPatch) -> None:
     """Consumers sleep although there are items."""
     patch.setattr(Watches, "rearm", lambda *_: [])

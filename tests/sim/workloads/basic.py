@@ -14,7 +14,6 @@ what the checkers cannot know.
 
 import trio
 
-from coord_client._session.watches import WatchStream
 from coord_protocol.errors import Code
 from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -156,7 +155,6 @@ def watch_for_ever(client: CheckedSession, path: str, mode: AddWatchMode) -> Sim
     def on_answer(call: SimulatedRequest) -> None:
         if not call.is_ok:
             return
-        client.session.watches.add_stream(path, WatchStream(path, mode, 0))  # the watch is set again after reconnects
         if mode is AddWatchMode.PERSISTENT:
             client.checker.on_persistent_watch(path)
         else:

@@ -32,11 +32,11 @@ from coord_client._session.host_provider import HostProvider
 from coord_client._session.options import SessionOptions
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session
-from coord_client._session.watches import Watch
+from coord_client._session.watches import MAX_REARM_BYTES, Watch, Watches
 from coord_protocol.errors import SessionExpired
 from coord_protocol.jute import Record
 from coord_protocol.records import EventType
-from coord_protocol.requests import OpCode
+from coord_protocol.requests import OpCode, SetWatches2
 from tests.sim.checks.exclusivity import belief_in
 from tests.sim.consistency.session_checker import SessionChecker
 
@@ -108,6 +108,7 @@ class CheckedSession:
             observer=self,
         )
         world.cluster.invariants.exactly_once.observe_session(self.session, host)
+        self.session.watches.rearm = self._rearm  # type: ignore[method-assign]
         self.numbers_writes = numbers_writes
         self.number = host.number
         self.checker = SessionChecker(self.who)
@@ -151,6 +152,13 @@ class CheckedSession:
         self.session.transport.submit(call)
         self._world.calls.append(call)
         return call
+
+    def _rearm(self, last_zxid: int, limit: int = MAX_REARM_BYTES) -> list[SetWatches2]:
+        """Also set the persistent watches on a new connection, as Curator does. The client library has none."""
+        packets = Watches.rearm(self.session.watches, last_zxid, limit)
+        if self.checker.persistent or self.checker.recursive:
+            packets.append(SetWatches2(last_zxid, [], [], [], [*self.checker.persistent], [*self.checker.recursive]))
+        return packets
 
     def inspect(self, connection: Connection, events: list[ConnectionEvent]) -> Iterator[ConnectionEvent]:
         try:

@@ -65,12 +65,12 @@ def test_java_client_logs_in(server: Server, tmp_path: Path) -> None:
 async def test_sdk_logs_in_on_each_connection_before_it_restores_watches(server: Server) -> None:
     async with connect(server.address, auth=[("ensemble", "ours"), *ANN], name="ann") as client:
         await client.create("/watched", acl=[ACL(31, "sasl", "ann")])
-        async with client.watch("/watched"):
-            session = client.session.session_id
-            await client.session.move_to(client.session.connector.host_provider.addresses[0])
+        await client.get_and_watch("/watched")
+        session = client.session.session_id
+        await client.session.move_to(client.session.connector.host_provider.addresses[0])
 
-            assert await sasl_users_of(client) == ["ann"]
-            assert (client.session.session_id, client.session.connections) == (session, 2)
+        assert await sasl_users_of(client) == ["ann"]
+        assert (client.session.session_id, client.session.connections) == (session, 2)
 
 
 async def test_superuser_passes_acls(server: Server) -> None:
