@@ -257,6 +257,18 @@ async def test_semaphore_works_with_kazoo(world: ClientWorld) -> None:
 
 
 @in_every_way
+async def test_layout_of_a_semaphore_excludes_kazoos_semaphore_with_one_lease(world: ClientWorld) -> None:
+    async with world.connect() as client, kazoo_of(world) as kazoo:
+        theirs, ours = kazoo.Semaphore(PATH), client.lock(PATH, layout="kazoo-semaphore", timeout=0)
+        async with ours:
+            assert not await anyio.to_thread.run_sync(lambda: theirs.acquire(blocking=False))
+
+        await in_thread(theirs.acquire)
+        with pytest.raises(WaitTimeout):
+            await ours.acquire()
+
+
+@in_every_way
 async def test_kazoo_and_we_refuse_a_different_number_of_permits(world: ClientWorld) -> None:
     async with world.connect() as client, kazoo_of(world) as kazoo:
         async with client.lock("/ours", permits=2):
