@@ -67,6 +67,19 @@ async def test_replicas_refuse_a_relative_path() -> None:
             await client.replicated("app", Total).__aenter__()
 
 
+async def test_recipe_refuses_an_invalid_path_at_once() -> None:
+    """A background task would only log the error, or close the client with it."""
+    async with client_of(InlineServer()) as client:
+        partitions = partial(client.partitions, ids=[1])
+        makers: list[Callable[[str], object]] = [client.lock, client.election, client.queue, client.counter, partitions]
+        for make in makers:
+            with pytest.raises(ValueError, match="invalid path 'app'"):
+                make("app")
+        for scope in client.config("app", default=b""), client.once_per("app", 60), client.watch("app"):
+            with pytest.raises(ValueError, match="invalid path 'app'"):
+                await scope.__aenter__()
+
+
 SCOPES: dict[str, Callable[[Any], Any]] = {
     "connect": lambda client: connect("a"),
     "watch": lambda client: client.watch("/a"),

@@ -9,7 +9,7 @@ import trio
 from coord.admin import Admin
 from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, connect
-from coord_protocol.errors import ConnectionLost, OperationTimeout
+from coord_protocol.errors import ConnectionLost
 from tests.e2e.clusters import TEST_TIMEOUT, paused
 from tests.waiting import until
 
@@ -28,13 +28,13 @@ class Register:
 
     async def write(self, client: Client) -> None:
         while True:
-            with suppress(ConnectionLost, OperationTimeout):
+            with suppress(ConnectionLost):
                 version = (await client.set(PATH, b"")).version
                 self.seen = max(self.seen, version)
 
     async def read(self, member: int, client: Client) -> None:
         while True:
-            with suppress(ConnectionLost, OperationTimeout):
+            with suppress(ConnectionLost):
                 before = self.seen
                 self.reads[member] = version = (await client.get(PATH)).stat.version
                 assert version >= before, f"a stale read at member {member}"

@@ -28,6 +28,7 @@ from coord_client._runtime.misuse import made_by
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import ExtensionError, InvalidRecord, MarshallingError, NoNode
 from coord_protocol.extensions import MAX_NUMBER_LENGTH, AddRequest
+from coord_protocol.paths import validate_path
 from coord_protocol.requests import CreateMode, OpCode
 
 Number = TypeVar("Number", int, float)
@@ -48,6 +49,7 @@ class Counter(Generic[Number]):
         require_type("default", default, int, float)
         require_optional_seconds(ttl=ttl)
         self._kind: type[Number] = type(default)  # type: ignore[assignment]  # see the overloads of `Client.counter`
+        validate_path(path)
         self.path = path
         """Path of the counter's znode."""
         self.default: Number = self._kind(default)

@@ -51,6 +51,7 @@ from coord_client.recipes._common.claim import Claim, Contest, require_free_perm
 from coord_client.recipes._common.own_znode import OwnZnode, Presence
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import CoordError, LockLost, WaitTimeout
+from coord_protocol.paths import validate_path
 
 NAMING_TIMEOUT: Final = 0.2  # seconds after a timeout in which the name of the holder is read, for the error
 
@@ -203,6 +204,7 @@ class Lockable(Generic[T]):
         is_shared: bool = False,
     ) -> None:
         """`permits`: number of holders at a time. `is_shared`: whether any number of tasks can hold one permit each."""
+        validate_path(path)
         self.path = path
         """Path of the lock."""
         self.name = name if name is not None else client.name

@@ -15,6 +15,7 @@ import anyio
 import pytest
 
 from coord_client import Client, Create
+from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_client.recipes.holding import Lockable
 from coord_protocol.errors import (
     ConnectionLost,
@@ -180,9 +181,9 @@ async def test_timeout_is_kept_when_the_server_is_silent(server: InlineServer, c
 
             server.on_request = fall_silent
             started = anyio.current_time()
-            with pytest.raises(WaitTimeout):
+            with pytest.raises(TimeoutError):
                 await case.lock(b).acquire(timeout=timeout)
-            assert anyio.current_time() - started < (timeout or 1) + 0.5
+            assert anyio.current_time() - started < timeout + REPLY_TIMEOUT + 0.5
 
             server.on_request = lambda *_: Action.SERVE
             server.heal()

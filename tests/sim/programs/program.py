@@ -16,7 +16,6 @@ from coord_protocol.errors import (
     LeaseLost,
     LockLost,
     NotReadOnly,
-    OperationTimeout,
     SessionExpired,
     WaitTimeout,
 )
@@ -120,7 +119,7 @@ class Program:
         """Execute one to three of these operations at the same time."""
 
         async def execute(operation: Callable[[], Awaitable[None]]) -> None:
-            with suppress(*EXPECTED, OperationTimeout):
+            with suppress(*EXPECTED):
                 await operation()
 
         rng = self.world.rng
