@@ -280,6 +280,7 @@ async def holding(make: Callable[[Client, str], Lockable[Any]], life: Life) -> N
     held = await lock.acquire()
     await life.wait_for("event")
     if life.event.keeps_grants:
+        await life.other.sync()  # the rival may still be reconnecting
         with pytest.raises((WaitTimeout, *life.event.errors)):
             await rival.acquire(timeout=0)
         held.check()
