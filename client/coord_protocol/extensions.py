@@ -286,7 +286,6 @@ class ReadChangesRequest(Record):
     is_recursive: boolean
     after: int64
     skip: int32
-    omits_data: boolean
     watch: boolean
 
 

@@ -63,7 +63,7 @@ def test_recursive_watch_above_the_subtree_reports_each_change_until_it_is_remov
 @pytest.mark.parametrize("is_above", [False, True], ids=["at the root", "above the root"])
 def test_watch_that_resumes_is_woken_and_finds_the_same_changes_at_each_member(stage: Stage, is_above: bool) -> None:
     writer, watchers, path = stage.session(), at_each_member(stage), "/app" if is_above else stage.root
-    request = ReadChangesRequest(path, True, stage.operator.zxid, 0, omits_data=False, watch=True)
+    request = ReadChangesRequest(path, True, stage.operator.zxid, 0, watch=True)
     for watcher in watchers:
         assert ChangesPage.decode(watcher.ask(OpCode.READ_CHANGES, request)[1]).changes == []
 

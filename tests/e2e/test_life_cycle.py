@@ -170,9 +170,8 @@ async def storing(open_store: Callable[[Client, str], AbstractAsyncContextManage
             await eventually(new.read, [*expected, 5])
         if not is_usable:
             return
-        with suppress(*set(life.event.errors) - {QuotaExceeded}):  # a log's reader fails only at its next entry
-            await old.add(6)
-            await eventually(old.read, [*expected, 5, 6])
+        await old.add(6)
+        await eventually(old.read, [*expected, 5, 6])
 
 
 @asynccontextmanager

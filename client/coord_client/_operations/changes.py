@@ -68,11 +68,10 @@ class ChangeSet(NamedTuple):
 class HistoryCursor:
     """A position in the history of some znodes, from which it reads pages. `full` is a path on the server."""
 
-    def __init__(self, session: Session, full: str, after: int, *, is_recursive: bool, omits_data: bool) -> None:
+    def __init__(self, session: Session, full: str, after: int, *, is_recursive: bool) -> None:
         self._session = session
         self._full = full
         self._is_recursive = is_recursive
-        self._omits_data = omits_data
         self.after = after
         """Zxid up to which all changes were read."""
         self._skip = 0
@@ -87,9 +86,7 @@ class HistoryCursor:
     def new_request(self, watch: Watch | None = None) -> Request:
         """Return the request for the next page. After the last page, `watch` fires at the next change, or when the
         connection ends."""
-        record = ReadChangesRequest(
-            self._full, self._is_recursive, self.after, self._skip, self._omits_data, watch=watch is not None
-        )
+        record = ReadChangesRequest(self._full, self._is_recursive, self.after, self._skip, watch=watch is not None)
         return Request(OpCode.READ_CHANGES, record.encode(), self._full, is_repeatable=True, watch=watch)
 
     async def read(self, request: Request | None = None) -> ChangesPage:
@@ -111,7 +108,7 @@ class TransactionReader:
 
     def __init__(self, session: Session, full: str, after: int, *, is_recursive: bool) -> None:
         self._session = session
-        self.cursor = HistoryCursor(session, full, after, is_recursive=is_recursive, omits_data=False)
+        self.cursor = HistoryCursor(session, full, after, is_recursive=is_recursive)
         self.unread: deque[ChangeRecord] = deque()
         """Changes that were fetched. The next page may continue the transaction of the last change."""
         self.next_change: Watch | None = None

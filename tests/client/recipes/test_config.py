@@ -173,7 +173,7 @@ async def test_since_is_time_of_last_liveness_change() -> None:
 
 
 @on_both_backends
-async def test_cache_continues_after_session_expiry() -> None:
+async def test_configuration_continues_after_session_expiry() -> None:
     server = InlineServer()
     async with client_of(server, name="config") as client, client_of(server) as other:
         await other.create(PATH, b"1", make_parents=True)
@@ -187,7 +187,7 @@ async def test_cache_continues_after_session_expiry() -> None:
 
 
 @on_both_backends
-async def test_change_streams_end_when_cache_is_closed() -> None:
+async def test_change_streams_end_with_the_scope() -> None:
     server = InlineServer()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
 

@@ -141,7 +141,7 @@ class User:
 
     def watched(self, path: str) -> list[tuple[str, bytes | None]]:
         """Return the paths and data that a watch from the beginning delivers."""
-        request, found = ReadChangesRequest(path, True, 0, 0, False, False), []
+        request, found = ReadChangesRequest(path, True, 0, 0, False), []
         for _ in range(MAX_PAGES):
             page = self.client.call(OpCode.READ_CHANGES, request, ChangesPage)
             found += [(change.path, change.data) for change in page.changes]

@@ -132,7 +132,7 @@ def test_refused_query_reads_no_file(monkeypatch: pytest.MonkeyPatch) -> None:
     user.set_acl("/a", (ACL(31, "ip", "10.9.9.9"),))
     reads = record_reads(monkeypatch)
 
-    code, _ = user.client.ask(OpCode.READ_CHANGES, ReadChangesRequest("/a", True, 0, 0, False, False))
+    code, _ = user.client.ask(OpCode.READ_CHANGES, ReadChangesRequest("/a", True, 0, 0, False))
 
     assert code == Code.NO_AUTH
     assert not reads
@@ -209,8 +209,7 @@ def test_size_limit_removes_the_oldest_changes_and_leaves_a_gap() -> None:
     assert status.bytes <= 5000
     assert len(stored_bytes(world)) < 2 * status.bytes
     assert (
-        user.client.ask(OpCode.READ_CHANGES, ReadChangesRequest("/a", True, 0, 0, False, False))[0]
-        == Code.HISTORY_COMPACTED
+        user.client.ask(OpCode.READ_CHANGES, ReadChangesRequest("/a", True, 0, 0, False))[0] == Code.HISTORY_COMPACTED
     )
 
 

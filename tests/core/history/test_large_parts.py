@@ -124,20 +124,18 @@ def test_files_of_different_ages_are_not_joined() -> None:
     assert (oldest.start, oldest.large_bytes, oldest.end_ms) == ((0, 0), 0, old_ms)
 
 
-def test_watch_ends_at_a_dropped_value_unless_it_omits_data() -> None:
+def test_watch_ends_at_a_dropped_value() -> None:
     world = small_world(max_bytes=MAX_BYTES)
     user = User(world)
     user.create("/a", b"small")
     write_large(user, "/a/busy")
-    request = ReadChangesRequest("/a", True, 0, 0, False, False)
+    request = ReadChangesRequest("/a", True, 0, 0, False)
 
     page = user.client.call(OpCode.READ_CHANGES, request, ChangesPage)
     request.after, request.skip = page.after, page.skip
 
     assert [change.data for change in page.changes] == [b"small"]
     assert user.client.ask(OpCode.READ_CHANGES, request)[0] == Code.HISTORY_COMPACTED
-    request.omits_data = True
-    assert user.client.call(OpCode.READ_CHANGES, request, ChangesPage).changes[0].stat.data_length == LENGTH
 
 
 def test_thinned_files_are_copied_and_survive_a_restart() -> None:
@@ -257,7 +255,7 @@ def test_long_acls_give_way_and_their_changes_stay_closed(
     assert user.past("/long-0").is_filtered
     assert len(user.past("/short").changes) == 31
     first = next(change for change in seen_by_operator if change.old_acl == DROPPED_ACL)
-    request = ReadChangesRequest("/long-0", True, first.zxid - 1, 0, False, True)
+    request = ReadChangesRequest("/long-0", True, first.zxid - 1, 0, True)
     while (answer := user.client.ask(OpCode.READ_CHANGES, request))[0] == 0:
         page = ChangesPage.decode(answer[1])
         assert page.has_more, "the watch has skipped the changes whose ACL was dropped"

@@ -321,7 +321,7 @@ PROBES: Final[dict[str, Probe]] = {
     "last childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(PARENT, 1))),
     "readChildren": _asks((OpCode.READ_CHILDREN, extensions.ReadChildrenRequest(OWN, ""))),
     "childrenRange": _asks((OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest(PARENT, 1, True, "", 1, ""))),
-    "readChanges": _asks((OpCode.READ_CHANGES, extensions.ReadChangesRequest(OWN, True, 2**62, 0, False, False))),
+    "readChanges": _asks((OpCode.READ_CHANGES, extensions.ReadChangesRequest(OWN, True, 2**62, 0, False))),
     "readHistory": _asks((OpCode.READ_HISTORY, extensions.ReadHistoryRequest(OWN, 2, False, 0, 0, 0, 0, 0, -1))),
     "eraseHistory": _operator_asks((OpCode.ERASE_HISTORY, extensions.EraseHistoryRequest())),
     "getAllChildrenNumber": _asks((OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest("/"))),

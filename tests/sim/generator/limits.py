@@ -34,8 +34,6 @@ REQUEST_BYTES: Final = "core.config.MAX_FRAME_BYTES"
 
 OF_RECIPES: Final = {
     "recipes.replicated._batch.FULL_BYTES": 500,
-    "recipes.replicated._writer_queue.MAX_NOTICE_BYTES": 40,
-    "recipes.replicated._writer_queue.MAX_NOTICES": 1,
 }
 """Smallest values of the limits of replicated records."""
 

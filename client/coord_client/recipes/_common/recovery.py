@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.blocks import cleaning_up
@@ -13,26 +12,6 @@ from coord_protocol.errors import (
     CoordError,
     NoNode,
 )
-
-T = TypeVar("T")
-
-
-async def read_current(client: BaseClient, path: str, read: Callable[[], Awaitable[T]]) -> T:
-    """Return the result of `read`, which then sees every write that was committed before this call.
-
-    A `sync` alone is not enough: if the session expires after it, the next session may be at a server that lags behind.
-    """
-    while True:
-        expiries = client.session.lifetime.expiries
-        await client.sync(path)
-        try:
-            result = await read()
-        except CoordError:
-            if client.session.lifetime.expiries == expiries:
-                raise
-        else:
-            if client.session.lifetime.expiries == expiries:
-                return result
 
 
 async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]]) -> None:

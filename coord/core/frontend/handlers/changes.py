@@ -330,7 +330,7 @@ def _add_changes(
                 continue
             is_deletion = change.type == EventType.DELETED
             is_shown = change.type != EventType.NONE and selection.may_see(change, shows_data=not is_deletion)
-            data = None if request.omits_data or is_deletion or not is_shown else change.data
+            data = None if is_deletion or not is_shown else change.data
             if isinstance(data, int) or selection.has_met_dropped_acl:
                 if page.changes:
                     return segment.position_before(index)

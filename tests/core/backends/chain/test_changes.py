@@ -17,7 +17,7 @@ def test_page_that_may_show_a_dirty_znode_waits_for_the_tail(path: str, waits: b
     world.pass_time(0.2)
     assert world.replicas[middle.member].machine.znodes["/c/a"].data == b"new"
 
-    middle.request(OpCode.READ_CHANGES, ReadChangesRequest(path, True, after, 0, omits_data=False, watch=False))
+    middle.request(OpCode.READ_CHANGES, ReadChangesRequest(path, True, after, 0, watch=False))
     world.settle()
     assert bool(middle.frames) is not waits
     heal(world)
