@@ -19,6 +19,7 @@ import pkgutil
 import re
 import textwrap
 from collections.abc import Container, Iterator
+from functools import cached_property
 from importlib import import_module
 from itertools import groupby
 from typing import Any, Final, get_origin
@@ -124,7 +125,7 @@ def class_defects(name: str, kind: type) -> Iterator[str]:
 def directive_for(owner: type, member: str) -> str:
     """Return the autodoc directive for a member of a class."""
     value = vars(owner).get(member)
-    if isinstance(value, property):
+    if isinstance(value, property | cached_property):
         return "autoproperty"
     return (
         "automethod" if inspect.isfunction(value) or isinstance(value, classmethod | staticmethod) else "autoattribute"
