@@ -350,7 +350,7 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "lock": partial(holding, Client.lock),
     "partitions": partitioner,
     "queue": queueing,
-    "reader": partial(holding, lambda client, path: client.lock(path, shared=True)),
+    "writer": partial(holding, lambda client, path: client.lock(path, layout="curator-read-write")),
     "replicated": partial(storing, replicated),
     "semaphore": partial(holding, lambda client, path: client.lock(path, layout="kazoo-semaphore")),
     "register": registration,

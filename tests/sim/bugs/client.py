@@ -16,7 +16,7 @@ from coord_client._runtime.validity import ValidityScope
 from coord_client._session.lifetime import SessionLifetime
 from coord_client._session.request import Request
 from coord_client._session.watches import Watches
-from coord_client.recipes import counter
+from coord_client.recipes import counter, lock
 from coord_client.recipes._common import queueing
 from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._permits import Permits
@@ -99,7 +99,7 @@ def addition_is_repeated_after_a_reconnect(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.SHARED_LOCK, "never too many believers of one lock")
 def writer_ignores_readers(patch: pytest.MonkeyPatch) -> None:
     """A writer waits only for other writers."""
-    patch.setitem(queueing.WRITE_RULES, "kazoo", queueing.LOCK_RULES["kazoo"])
+    patch.setitem(lock._WRITERS, "kazoo", queueing.LOCK_RULES["kazoo"])
 
 
 @bug(scenarios.SEMAPHORE, "never too many believers of one lock")
