@@ -94,7 +94,7 @@ def function_defects(name: str, function: Any) -> Iterator[str]:
     """Yield what is missing from the docstring of a function or a property."""
     if not function.__doc__:
         yield f"{name} has no docstring"
-    elif inspect.isroutine(function):
+    elif callable(function):
         for argument in arguments_of(function):
             if not mentions(function.__doc__, argument):
                 yield f"the docstring of {name} does not explain the argument `{argument}`"
