@@ -70,7 +70,10 @@ class RejectedData(NamedTuple):
 
 
 class ConfigState(NamedTuple, Generic[T]):
-    """The value of a configuration and its status at one time. The fields are the same as in `ConfigCache`."""
+    """The value of a configuration and its status at one time.
+
+    `ConfigCache` explains `value`, `stat`, `refused` and `is_live`.
+    """
 
     value: T
     stat: Stat | None
