@@ -76,14 +76,14 @@ FIGURES: Final = figures(BANKS, RECORDS)
 
 @click.command(context_settings={"show_default": True})
 @click.option("--rounds", type=click.IntRange(1, 20), default=3, help="Number of rounds of each measurement.")
-@click.option("--duration", type=click.FloatRange(0.1, 10), default=3.0, help="Seconds per measurement of transfers.")
+@click.option("--duration", type=click.FloatRange(0.1, 10), default=5.0, help="Seconds per measurement of transfers.")
 @click.option(
     "--data", type=click.Path(dir_okay=False, path_type=Path), help="Also write the results to this file, as JSON."
 )
 def main(*, rounds: int, duration: float, data: Path | None) -> None:
     """Measure transfers between 10,000 accounts and between 2 accounts, and the load of 100,000 records.
 
-    Needs Debian's package `gcc`. Takes a little over a minute. The machine should have nothing else to do.
+    Needs Debian's package `gcc`. Takes about two minutes. The machine should have nothing else to do.
     """
     try:
         results = measure(BANKS, RECORDS, rounds, duration)

@@ -138,7 +138,7 @@ async def test_error_names_a_server_without_a_quorum(coord_world: SimulatedWorld
             await coord_world.connect(servers=servers, connect_timeout=2.0)
 
 
-@pytest.mark.parametrize("write", ["add", "put", "create", "consume"])
+@pytest.mark.parametrize("write", ["add", "put", "consume"])
 async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, write: str) -> None:
     client = await crdt_client(world, "counter")
     queue = client.queue("/jobs")

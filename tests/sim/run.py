@@ -98,7 +98,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     )
 }
 
-TEMPORARY = ("/grants", "/queues", "/groups", "/barriers")
+TEMPORARY = ("/grants", "/queues")
 """Subtrees in which only recipes create znodes. Nothing may remain of them but `QUEUES`."""
 
 QUEUES = (

@@ -173,7 +173,7 @@ def _fields_of(value: Any) -> Mapping[Any, Any]:
     if isinstance(value, list | tuple):
         return dict(enumerate(value))
     if _is_model(value):
-        return vars(value) | (value.model_extra or {})
+        return {**vars(value), **(value.model_extra or {})}
     named = fields(value) if is_dataclass(value) else getattr(value, "__attrs_attrs__", ())
     return {each.name: getattr(value, each.name, None) for each in named}
 

@@ -115,7 +115,7 @@ def class_defects(name: str, kind: type) -> Iterator[str]:
         for argument in arguments_of(kind):
             if argument not in fields and not mentions(doc, argument):
                 yield f"the docstring of {name} does not explain the argument `{argument}`"
-    for member, owner in members.items():
+    for member, owner in () if kind.__name__ in NAMES_SUFFICE else members.items():
         if directive_for(owner, member) != "autoattribute":
             yield from function_defects(f"{name}.{member}", getattr(owner, member))
         elif not attribute_doc(owner.__module__, owner.__name__, member) and not mentions(doc, member):

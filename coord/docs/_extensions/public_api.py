@@ -19,6 +19,9 @@ INTERNAL: Final = {
 }
 """Members that only coord's own modules use, by the class that defines them."""
 
+NAMES_SUFFICE: Final = {"Code"}
+"""Enums whose members need no docstrings."""
+
 CREATED_BY_COORD: Final = {
     *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),

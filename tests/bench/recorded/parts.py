@@ -37,6 +37,6 @@ PARTS: Final = {
     "clients": Part("clients", "--duration 2", 2),
     "pools": Part("pools", "--rounds 1", 2),
     "queues": Part("queues", "--rounds 3 --duration 2", 1.5),
-    "replicated": Part("replicated", "--duration 2", 1),
+    "replicated": Part("replicated", "--duration 5", 2),
     "deployments": Part("deployments", "--rounds 3 --place zones", 1.5),
 }

@@ -1,5 +1,7 @@
 """A registered record exists while its block runs, through each fault, and no longer."""
 
+from functools import partial
+
 import anyio
 import pytest
 
@@ -46,7 +48,7 @@ async def test_record_returns_with_its_latest_value_after_an_expiry_or_a_deletio
     server = InlineServer()
     async with client_of(server) as client, registered(client, PATH, "a") as servers:
         await servers.set("a", Total(2))
-        for trouble in lambda: server.expire(client.session_id), lambda: server.remove(f"{PATH}/a"):
+        for trouble in partial(server.expire, client.session_id), partial(server.remove, f"{PATH}/a"):
             trouble()
             assert stored(server) == {}
             await anyio.sleep(2)

@@ -69,7 +69,7 @@ async def barrier(program: Program) -> None:
         await trio.sleep(program.world.think_time())
         await gates.delete("migration")
 
-    async with program.entered(lambda: program.client.replicated("/barriers")) as gates:
+    async with program.entered(lambda: program.client.replicated("/groups/barriers")) as gates:
         if program.host.number % 2:
             await program.repeat(lambda: gates.wait(lambda now: "migration" not in now))
         else:

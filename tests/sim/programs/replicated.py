@@ -219,7 +219,7 @@ class _User:
 async def _opened(program: Program, client: Client) -> AsyncIterator[_User]:
     """Open a replica, with as many attempts as it takes, and check each state that it reaches."""
     known = program.world.frontier()
-    async with program.entered(partial(client.replicated, RECORDS, Record)) as replica, trio.open_nursery() as nursery:
+    async with program.entered(lambda: client.replicated(RECORDS, Record)) as replica, trio.open_nursery() as nursery:
         user = _User(program, client, replica)
         user.check_replica(known, SYNCED)
         nursery.start_soon(user.follow)

@@ -21,7 +21,7 @@ from tests.sim.workloads.interruptions import CHAIN
 from tests.sim.workloads.session import CheckedSession
 from tests.sim.workloads.world import CHAIN_ROOT, WorkloadWorld, ensure, ensure_policy, read, sync
 
-SUBTREES: Final = ("/w", "/e", "/p/a", "/q", "/d", "/grants", "/queues", "/groups", "/log", "/records", "/watched")
+SUBTREES: Final = ("/w", "/e", "/p/a", "/q", "/d", "/grants", "/queues", "/groups", "/records", "/watched")
 """Subtrees of other workloads. "/p/b" stays plain, so the multis of `pair` span plain znodes and chain znodes."""
 
 OTHER_POLICIES: Final = (b"", b"", str(Policy(SubtreeConsistency.LINEARIZABLE)).encode())
