@@ -34,7 +34,7 @@ from sphinx.util import logging
 from sphinx.util.docutils import SphinxDirective
 from sphinx.util.nodes import make_refnode
 
-from coord.docs._extensions.public_api import FIXTURES, INTERNAL, PACKAGES, has_public_constructor
+from coord.docs._extensions.public_api import FIXTURES, INTERNAL, NAMES_SUFFICE, PACKAGES, has_public_constructor
 
 WITH_CONSTANTS: Final = (
     "coord_protocol.records",
