@@ -35,6 +35,7 @@ read-only znode EXTENSIONS_PATH.
     1037 createDelayed     CreateDelayedRequest     CreateResponse; only in a multi
     1038 checkChildren     CheckChildrenRequest     no body; only in a multi
     1039 readChildren      ReadChildrenRequest      ChildrenData
+    1041 checkLease        CheckLeaseRequest        no body; only in a multi
 
 The records of recall are in `numbering.py`, and the records of claim, settle and createDelayed are in
 `queues.py`.
@@ -123,6 +124,16 @@ class LeaseKeepAliveResponse(Record):
 
 
 class LeaseRevokeRequest(Record):
+    lease_id: int64
+    secret: buffer
+
+
+class CheckLeaseRequest(Record):
+    """Check that a lease has not ended. This is an operation of a multi.
+
+    The error is NoLease, also for a wrong secret. The check does not renew the lease.
+    """
+
     lease_id: int64
     secret: buffer
 

@@ -77,6 +77,7 @@ class OpCode(IntEnum):
     CREATE_DELAYED = 1037
     CHECK_CHILDREN = 1038
     READ_CHILDREN = 1039
+    CHECK_LEASE = 1041
 
 
 class CreateMode(IntEnum):

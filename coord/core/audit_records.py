@@ -150,7 +150,7 @@ def _records_of_multi(fields: Fields, frame: bytes, reply: bytes | None) -> Iter
                 break
             first, length, part = position, 0, []
         part.append(operation)
-        length += OPERATION_LENGTH + len(operation["path"]) + sum(map(len, operation.get("acl", ())))
+        length += OPERATION_LENGTH + len(operation.get("path", "")) + sum(map(len, operation.get("acl", ())))
         yield None
     yield fields | {"first": first, "operations": part}
 
@@ -172,8 +172,8 @@ def _operations(frame: bytes, success: bytes | None) -> Iterator[Fields]:
     with suppress(MarshallingError):  # a malformed multi was refused
         for opcode, request in iterate_multi_request(frame, BODY):
             fields = {"operation": _NAMES[opcode], **_arguments(request)}
-            if results is not None:
-                fields["path"] = getattr(next(results)[1], "path", fields["path"])  # with its sequence number
+            if results is not None and (created := getattr(next(results)[1], "path", None)):
+                fields["path"] = created  # with its sequence number
             yield fields
 
 

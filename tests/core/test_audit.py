@@ -10,6 +10,7 @@ from coord.core.state.acl import OPEN
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
     ChangeMembersRequest,
+    CheckLeaseRequest,
     CrdtRequest,
     JoiningMember,
     NameSessionRequest,
@@ -174,6 +175,15 @@ def test_raised_counters_are_recorded_with_their_values() -> None:
 
     (record,) = take_records(world)
     assert record["operations"][1] == {"operation": "raise_sequence", "path": "/a", "creates": 9}
+
+
+def test_check_of_a_lease_is_recorded_without_its_secret() -> None:
+    world = World(audit=True)
+
+    joined(world, 1).ask(OpCode.MULTI, encode_multi_request([(OpCode.CHECK_LEASE, CheckLeaseRequest(7, b"secret"))]))
+
+    (record,) = take_records(world)
+    assert (record["result"], record["operations"]) == ("no_lease", [{"operation": "check_lease", "lease": "0x7"}])
 
 
 def test_passwords_in_malformed_identities_are_not_recorded() -> None:

@@ -174,6 +174,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
                 lambda: commands.set_data(*issuer, path(), data(), version()),
                 lambda: commands.check(*issuer, path(), version()),
                 lambda: commands.check_children(*issuer, path(), CheckChildren(pick([-1, 0]), {word(): number()})),
+                lambda: commands.check_lease(*issuer, pick([session, number()])),
                 lambda: commands.raise_sequence(*issuer, path(), number()),
                 lambda: commands.add(*issuer, path(), Add(word(), word(), pick([False, True]))),
                 lambda: commands.settle(*issuer, pick([CLAIM, path()]), Settle(pick([*Settlement]), delay(), word())),

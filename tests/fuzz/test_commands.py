@@ -163,6 +163,7 @@ def example_of(kind: int) -> bytes:
         commands.recall(*issuer, 1),
         commands.add(*issuer, CLAIM, Add("1", "0", is_float=False)),
         commands.check_children(*issuer, "/a", CheckChildren(-1, {"missing": 0})),
+        commands.check_lease(*issuer, machines.lease),
         commands.claim(*issuer, "/a", Claim("holder", 1000)),
         commands.settle(*issuer, CLAIM, Settle(Settlement.RETRY, 1000, "error")),
         commands.change_members(*issuer, MembersChange((Joining(MemberId(2), "b:1"),), (MEMBER,))),

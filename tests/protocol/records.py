@@ -7,6 +7,7 @@ from coord_protocol.extensions import (
     AddRequest,
     ChangeMembersRequest,
     CheckChildrenRequest,
+    CheckLeaseRequest,
     ChildrenPageRequest,
     ChildrenRangeRequest,
     CrdtRequest,
@@ -130,11 +131,12 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.SETTLE: SettleRequest,
     OpCode.CREATE_DELAYED: CreateDelayedRequest,
     OpCode.CHECK_CHILDREN: CheckChildrenRequest,
+    OpCode.CHECK_LEASE: CheckLeaseRequest,
 }
 
 ONLY_IN_MULTI: Final = (
     *(OpCode.CHECK, OpCode.RAISE_SEQUENCE, OpCode.ENSURE_PATH),
-    *(OpCode.ADD, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN),
+    *(OpCode.ADD, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN, OpCode.CHECK_LEASE),
 )
 """Operations that are not requests of their own."""
 

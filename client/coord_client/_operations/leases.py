@@ -26,7 +26,7 @@ Fencing: code that blocks the event loop cannot be cancelled, and neither can a 
 code are refused if they carry a fencing token (`coord_client.fencing`). The token of a znode is its `Stat.czxid`
 (`include_stat=True`), which grows with each new holder of a path. The id of a lease is also a zxid, but do not use it
 as a token if several clients compete for a path: a waiting client may have an older lease than the holder. Transactions
-in coord use `lease.fence(path)`.
+in coord use `lease.fence()`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ import anyio
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.pages import add_older_znodes, read_lease, read_leases
-from coord_client._operations.transaction import Check
+from coord_client._operations.transaction import Check, lease_fence
 from coord_client._runtime.blocks import cleaning_up, guarded
 from coord_client._runtime.event_loop import new_event
 from coord_client._runtime.misuse import checked_scope
@@ -69,7 +69,6 @@ from coord_protocol.extensions import (
     LeaseKeepAliveResponse,
     LeaseRevokeRequest,
 )
-from coord_protocol.paths import sequence_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import OpCode
 
@@ -178,14 +177,9 @@ class Lease:
         )
         return (created, stat) if include_stat else created
 
-    def fence(self, path: str) -> Check:
-        """Return a check to put first in a transaction, which then fails with `NoNode` if our znode `path` is gone.
-
-        The znode must have been created with `sequence`. At any other path, another client could create a new znode.
-        """
-        if sequence_of(path) is None:
-            raise ValueError(f"{path}: cannot be fenced, as others may create it again; use sequence=True")
-        return Check(path)
+    def fence(self) -> Check:
+        """Return a check for a transaction, which then raises `LockLost` if the lease has ended."""
+        return lease_fence(self.key)
 
     def __repr__(self) -> str:
         return f"<lease {self.id:#x} {self.name!r} of {self.ttl:g} s>"

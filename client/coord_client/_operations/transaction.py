@@ -26,7 +26,7 @@ from coord_protocol.errors import (
     NoNode,
     error_for,
 )
-from coord_protocol.extensions import AddResponse, CreateWithLeaseRequest
+from coord_protocol.extensions import AddResponse, CheckLeaseRequest, CreateWithLeaseRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.paths import parent_of
@@ -102,10 +102,23 @@ class _Fence(Check):
     __slots__ = ()
 
 
+class _LeaseFence(_Fence):
+    """A check that a lease has not ended. Its `path` names the lease for messages, and is not the path of a znode."""
+
+    key: LeaseKey
+
+
+def lease_fence(key: LeaseKey) -> Check:
+    """Return the fence of a lease. Its refusal raises `LockLost`."""
+    fence = _LeaseFence(f"lease {key.id:#x}")
+    fence.key = key
+    return fence
+
+
 def fencing(fence: Check | None) -> tuple[Check, ...]:
     """Return the operations that a recipe adds to the end of a transaction for its argument `fence`."""
     require_type("fence", fence, Check, optional=True)
-    return () if fence is None else (_Fence(*fence),)
+    return () if fence is None else (fence if isinstance(fence, _Fence) else _Fence(*fence),)
 
 
 class Create(NamedTuple):
@@ -214,6 +227,8 @@ async def commit(
         if isinstance(operation, Create):
             own_acl = acl if operation.acl is None else tuple(operation.acl)
             requests.append(operation._request(chroot.to_server(operation.path, operation.sequence), own_acl))
+        elif isinstance(operation, _LeaseFence):
+            requests.append((OpCode.CHECK_LEASE, CheckLeaseRequest(operation.key.id, operation.key.secret)))
         elif isinstance(operation, Check | Set | Delete | Extension):
             requests.append(operation._request(chroot.to_server(operation.path)))
         else:
@@ -240,7 +255,7 @@ def _is_refused_parent(operation: Op | Extension, code: int) -> bool:
 def _error_of(operations: Sequence[Op | Extension], index: int, code: int, chroot: Chroot) -> CoordError:
     """Return the error for the refused operation of a transaction."""
     operation, place = operations[index], f"operation {index + 1} of {len(operations)}"
-    if isinstance(operation, _Fence) and code in (Code.NO_NODE, Code.BAD_VERSION):
+    if isinstance(operation, _Fence) and code in (Code.NO_NODE, Code.BAD_VERSION, Code.NO_LEASE):
         return LockLost(f"{operation.path}: this fence has refused a write, because its grant has ended; stop the work")
     error: CoordError
     if code == Code.NO_NODE and isinstance(operation, Create):

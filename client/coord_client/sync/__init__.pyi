@@ -679,10 +679,8 @@ class Lease:
         make_parents: bool = ...,
         include_stat: Literal[True],
     ) -> tuple[str, Stat]: ...
-    def fence(self, path: str) -> Check:
-        """Return a check to put first in a transaction, which then fails with `NoNode` if our znode `path` is gone.
-
-        The znode must have been created with `sequence`. At any other path, another client could create a new znode."""
+    def fence(self) -> Check:
+        """Return a check for a transaction, which then raises `LockLost` if the lease has ended."""
 
 class Leases:
     """The leases and sessions of the cluster. `Client.leases` is this object. `Client.lease` adds a lease."""

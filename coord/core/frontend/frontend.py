@@ -37,7 +37,7 @@ from coord.core.frontend.handlers.claims import claim_handler
 from coord.core.frontend.handlers.control import ControlRequests
 from coord.core.frontend.handlers.leases import LeaseWrites
 from coord.core.frontend.handlers.reads import ReadHandler
-from coord.core.frontend.handlers.writes import write_handlers
+from coord.core.frontend.handlers.writes import MultiRules, write_handlers
 from coord.core.frontend.inputs import (
     ClientInput,
     Closed,
@@ -148,11 +148,12 @@ class Frontend:
         self._all_reads = [scheduler.reads for scheduler in dict.fromkeys([tree_reads, *mounted.schedulers.values()])]
         control = ControlRequests(clock, reply_context, backlog, keep_alives, router, mounted, tree_reads.reads)
         self._logins = Authentication(config, clock, reply_context, backlog, context.entropy, context.logins)
+        leases, most_operations = LeaseWrites(machine), config.limits.multi_operations
         handlers = Handlers(
             reads=tree_reads,
             writes={
-                **write_handlers(mounted.check_transactional, config.limits.multi_operations),
-                **LeaseWrites(machine).handlers,
+                **write_handlers(MultiRules(mounted.check_transactional, leases.proven_id, most_operations)),
+                **leases.handlers,
                 OpCode.CLAIM: claim_handler(connections),
             },
             connection={**control.handlers, **self._logins.handlers},

@@ -234,6 +234,7 @@ _ROWS: Final = (
     Operation(OpCode.SETTLE, Kind.UNSERVED),
     Operation(OpCode.CREATE_DELAYED, Kind.UNSERVED),
     Operation(OpCode.CHECK_CHILDREN, Kind.UNSERVED),
+    Operation(OpCode.CHECK_LEASE, Kind.UNSERVED),
     Operation(OpCode.ERROR, Kind.UNSERVED),
     Operation(OpCode.NOTIFICATION, Kind.UNSERVED),
     Operation(OpCode.CREATE_SESSION, Kind.UNSERVED),

@@ -111,6 +111,12 @@ class CheckChildren(Body, frozen=True, array_like=True):
     mzxids: Annotated[dict[str, Int64], Meta(max_length=MAX_CHECKED_CHILDREN)]
 
 
+class CheckLease(Body, frozen=True, array_like=True):
+    """The id of the lease that must be alive."""
+
+    lease: Int64
+
+
 class Claim(Body, frozen=True, array_like=True):
     """A claim of an item: see `ClaimRequest`."""
 

@@ -88,6 +88,7 @@ class CommandKind(IntEnum):
     SETTLE = 21
     CREATE_DELAYED = 22
     CHECK_CHILDREN = 23
+    CHECK_LEASE = 24
 
     CREATE_SESSION = 32
     ATTACH_SESSION = 33
@@ -115,6 +116,7 @@ BODIES: Final[dict[int, type[bodies.Body]]] = {
     CommandKind.CLAIM: bodies.Claim,
     CommandKind.SETTLE: bodies.Settle,
     CommandKind.CHECK_CHILDREN: bodies.CheckChildren,
+    CommandKind.CHECK_LEASE: bodies.CheckLease,
     CommandKind.CREATE_SESSION: bodies.CreateSession,
     CommandKind.ATTACH_SESSION: bodies.AttachSession,
     CommandKind.INIT_CLUSTER: bodies.InitCluster,
@@ -137,7 +139,7 @@ LIKE_CREATE: Final = frozenset({CommandKind.CREATE, CommandKind.ENSURE_PATH, Com
 ONLY_IN_MULTI: Final = frozenset(
     {
         *(CommandKind.CHECK, CommandKind.CHECK_CHILDREN, CommandKind.RAISE_SEQUENCE, CommandKind.ENSURE_PATH),
-        *(CommandKind.ADD, CommandKind.SETTLE, CommandKind.CREATE_DELAYED),
+        *(CommandKind.ADD, CommandKind.SETTLE, CommandKind.CREATE_DELAYED, CommandKind.CHECK_LEASE),
     }
 )
 KINDS_IN_MULTI: Final = ONLY_IN_MULTI | {CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA}
@@ -432,6 +434,11 @@ def check(session: int, epoch: int, path: str, version: int) -> bytes:
 def check_children(session: int, epoch: int, path: str, body: bodies.CheckChildren) -> bytes:
     """Return a check of a znode's children. Allowed only as part of a multi."""
     return _with_body(CommandKind.CHECK_CHILDREN, body, session, epoch, path)
+
+
+def check_lease(session: int, epoch: int, lease: int) -> bytes:
+    """Return a check that a lease is alive. Allowed only as part of a multi."""
+    return _with_body(CommandKind.CHECK_LEASE, bodies.CheckLease(lease), session, epoch)
 
 
 def raise_sequence(session: int, epoch: int, path: str, creates: int) -> bytes:

@@ -63,7 +63,7 @@ FEATURE_LEVELS: Final[dict[int, FeatureLevel]] = {
         "the first release",
         frozenset(
             {
-                *range(CommandKind.CREATE, CommandKind.CHECK_CHILDREN + 1),
+                *range(CommandKind.CREATE, CommandKind.CHECK_LEASE + 1),
                 *range(CommandKind.CREATE_SESSION, CommandKind.HAND_OVER + 1),
             }
         ),

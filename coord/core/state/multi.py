@@ -74,6 +74,11 @@ def _check_children(
     return transaction.check_children(decode_path(data, body, path_length), expected.pzxid, expected.mzxids)
 
 
+def _check_lease(transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
+    lease = transaction.leases.lease(bodies.CheckLease.decode(data[body:end]).lease)
+    return Code.NO_LEASE if lease is None else None
+
+
 def _raise_sequence(
     transaction: Transaction, data: bytes, body: int, end: int, version: int, path_length: int
 ) -> Outcome:
@@ -139,6 +144,7 @@ _OPERATIONS: Final[dict[int, Callable[[Transaction, bytes, int, int, int, int], 
     CommandKind.SET_DATA: _set_data,
     CommandKind.CHECK: _check,
     CommandKind.CHECK_CHILDREN: _check_children,
+    CommandKind.CHECK_LEASE: _check_lease,
     CommandKind.RAISE_SEQUENCE: _raise_sequence,
     CommandKind.ENSURE_PATH: _ensure_path,
     CommandKind.ADD: _add,

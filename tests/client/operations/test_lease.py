@@ -10,9 +10,9 @@ from coord_protocol.errors import (
     Code,
     ExtensionError,
     ExtensionUnavailable,
+    LockLost,
     NodeExists,
     NoLease,
-    NoNode,
 )
 from coord_protocol.extensions import LeaseKeepAliveRequest
 from coord_protocol.requests import OpCode
@@ -153,16 +153,16 @@ async def test_fence_refuses_writes_after_lease_has_ended() -> None:
     async with client_of(server) as client:
         await client.create("/report")
         async with client.lease() as lease:
-            fence = lease.fence(await lease.create("/turn-", sequence=True))
-            await client.set(fence.path, b"what its holder notes there is no matter")
+            fence = lease.fence()
             await client.transaction(fence, Set("/report", b"1"))
-            with pytest.raises(ValueError, match="others may create it"):
-                lease.fence("/turn")
+            await client.counter("/count").add(1, fence=fence)
 
-        with pytest.raises(NoNode) as refused:
+        with pytest.raises(LockLost, match=f"lease {lease.id:#x}"):
             await client.transaction(fence, Set("/report", b"stale"))
+        with pytest.raises(LockLost):
+            await client.counter("/count").add(1, fence=fence)
 
-        assert refused.value.op_index == 0
+        assert server.znodes["/count"].data == b"1"
         assert server.znodes["/report"].data == b"1"
 
 

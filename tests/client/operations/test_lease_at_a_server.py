@@ -55,7 +55,7 @@ async def test_lease_and_its_znodes_are_visible_to_all_clients(world: ClientWorl
             info = await other.leases.get(lease.id)
             assert (info.name, info.kind, info.ttl_ms, info.meta) == ("nightly", "lease", 20_000, b"db7")
             assert info.znodes == [f"{world.root}/jobs/owner", f"{world.root}/jobs/n-0000000001"]
-            await client.transaction(lease.fence(numbered), Set("/jobs", b"done"))
+            await client.transaction(lease.fence(), Set("/jobs", b"done"))
 
         assert await client.get_children("/jobs") == []
         with pytest.raises(NoLease):

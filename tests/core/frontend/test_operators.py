@@ -34,6 +34,7 @@ FOR_ALL: Final = {
     OpCode.SETTLE,
     OpCode.CREATE_DELAYED,
     OpCode.CHECK_CHILDREN,
+    OpCode.CHECK_LEASE,
     OpCode.READ_CHILDREN,
 }
 """Extensions that any client may use. A new one requires operator rights unless it is listed here."""

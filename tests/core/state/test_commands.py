@@ -180,6 +180,7 @@ def test_kinds_keep_their_numbers() -> None:
         "SETTLE": 21,
         "CREATE_DELAYED": 22,
         "CHECK_CHILDREN": 23,
+        "CHECK_LEASE": 24,
         "CREATE_SESSION": 32,
         "ATTACH_SESSION": 33,
         "KEEP_ALIVE": 34,

@@ -142,7 +142,7 @@ LIMITED_ELSEWHERE = {
 STORE_NOTHING = {
     *(CommandKind.DELETE, CommandKind.CHECK, CommandKind.RAISE_SEQUENCE, CommandKind.CLOSE_SESSION),
     *(CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE, CommandKind.ERASE_HISTORY),
-    *(CommandKind.RECALL, CommandKind.CHECK_CHILDREN),
+    *(CommandKind.RECALL, CommandKind.CHECK_CHILDREN, CommandKind.CHECK_LEASE),
 }
 
 

@@ -98,6 +98,7 @@ def test_each_command_of_a_client_that_names_a_znode_is_tried() -> None:
         *WITHOUT_PATH,
         CommandKind.CHECK,
         CommandKind.CHECK_CHILDREN,
+        CommandKind.CHECK_LEASE,
         CommandKind.RAISE_SEQUENCE,
     }
 

@@ -85,6 +85,7 @@ def _life_of_leases(scene: Scene) -> None:
         asked += [
             (OpCode.CREATE_WITH_LEASE, extensions.CreateWithLeaseRequest(NEW, b"", OPEN, 0, *proof)),
             (OpCode.LEASE_KEEP_ALIVE, extensions.LeaseKeepAliveRequest([extensions.LeaseAndSecret(*proof)])),
+            (OpCode.MULTI, encode_multi_request([(OpCode.CHECK_LEASE, extensions.CheckLeaseRequest(*proof))])),
             (OpCode.LEASE_REVOKE, extensions.LeaseRevokeRequest(*proof)),
         ]
     scene.ask(asked, times=1)

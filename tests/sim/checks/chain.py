@@ -232,4 +232,4 @@ def _paths_evaluated(write: _Request, answer: bytes) -> list[str]:
     culprit = find_failure(decode_multi_response(answer, 0))
     if culprit is not None:
         operations = operations[: culprit[0] + 1] if culprit[1] in _REVEALING else []
-    return [record.path for _, record in operations]  # type: ignore[attr-defined]
+    return [record.path for _, record in operations if hasattr(record, "path")]

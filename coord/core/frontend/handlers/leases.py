@@ -34,7 +34,7 @@ from coord_protocol.requests import CreateMode, OpCode
 MIN_TTL_MS = 1000
 
 _NO_LEASE_ID = 0
-"""An id that no lease has. In a keep-alive command, it replaces each id whose secret was wrong."""
+"""An id that no lease has. In a keep-alive and in a multi, it replaces each id whose secret was wrong."""
 
 
 class LeaseWrites:
@@ -49,6 +49,12 @@ class LeaseWrites:
             OpCode.CREATE_WITH_LEASE: WriteHandler(self._create, reply_encoding.created2),
             OpCode.END_LEASE: WriteHandler(self._end, reply_encoding.done),
         }
+
+    def proven_id(self, secret: bytes | None, lease: int) -> int:
+        """Return `lease` if `secret` is its secret, and otherwise an id that no lease has."""
+        cluster = self._machine.cluster
+        is_proven = cluster is not None and 0 < lease < 1 << 63 and is_password_of(secret, cluster, lease)
+        return lease if is_proven else _NO_LEASE_ID
 
     def _grant(self, caller: Caller, frame: bytes) -> Proposal:
         request = LeaseGrantRequest.decode(frame, BODY)
@@ -83,7 +89,7 @@ class LeaseWrites:
         if len(leases) > MAX_LEASES_PER_REQUEST:
             text = f"{len(leases)} leases in one request: expected at most {MAX_LEASES_PER_REQUEST}"
             raise RequestRefused(Code.EXTENSION_ERROR, text)
-        ids = [one.lease_id if self._is_secret_of(one.secret, one.lease_id) else _NO_LEASE_ID for one in leases]
+        ids = [self.proven_id(one.secret, one.lease_id) for one in leases]
         return commands.lease_keep_alive(caller.session, caller.epoch, ids), 1
 
     def _revoke(self, caller: Caller, frame: bytes) -> Proposal:
@@ -110,9 +116,5 @@ class LeaseWrites:
         return commands.end_lease(caller.session, caller.epoch, lease), 1
 
     def _check(self, secret: bytes | None, lease: int) -> None:
-        if not self._is_secret_of(secret, lease):
+        if self.proven_id(secret, lease) == _NO_LEASE_ID:
             raise RequestRefused(Code.NO_LEASE)
-
-    def _is_secret_of(self, secret: bytes | None, lease: int) -> bool:
-        cluster = self._machine.cluster
-        return cluster is not None and 0 < lease < 1 << 63 and is_password_of(secret, cluster, lease)

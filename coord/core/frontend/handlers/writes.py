@@ -21,6 +21,7 @@ from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import (
     AddRequest,
     CheckChildrenRequest,
+    CheckLeaseRequest,
     EnsurePathRequest,
     NameSessionRequest,
     RaiseSequenceRequest,
@@ -59,11 +60,20 @@ counts as `_ANCESTOR_BYTES` plus the length of the path. So a short path is one 
 
 Each name of a checkChildren counts in the same way, because its whole path is validated and compared with policies."""
 
-CheckPath = Callable[[Caller, str], None]
-"""Raises `RequestRefused` if a znode cannot be part of a multi."""
-
 Proposal = tuple[bytes, int]
 """A command, and its number of operations. An operation with an ACL counts once for each entry that it stores."""
+
+
+class MultiRules(NamedTuple):
+    """The checks of a multi that precede the log."""
+
+    check_path: Callable[[Caller, str], None]
+    """Raises `RequestRefused` if a znode cannot be part of a multi."""
+
+    proven_lease: Callable[[bytes | None, int], int]
+    """Returns the id of a lease if the secret is correct, and otherwise an id that no lease has."""
+
+    max_operations: int
 
 
 class WriteHandler(NamedTuple):
@@ -164,9 +174,9 @@ def _set_acl(caller: Caller, frame: bytes) -> Proposal:
     return command, count_operations(caller, request.acl)
 
 
-def _multi(check_path: CheckPath, limit: int, caller: Caller, frame: bytes) -> Proposal:
+def _multi(rules: MultiRules, caller: Caller, frame: bytes) -> Proposal:
     """Return the command of a multi."""
-    steps = _multi_in_steps(check_path, limit, caller, frame)
+    steps = _multi_in_steps(rules, caller, frame)
     while True:
         try:
             next(steps)
@@ -175,18 +185,22 @@ def _multi(check_path: CheckPath, limit: int, caller: Caller, frame: bytes) -> P
             return proposal
 
 
-def _multi_in_steps(check_path: CheckPath, limit: int, caller: Caller, frame: bytes) -> Generator[None, None, Proposal]:
+def _multi_in_steps(rules: MultiRules, caller: Caller, frame: bytes) -> Generator[None, None, Proposal]:
     """Return the command of a multi. Pauses after every `STEP` operations: 10,000 take 50 ms."""
     operations = []
     count, pause_at = 0, STEP
     for opcode, request in iterate_multi_request(frame, BODY):
-        path, operation, weight = _operation_of(caller, request)
-        check_path(caller, path)
+        if isinstance(request, CheckLeaseRequest):
+            operation = commands.check_lease(*_NO_SESSION, rules.proven_lease(request.secret, request.lease_id))
+            weight = 1
+        else:
+            path, operation, weight = _operation_of(caller, request)
+            rules.check_path(caller, path)
         operations.append((opcode, operation))
         count += weight
-        if count > limit:
+        if count > rules.max_operations:
             what = "a multi that must be split, because it has too many operations or entries of ACLs"
-            raise LimitExceeded(what, f"limits.max_multi_operations = {limit}")
+            raise LimitExceeded(what, f"limits.max_multi_operations = {rules.max_operations}")
         if count >= pause_at:
             pause_at = count + STEP
             yield
@@ -266,8 +280,8 @@ def _erase_history(caller: Caller, frame: bytes) -> Proposal:
     return commands.erase_history(caller.session, caller.epoch), 1
 
 
-def write_handlers(check_path: CheckPath, limit: int) -> Mapping[int, WriteHandler]:
-    """Return the handlers of this module by opcode. `limit` is the maximum number of operations in a multi."""
+def write_handlers(rules: MultiRules) -> Mapping[int, WriteHandler]:
+    """Return the handlers of this module by opcode."""
     return {
         OpCode.CREATE: WriteHandler(_create, reply_encoding.created),
         OpCode.CREATE2: WriteHandler(_create, reply_encoding.created2),
@@ -276,9 +290,7 @@ def write_handlers(check_path: CheckPath, limit: int) -> Mapping[int, WriteHandl
         OpCode.DELETE: WriteHandler(_delete, reply_encoding.done),
         OpCode.SET_DATA: WriteHandler(_set_data, reply_encoding.stat),
         OpCode.SET_ACL: WriteHandler(_set_acl, reply_encoding.stat),
-        OpCode.MULTI: WriteHandler(
-            partial(_multi, check_path, limit), reply_encoding.multi, partial(_multi_in_steps, check_path, limit)
-        ),
+        OpCode.MULTI: WriteHandler(partial(_multi, rules), reply_encoding.multi, partial(_multi_in_steps, rules)),
         OpCode.ERASE_HISTORY: WriteHandler(_erase_history, reply_encoding.done),
         OpCode.RECALL: WriteHandler(_recall, reply_encoding.recalled),
         OpCode.NAME_SESSION: WriteHandler(_name_session, reply_encoding.done),
