@@ -24,11 +24,11 @@ reached within the client's `retry_timeout`. The exception is `CrdtRegister.writ
 
 from __future__ import annotations
 
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from typing import Final, NamedTuple
 
 from coord_client._operations.pages import ChildPages
-from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import (
@@ -37,7 +37,6 @@ from coord_protocol.errors import (
     ClusterReset,
     ConnectionLost,
     NoNode,
-    SessionExpired,
 )
 from coord_protocol.extensions import CrdtRequest, CrdtResponse
 from coord_protocol.paths import join, parent_of, validate_path
@@ -89,9 +88,7 @@ async def send(session: Session, request: CrdtRequest) -> CrdtResponse:
     connection = session.connections
     try:
         with nullcontext() if request.data is None else session.lineage.pinned(session.chroot.to_client(answer.path)):
-            while answer.state is not RequestState.ANSWERED:
-                with suppress(SessionExpired):  # only raised while the request waits for a connection
-                    await session.call_extension(answer)
+            await session.call_extension(answer)
     except (ConnectionLost, ClientClosed, ClusterReset) as error:
         error.definite = not answer.xid  # a request gets its xid when it is sent
         raise

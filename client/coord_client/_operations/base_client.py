@@ -21,6 +21,7 @@ from coord_client._operations.transaction import (
     OpResult,
     commit,
     creation,
+    has_ephemeral,
     missing_parent,
     not_creatable,
 )
@@ -191,6 +192,7 @@ class BaseClient:
                 if sequence and not isinstance(error, RequestTooLarge):
                     raise BadArguments(path, NO_SEQUENCE_NUMBER) from error
                 raise
+        self.session.lifetime.has_ephemerals |= ephemeral
         response = Create2Response.decode(answer.frame, ANSWER_OFFSET)
         created = self.session.chroot.to_client(response.path)
         return (created, response.stat) if include_stat else created
@@ -300,7 +302,9 @@ class BaseClient:
 
         Raises the error of the operation that was refused. The error's `op_index` is the index of that operation.
         """
-        return (await commit(self.session, self.default_acl, operations)).results
+        results, _ = await commit(self.session, self.default_acl, operations)
+        self.session.lifetime.has_ephemerals |= has_ephemeral(operations)
+        return results
 
     # Reads.
 

@@ -2,10 +2,11 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Committed, Extension, Op, commit
+from coord_client._operations.transaction import Committed, Extension, Op, commit, has_ephemeral
 from coord_client._session.request import Request
 from coord_protocol.errors import NodeExists, NoNode
 from coord_protocol.extensions import EnsurePathRequest
@@ -33,20 +34,23 @@ async def commit_below(
 
     On coord, this is one transaction, and `then` are reads to send directly behind it (`Session.call`). On ZooKeeper,
     the parents are persistent, and are created after a first attempt has failed.
+
+    An ephemeral znode is created in the session of this call or not at all, so that the recipe knows its owner.
     """
-    session, acl = client.session, client.default_acl
+    session = client.session
+    send = partial(commit, session, client.default_acl, operations, is_bound=has_ephemeral(operations))
     if not session.has_extensions:
         await session.wait_connected()
     if session.has_extensions:
-        return await commit(session, acl, operations, first=ensuring(client, parent), then=then)
+        return await send(first=ensuring(client, parent), then=then)
     try:
-        return await commit(session, acl, operations)
+        return await send()
     except NoNode:
         if await client.exists(parent.path) is None:
             await client.ensure_path(parent_of(parent.path))
             with suppress(NodeExists):
                 await client.create(parent.path, parent.data)
-    return await commit(session, acl, operations)
+    return await send()
 
 
 def ensuring(client: BaseClient, parent: Parent) -> list[Extension]:

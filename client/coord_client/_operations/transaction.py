@@ -209,6 +209,11 @@ def not_creatable(path: str, chroot: Chroot) -> NoAuth:
     return NoAuth(path, "it does not exist, and its parent's ACL does not let this client create it")
 
 
+def has_ephemeral(operations: Sequence[Op | Extension]) -> bool:
+    """Return whether the operations create an ephemeral znode."""
+    return any(isinstance(each, Create) and each.ephemeral for each in operations)
+
+
 async def commit(
     session: Session,
     acl: tuple[ACL, ...],
@@ -216,11 +221,13 @@ async def commit(
     *,
     first: Sequence[Extension | Set] = (),
     then: Sequence[Request] = (),
+    is_bound: bool = False,
 ) -> Committed:
     """Apply all `operations` or none. `acl` is the client's default ACL. Raises the error of the refused operation.
 
     `first`: operations that precede `operations`. They have no result, and their errors have no `op_index`.
     `then`: reads to send directly behind the transaction; see `Session.call`.
+    `is_bound`: see `Request.is_bound`.
     """
     chroot, requests = session.chroot, []
     for operation in (*first, *operations):
@@ -236,7 +243,9 @@ async def commit(
                 f"an operation must be a Check, Create, Set or Delete, not {type(operation).__name__}: pass each"
                 " operation as an argument of its own, and a list as *operations"
             )
-    answer = await session.call(Request(OpCode.MULTI, encode_multi_request(requests)), then=then)
+    request = Request(OpCode.MULTI, encode_multi_request(requests))
+    request.is_bound = is_bound
+    answer = await session.call(request, then=then)
     results = decode_multi_response(answer.frame, ANSWER_OFFSET)
     if (failure := find_failure(results)) is not None:
         index, code = failure

@@ -21,7 +21,14 @@ from coord_client._session.request import Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
 from coord_protocol.dns import POLL
-from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, NotReadOnly, OperationTimeout, SessionExpired
+from coord_protocol.errors import (
+    ClusterReset,
+    ConnectionLost,
+    NoAuth,
+    NoNode,
+    NotReadOnly,
+    OperationTimeout,
+)
 from coord_protocol.requests import ExistsRequest, OpCode
 
 _asyncio_tasks: set[object] = set()  # references to the running tasks, as asyncio keeps only weak ones
@@ -64,7 +71,7 @@ async def wait_for_first_connection(session: Session, hosts: str) -> None:
             await session.states.wait_changed()
     with anyio.move_on_after(timeout):
         while True:
-            with suppress(ConnectionLost, SessionExpired):
+            with suppress(ConnectionLost, ClusterReset):
                 await session.wait_connected(inf)
                 if session.handshake.credentials:
                     # The server answers this read only if it has accepted the credentials, which were sent before it.

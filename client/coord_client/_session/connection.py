@@ -184,12 +184,16 @@ class Connection:
         """Queue a request; the next `take_bytes` returns it."""
         self._unsent.append(request)
 
-    def take_bytes(self) -> bytes:
+    def take_bytes(self, now: float = -inf) -> bytes:
         """Return the bytes to send. The requests in these bytes count as sent from now on.
 
         A withdrawn write becomes UNSENT instead. While too many writes have no reply, further requests stay queued.
+
+        If the session may have expired at the time `now`, as after a freeze of the process, writes stay queued until a
+        ping is answered. A write that was sent in an expired session has an unknown outcome, and cannot continue.
         """
         output, unsent = self._output, self._unsent
+        is_overdue = now > self.confirmed_at + self.timeout
         while unsent and self.phase is Phase.OPEN and not self.is_draining:
             request = unsent[0]
             if (request.blocks or request.is_abandoned) and request.is_withdrawn:
@@ -197,6 +201,8 @@ class Connection:
                 unsent.popleft().wake_caller()
                 continue
             opcode, body = request.opcode, request.body
+            if is_overdue and opcode in NUMBERED_WRITES:
+                break
             if self._numbers is None or opcode not in NUMBERED_WRITES:
                 xid = _SPECIAL_XIDS.get(opcode) or self._next_xid()
             elif (number := self._numbers.assign(request, self._number)) is not None:

@@ -18,7 +18,7 @@ import anyio
 
 from coord_client._runtime.logs import log
 from coord_client._session.connection import NO_SESSION, Connected, Expired, Hello, Phase
-from coord_client._session.lineage import NO_CLUSTER, ExpiredByReset, Lineage
+from coord_client._session.lineage import NO_CLUSTER
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.sasl import NoTicket, credentials_of, log_in
 from coord_client._session.transport import OnAnswer, Transport
@@ -148,9 +148,7 @@ class Handshake:
             return
         message = f"the cluster was restored or replaced: {reason}; earlier writes may be lost, so read the data again"
         log.warning("%s: %s", transport.address, message)
-        session.lineage.lost_because = message
-        session.lineage = Lineage()
-        session.expire(partial(ExpiredByReset, message))
+        session.expire(reset=message)
         raise ConnectionLost("the cluster was restored or replaced")
 
     # The login

@@ -26,7 +26,9 @@ class SessionLifetime:
         self.confirmed_at = -inf
         """Time at which the last answered ping or handshake was sent; -inf without a session."""
         self.expiries = 0
-        """Number of sessions that have expired so far. A waiting request compares it to detect an expiry."""
+        """Number of sessions that have expired so far."""
+        self.has_ephemerals = False
+        """Whether the application itself has created an ephemeral znode in this session."""
         self._drift = drift
         self._guarded: list[ValidityScope] = []
         """Scopes of the locks and other grants that end with the session."""
@@ -41,6 +43,11 @@ class SessionLifetime:
     def deadline(self) -> float:
         """Latest time at which the session is known to be alive."""
         return self.confirmed_at + self.timeout * (1 - self._drift)
+
+    @property
+    def is_relied_on(self) -> bool:
+        """Whether any write of the application may rely on something that ends with this session."""
+        return self.has_ephemerals or bool(self._guarded)
 
     def next_deadline(self, now: float) -> float:
         """Return the first deadline of the session or of a lease after `now`, or inf if all have passed."""
@@ -66,6 +73,7 @@ class SessionLifetime:
     def on_expired(self) -> None:
         """Forget the session, and end all guarded scopes."""
         self.expiries += 1
+        self.has_ephemerals = False
         self.session_id = NO_SESSION
         self.password = NO_PASSWORD
         self.confirmed_at = -inf

@@ -5,7 +5,7 @@ disk keeps the id, but takes the zxids back. The session compares both numbers b
 not continue its `Lineage`, it marks that lineage as lost, expires, and begins a new lineage. A server of another
 cluster may be only a stray server, so the client skips it until the session's deadline.
 
-So code that gives up at `SessionExpired` needs nothing more. Code that carries knowledge from one session to the next
+Pending requests then raise `ExpiredByReset`. Code that carries knowledge beyond that error, or across a pause,
 keeps the `Lineage` in which it has gained that knowledge, and sends its requests within `Lineage.pinned`.
 """
 
@@ -30,7 +30,7 @@ _pins: ContextVar[tuple[tuple[Lineage, str], ...]] = ContextVar("coord_client._s
 
 
 class ExpiredByReset(SessionExpired, ClusterReset):
-    """The end of a session whose cluster was restored or replaced. Watches that end with their session raise it."""
+    """The end of a session whose cluster was restored or replaced. Pending requests and watches raise it."""
 
 
 class Lineage:

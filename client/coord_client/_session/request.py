@@ -45,6 +45,7 @@ class Request:
         "failure",
         "frame",
         "is_abandoned",
+        "is_bound",
         "is_repeatable",
         "is_sent_ahead",
         "number",
@@ -75,6 +76,8 @@ class Request:
         """One-shot watch that this request sets, or None."""
         self.blocks: tuple[Block, ...] = ()
         """Blocks that have asked for this write. It is not sent after the end of one of their grants."""
+        self.is_bound = False
+        """Whether this write belongs to the session of its call, and so must not continue in the next session."""
         self.is_abandoned = False
         """Whether the caller of this write has stopped waiting. The write is not sent after that."""
         self.is_sent_ahead = False

@@ -6,8 +6,10 @@
 
 If a connection is lost, its requests continue on the next connection. Reads are sent again. Writes keep their order,
 and each takes effect once and returns its result (`coord_client._session.writes`). ZooKeeper remembers no results, so
-there a write that was sent raises `ConnectionLost`. When the session is LOST, all requests raise `SessionExpired`. No
-request waits longer than `retry_timeout` for a connection.
+there a write that was sent raises `ConnectionLost`. No request waits longer than `retry_timeout` for a connection.
+
+When the session is LOST, requests continue in the next session. A write raises `SessionExpired` instead if it was sent,
+or if it is bound to its session. All requests raise that error if the cluster was restored or replaced.
 
 One task runs the session (`Session.run`). Callers only queue a request and wait for its event. All requests queued in
 one turn of the event loop are sent together, and all answers received together wake their callers in the same turn.
@@ -29,7 +31,7 @@ one turn of the event loop are sent together, and all answers received together 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -39,7 +41,7 @@ from coord_client._runtime.blocks import current_blocks, ended_block, outside_of
 from coord_client._runtime.client_stop import ClientStop
 from coord_client._runtime.event_loop import Event, event_class, loop_getter
 from coord_client._runtime.logs import log
-from coord_client._runtime.retry import retry_forever
+from coord_client._runtime.retry import TEMPORARY, retry_forever
 from coord_client._runtime.timeouts import asking
 from coord_client._session.chroot import Chroot
 from coord_client._session.connection import (
@@ -55,7 +57,7 @@ from coord_client._session.dialing import ByteStream, close_now
 from coord_client._session.handshake import Handshake
 from coord_client._session.host_provider import HostProvider
 from coord_client._session.lifetime import SessionLifetime
-from coord_client._session.lineage import Lineage, require_pinned_lineages
+from coord_client._session.lineage import ExpiredByReset, Lineage, require_pinned_lineages
 from coord_client._session.options import SessionOptions
 from coord_client._session.poison_requests import PoisonRequests
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
@@ -263,10 +265,11 @@ class Session:
     async def _write(self, request: Request, then: Sequence[Request]) -> None:
         """Give a write its place in the session's order, and wait until it is answered."""
         assert not request.xid, "a write is called once"
-        expiries = self.lifetime.expiries
+        expiries, lineage = self.lifetime.expiries, self.lineage
+        request.is_bound |= self.lifetime.is_relied_on
         try:
             await self._poison_requests.admit(request)
-            if self.lifetime.expiries != expiries:  # a write belongs to the session in which it was called
+            if self.lifetime.expiries != expiries and (request.is_bound or lineage.is_lost):
                 raise SessionExpired(definite=True)
             if request.blocks and (block := ended_block()) is not None:
                 await refuse_write(block)
@@ -316,13 +319,13 @@ class Session:
     async def _ask(self, request: Request, check: Request | None) -> None:
         """Send a request that has no number until it is answered. It is sent again only if it is repeatable."""
         give_up_at: float | None = None
-        expiries = self.lifetime.expiries
+        lineage = self.lineage
         is_submitted, request.is_sent_ahead = request.is_sent_ahead, False
         while True:
             if not is_submitted:
                 if self.transport is None and give_up_at is None:
                     give_up_at = anyio.current_time() + self.options.retry_timeout
-                await self._submit(request, check, give_up_at, expiries)
+                await self._submit(request, check, give_up_at, lineage)
             if request.state is RequestState.WAITING:
                 done = request.done = self._new_event()
                 await done.wait()
@@ -334,17 +337,19 @@ class Session:
                 raise ConnectionLost
             is_submitted = False
 
-    async def _submit(self, request: Request, check: Request | None, give_up_at: float | None, expiries: int) -> None:
+    async def _submit(
+        self, request: Request, check: Request | None, give_up_at: float | None, lineage: Lineage
+    ) -> None:
         """Wait for a connection, and queue a request without a number on it."""
         transport = self.transport
         if transport is None:
             assert give_up_at is not None, "the wait for a connection has a limit"
             if request.blocks and (block := ended_block()) is not None:
                 await refuse_write(block)
-            transport = await self._next_transport(give_up_at, expiries)
+            transport = await self._next_transport(give_up_at, lineage)
         await self._poison_requests.admit(request)
         if transport is not self.transport:
-            transport = await self._next_transport(anyio.current_time() + self.options.retry_timeout, expiries)
+            transport = await self._next_transport(anyio.current_time() + self.options.retry_timeout, lineage)
         if request.blocks and (block := ended_block()) is not None:
             await refuse_write(block)
         require_pinned_lineages()
@@ -370,11 +375,11 @@ class Session:
     async def wait_connected(self, timeout: float | None = None) -> None:
         """Wait for a connection, by default for `retry_timeout` seconds.
 
-        Raises `OperationTimeout` after that time, `SessionExpired` and `ClientClosed`.
+        Raises `OperationTimeout` after that time, `ExpiredByReset` and `ClientClosed`.
         """
         if self.transport is None:
             seconds = self.options.retry_timeout if timeout is None else timeout
-            await self._next_transport(anyio.current_time() + seconds, self.lifetime.expiries)
+            await self._next_transport(anyio.current_time() + seconds, self.lineage)
 
     async def require_answer(self, subject: str) -> None:
         """Raise `OperationTimeout` unless a server answers now. `subject` begins the error's message.
@@ -384,8 +389,11 @@ class Session:
         full = self.chroot.to_server("/")
 
         async def ask() -> None:
-            with suppress(ApiError):  # a refusal is an answer too
+            try:
                 await self.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
+            except ApiError as error:
+                if isinstance(error, TEMPORARY):  # other refusals are answers, but this server may have no quorum
+                    raise
 
         with asking(0, subject):
             await retry_forever(ask)
@@ -440,27 +448,32 @@ class Session:
             self._closing.set()
             self._closing = None
 
-    def expire(self, new_error: Callable[[], SessionExpired] = SessionExpired) -> None:
-        """Treat the session as expired: end its writes, watches and locks. The next connection gets a new one."""
+    def expire(self, reset: str | None = None) -> None:
+        """Treat the session as expired: end its writes, watches and locks. The next connection gets a new one.
+
+        `reset`: the message for the errors if the cluster was restored or replaced. The lineage then ends too.
+        """
+        new_error: Callable[[], SessionExpired] = SessionExpired if reset is None else partial(ExpiredByReset, reset)
+        if reset is not None:
+            self.lineage.lost_because, self.lineage = reset, Lineage()
         if self.is_closed:
             self._stop_closing()
         else:
             log.warning("session %#x has expired, with its locks and ephemeral znodes", self.session_id)
         self._last_zxid = 0
-        self._held.fail_all(new_error)
+        self._held.on_expired(new_error, is_reset=reset is not None)
         self.watches.fail(new_error())
         self.lifetime.on_expired()
         self.states.set(SessionState.LOST)
 
-    async def _next_transport(self, give_up_at: float, expiries: int) -> Transport:
-        """Wait for a connection. `expiries`: value of `SessionLifetime.expiries` when the caller's request began."""
-        lineage = self.lineage
+    async def _next_transport(self, give_up_at: float, lineage: Lineage) -> Transport:
+        """Wait for a connection, also in a new session. `lineage`: the lineage in which the caller's request began."""
         with anyio.CancelScope(deadline=give_up_at):
             while True:
                 if self.is_closed:
                     raise ClientClosed(definite=True)
-                if self.lifetime.expiries != expiries:
-                    raise SessionExpired(lineage.lost_because or "the session has expired", definite=True)
+                if lineage.lost_because is not None:
+                    raise ExpiredByReset(lineage.lost_because, definite=True)
                 if self.transport is not None:
                     return self.transport
                 await self.states.wait_changed()

@@ -8,7 +8,7 @@ from typing import Final
 import anyio
 import anyio.lowlevel
 
-from coord_client._runtime.event_loop import new_event
+from coord_client._runtime.event_loop import current_clock, new_event
 from coord_client._session.connection import Connection, ConnectionEvent, Phase
 from coord_client._session.dialing import ByteStream, close_now
 from coord_client._session.request import Request, RequestState
@@ -132,9 +132,10 @@ class Transport:
             self.connection.close(f"the connection broke: {error.__cause__ or error!r}")
 
     async def _write(self) -> None:
+        clock = current_clock()
         try:
             while True:
-                if data := self.connection.take_bytes():
+                if data := self.connection.take_bytes(clock()):
                     await self.stream.send(data)
                 else:
                     self._has_output = new_event()

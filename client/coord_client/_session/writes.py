@@ -3,12 +3,14 @@
 `coord_protocol.numbering` describes the protocol. A write changes its `RequestState` in these ways:
 
     WAITING    → ANSWERED   the server has answered
-    WAITING    → UNSENT     the caller has stopped waiting, or its grant or the session has ended, before it was sent
+    WAITING    → UNSENT     the caller has stopped waiting, or its grant or session has ended, before it was sent
     WAITING    → RECALLING  the write was sent, and the connection has ended
     WAITING    → LOST       the same, but the server remembers no outcomes: it is a ZooKeeper, or has no quorum
     RECALLING  → ANSWERED   the next server has the outcome
     RECALLING  → WAITING    the write was not applied, and never will be; it is sent again, before all later writes
     RECALLING  → LOST       the session has ended
+
+A write that was never sent continues in the next session, unless it is bound to its own session (`Request.is_bound`).
 """
 
 from collections import deque
@@ -119,10 +121,15 @@ class HeldWrites:
         requests, self._requests = list(self._requests), {}
         return requests
 
-    def fail_all(self, new_error: Callable[[], CoordError]) -> None:
-        """End all writes, because their session has ended."""
-        for request in self._requests:
-            request.state = RequestState.UNSENT if request.number is None else RequestState.LOST
-            request.failure = new_error()
-            request.failure.definite = request.number is None
-        self._requests = {}
+    def on_expired(self, new_error: Callable[[], CoordError], *, is_reset: bool) -> None:
+        """End the writes that cannot continue in the next session. `is_reset`: the cluster was restored or replaced."""
+        ends_all = is_reset
+        for request in list(self._requests):
+            is_sent = request.number is not None
+            if ends_all or is_sent or request.is_bound or request.is_withdrawn:
+                request.state = RequestState.LOST if is_sent else RequestState.UNSENT
+                request.failure = new_error()
+                request.failure.definite = not is_sent
+                del self._requests[request]
+            # A later write must not take effect without this write, unless the caller has given up this write.
+            ends_all |= is_sent and not request.is_abandoned

@@ -43,7 +43,7 @@ from coord_client._znode import Znode
 from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.background import running
 from coord_protocol.arguments import wrong_type
-from coord_protocol.errors import CoordError, NoAuth, NoNode, SessionExpired
+from coord_protocol.errors import ClusterReset, CoordError, NoAuth, NoNode
 from coord_protocol.records import Stat
 
 if TYPE_CHECKING:
@@ -224,7 +224,7 @@ class ConfigCache(Generic[T]):
         """Read the znode, and store the result. `timeout`: seconds to wait for a connection."""
         session = self._client.session
         while True:
-            with suppress(SessionExpired):
+            with suppress(ClusterReset):
                 await session.wait_connected(timeout)
                 async with self._reading:
                     transport = session.transport

@@ -55,7 +55,7 @@ from coord_client.recipes._common.marks import CLOCK_DATA, JOB_MARK
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.holding import Held
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import BadVersion, InvalidRecord, NoNode, WaitTimeout
+from coord_protocol.errors import BadVersion, ClusterReset, InvalidRecord, NoNode, SessionExpired, WaitTimeout
 from coord_protocol.paths import join, validate_path
 from coord_protocol.printable import printable_time
 
@@ -128,6 +128,18 @@ class _Worker:
         if self._waits:
             with self._client.session.stop.waiting_for_work():
                 return await retry_forever(partial(self._wait_for_period, until))
+        lifetime = self._client.session.lifetime
+        while True:
+            expiries = lifetime.expiries
+            try:
+                if (is_won := await self._try_now()) or lifetime.expiries == expiries:
+                    return is_won  # otherwise the end of the session may have refused the claim, and no other worker
+            except SessionExpired as error:
+                if not error.definite or isinstance(error, ClusterReset):
+                    raise
+            await self.contender.try_leave()
+
+    async def _try_now(self) -> bool:
         schedule = await self._read()
         # Only workers that can win join the queue. Otherwise frequent calls could keep the queue occupied for ever.
         if schedule.now_ms < schedule.due_ms or await self._queue.first():

@@ -200,7 +200,7 @@ async def test_expired_session_is_reported_and_replaced() -> None:
             server.expire(before)
             await anyio.sleep(0.5)
             async with anyio.create_task_group() as tasks:
-                tasks.start_soon(expect_expiry, client.get, "/")
+                tasks.start_soon(client.get, "/")
                 tasks.start_soon(expect_expiry, client.create, "/b")
                 tasks.start_soon(expect_expiry, change.wait)
                 await anyio.sleep(0.5)

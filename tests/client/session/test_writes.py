@@ -379,6 +379,7 @@ async def test_write_is_not_sent_if_its_session_expires_during_the_pause_after_r
 
     server = InlineServer(extensions=False)
     async with client_of(server) as client, anyio.create_task_group() as tasks:
+        await client.transaction(Create("/binds-the-writes", ephemeral=True))
         for _ in range(poison_requests.LOSSES_TO_PAUSE):
             server.on_request = Once(Action.CUT_BEFORE, OpCode.CREATE2)
             with pytest.raises(ConnectionLost):

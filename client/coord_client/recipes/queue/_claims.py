@@ -14,7 +14,7 @@ from coord_client._session.watches import Watch
 from coord_client.recipes._common.own_znode import loss_mark
 from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.queue._retries import Verdict
-from coord_protocol.errors import NoAuth, NoNode
+from coord_protocol.errors import NoAuth, NoNode, SessionExpired
 from coord_protocol.paths import join, parent_of
 from coord_protocol.queues import DELAY, ERROR, MAX_TEXT_LENGTH, ClaimRequest, ClaimResponse, Settlement, SettleRequest
 from coord_protocol.requests import OpCode
@@ -85,8 +85,10 @@ class Claims:
 
     async def claim_now(self, *, only_new: bool = False) -> ItemClaim | None:
         """Claim the first free item, or return None. `only_new`: see `ClaimRequest`."""
-        found = await self._request(waits=False, only_new=only_new)
-        return found if isinstance(found, ItemClaim) else None
+        while True:
+            with suppress(SessionExpired):  # a claim ends with its session, so even a sent claim can be repeated
+                found = await self._request(waits=False, only_new=only_new)
+                return found if isinstance(found, ItemClaim) else None
 
     async def claim(self, deadline: float) -> ItemClaim | None:
         """Claim the first free item, or wait for one until `deadline`. The deadline does not end a request."""
@@ -118,7 +120,7 @@ class Claims:
         request = Request(OpCode.CLAIM, record.encode(), full, watch=watch)
         await session.wait_connected()
         await self.require_coord()
-        session_id = session.session_id  # the request is sent in this session or not at all
+        session_id, request.is_bound = session.session_id, True
         try:
             response = _response_of(await session.call(request))
             if not response.path:

@@ -30,7 +30,7 @@ from coord_client.recipes.replicated._moment import Snapshot, Stored, decode
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._registration import Registration
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import ClientClosed, OperationTimeout, SessionExpired, WaitTimeout
+from coord_protocol.errors import ClientClosed, ClusterReset, OperationTimeout, WaitTimeout
 
 if TYPE_CHECKING:
     from cattrs import Converter
@@ -192,7 +192,7 @@ class Replicated(Generic[V]):
         attempt = partial(self._run, copy_context(), function)
         update = Update(attempt, fencing(fence), current_blocks(), anyio.current_time(), new_event())
         with within(timeout) as scope:
-            with suppress(SessionExpired):  # no part of an update belongs to a session
+            with suppress(ClusterReset):  # the function has not run yet
                 await self._client.session.wait_connected()
             await self._committer.submit(update)
         if scope.cancelled_caught:

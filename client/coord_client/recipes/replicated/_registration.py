@@ -10,7 +10,7 @@ from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.transaction import Check, Create, Delete, Extension, Op, commit
 from coord_client.recipes.replicated._batch import checks_of
 from coord_client.recipes.replicated._keys import escape
-from coord_protocol.errors import BadVersion, NodeExists
+from coord_protocol.errors import BadVersion, NodeExists, SessionExpired
 from coord_protocol.extensions import ANY_ZXID
 from coord_protocol.paths import join
 from coord_protocol.records import Stat
@@ -33,7 +33,7 @@ class Registration:
         """Create the znode, in place of another session's znode. Raises `NodeExists` for a persistent znode."""
         stat = None
         while True:
-            with suppress(NodeExists, BadVersion):
+            with suppress(NodeExists, BadVersion, SessionExpired):
                 # One transaction: otherwise the other session could create its znode again in between.
                 return await self._create(self._deletion(stat) if stat else [])
             stat = await self._client.exists(self._path)

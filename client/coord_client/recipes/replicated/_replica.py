@@ -140,11 +140,7 @@ class Replica:
     ) -> None:
         """Pass whole transactions to `apply`, at least up to `zxid`."""
         while True:
-            try:
-                page = await reader.fetch(read)
-            except SessionExpired:  # the history continues in the next session
-                read = None
-                continue
+            page = await reader.fetch(read)
             if page.is_partial and is_strict:
                 raise _IncompleteHistory
             while changes := reader.take_transaction():
