@@ -81,6 +81,7 @@ class Handshake:
             if answer.server is not None:
                 self._require_lineage(transport, answer.server.cluster, answer.server.zxid)
             session.expire()
+            session.connector.host_provider.prefer(transport.address)  # calls wait for the new session, so do not pause
         if not isinstance(answer, Connected):
             raise ConnectionLost(connection.closed_because)
         if not session.options.is_status_only:
