@@ -80,6 +80,45 @@ class _Failure(NamedTuple):
         return f"{self.text}; {guess}" if self.may_lack_quorum else self.text
 
 
+class _Pace(NamedTuple):
+    """The times of one search for a server, in seconds. No I/O.
+
+    `deadline` is the next time at which the session or a lease may end, or inf. `servers` counts the IP addresses.
+
+    >>> pace = _Pace(began_at=0, round_timeout=6, expected=0.01)
+    >>> pace.longest_pause(deadline=8), pace.timeout(servers=6), pace.head_start(3, 0, 8, is_alone=False)
+    (0.5, 2.0, 1.0)
+    """
+
+    began_at: float
+    round_timeout: float
+    """Time in which each server should be tried once."""
+    expected: float
+    """Time that a successful attempt probably takes."""
+
+    def longest_pause(self, deadline: float) -> float:
+        """Return the limit for the pause before an attempt."""
+        urgent = max(FIRST_PAUSE, (deadline - self.began_at) * URGENT_PAUSE_SHARE)
+        return min(urgent, self.round_timeout * LONGEST_PAUSE_SHARE)
+
+    def timeout(self, servers: int) -> float:
+        """Return the limit for an attempt. More servers must not shorten it: a handshake waits for the disks."""
+        return self._turn(min(servers, ASSUMED_SERVERS))
+
+    def head_start(self, servers: int, now: float, deadline: float, *, is_alone: bool) -> float:
+        """Return the time until the next attempt starts beside this one. `is_alone`: no other attempt is running."""
+        if deadline == inf:
+            share = self.round_timeout / ASSUMED_SERVERS
+        elif is_alone:  # a slower server could not answer both a handshake and a keep-alive
+            share = (deadline - now) / 2
+        else:
+            share = (deadline - self.began_at) * HEAD_START_SHARE
+        return max(SHORTEST_HEAD_START, min(share, self._turn(servers)), self.expected * 1.5)
+
+    def _turn(self, servers: int) -> float:
+        return max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, self.round_timeout / servers))
+
+
 _Handshake = Callable[[Address, ByteStream, OnAnswer], Awaitable[Transport]]
 
 
@@ -196,29 +235,21 @@ class Connector:
         # One slow attempt, as during an election, says little about much later attempts.
         is_recent = began_at < self._connected_at + round_timeout
         expected = self._latest_duration if is_recent else min(self._latest_duration, self._shortest_duration)
+        pace = _Pace(began_at, round_timeout, expected)
         try:
             async with race.tasks:
                 if self._closed_because is not None:
                     race.tasks.start_soon(self._warn_of_outage)
                 while race.outcome is None:
                     deadline = next_deadline(anyio.current_time())
-                    longest_pause = max(FIRST_PAUSE, (deadline - began_at) * URGENT_PAUSE_SHARE)
-                    address = await self._next_server(min(longest_pause, round_timeout * LONGEST_PAUSE_SHARE))
+                    address = await self._next_server(pace.longest_pause(deadline))
                     ips = await self._ips_of(address)
                     self._rng.shuffle(ips)
+                    servers = len(self.host_provider.addresses) * len(ips)
                     for ip in ips:
-                        servers = len(self.host_provider.addresses) * len(ips)
-                        turn = _attempt_time(round_timeout / servers)
-                        # More servers must not leave less time for a handshake, which waits for a write to the disks.
-                        timeout = max(turn, _attempt_time(round_timeout / ASSUMED_SERVERS))
-                        if deadline == inf:
-                            share = round_timeout / ASSUMED_SERVERS
-                        elif race.is_empty:  # a slower server could not answer both a handshake and a keep-alive
-                            share = (deadline - anyio.current_time()) / 2
-                        else:
-                            share = (deadline - began_at) * HEAD_START_SHARE
-                        head_start = max(SHORTEST_HEAD_START, min(share, turn), expected * 1.5)
-                        await race.add(partial(self._attempt, address, ip, do_handshake, timeout), head_start)
+                        attempt = partial(self._attempt, address, ip, do_handshake, pace.timeout(servers))
+                        now = anyio.current_time()
+                        await race.add(attempt, pace.head_start(servers, now, deadline, is_alone=race.is_empty))
         except BaseException:
             if isinstance(race.outcome, Transport):
                 await close_now(race.outcome.stream)
@@ -327,10 +358,6 @@ class Connector:
         if self._failures.setdefault(address, {}).get(ip) != failure:  # log each new reason, not each attempt
             log.log(self._log_level, "cannot connect to %s: %s", _label(address, ip), failure)
         self._failures[address][ip] = failure
-
-
-def _attempt_time(seconds: float) -> float:
-    return max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, seconds))
 
 
 def _label(address: Address, ip: str) -> str:
