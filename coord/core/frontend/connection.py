@@ -6,8 +6,9 @@ read sees the writes before it, and no write after it. `RequestQueue` has the re
 * A write takes a slot, and waits for the log.
 * A read behind a write waits in a slot of its own. It is answered at the moment when the write is applied.
 * A read that has no request before it is answered at once, without a slot.
-* Some requests, such as `sync`, are answered neither by the log nor from the state. The writes behind such a request
-  enter the log only when that request is answered.
+* Some requests, such as a snapshot, are answered neither by the log nor from the state. The writes behind such a
+  request enter the log only when that request is answered.
+* A `sync` waits for a quorum round. The writes behind it do not wait: see `ReplyQueue.when_current`.
 """
 
 from collections import deque
@@ -161,6 +162,9 @@ class Slot(msgspec.Struct, eq=False):
 
     backend: object = None
     """The `coord.core.frontend.backend.Backend` that serves this write. None for all other requests."""
+
+    on_current: Callable[[], None] | None = None
+    """Callback of a request that waits until this server's state is current: see `ReplyQueue.when_current`."""
 
 
 class HeldCommand(NamedTuple):

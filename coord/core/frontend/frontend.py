@@ -131,12 +131,12 @@ class Frontend:
         self.read_only = ReadOnlyMode(config, clock, machine, router, connections, self._handshakes, deadlines)
         self._fair_queue = FairQueue(queue, config.admitted_work)
         self._replies = replies = ReplyQueue(
-            clock, machine, queue, self._fair_queue, connections, output, backlog, context.on_event
+            clock, machine, queue, self._fair_queue, context.read_index, connections, output, backlog, context.on_event
         )
         self.on_outcome = replies.on_outcome
         """Handles the outcome of the oldest command in the command queue: see `ReplyQueue.on_outcome`."""
 
-        reply_context = ReplyContext(machine, connections, output, replies, context.read_index, features.listener)
+        reply_context = ReplyContext(machine, connections, output, replies, features.listener)
         tree_reads = self._new_scheduler(TreeView(machine))
 
         def scheduler_for(view: View) -> ReadScheduler:
@@ -181,7 +181,7 @@ class Frontend:
         reads = ReadHandler(
             context.machine, view, self.watches, context.config.limits.max_frame_bytes, context.on_event
         )
-        return ReadScheduler(reads, context.clock, self._replies, context.read_index)
+        return ReadScheduler(reads, context.clock, self._replies)
 
     def _on_handshake(self, connection: Connection, frame: bytes) -> None:
         request = self._handshakes.decode(connection, frame)

@@ -36,13 +36,19 @@ class Kind(Enum):
 
 
 class ReplySize(Enum):
-    """The property of a znode on which the length of a read's reply depends. Only reads with short replies may wait
+    """The part of the state on which the length of a read's reply depends. Only reads with short replies may wait
     behind a write."""
 
     SMALL = auto()
     DATA = auto()
+    ACL = auto()
     CHILDREN = auto()
+    SUBTREE = auto()
+    CHANGES = auto()
+    LEASE = auto()
+
     UNKNOWN = auto()
+    """Behind a write, the read delays all later requests of its connection. This suits only rare requests."""
 
 
 def _no_paths(frame: bytes) -> list[str]:
@@ -136,6 +142,11 @@ def _read(
     )
 
 
+def _read_below(opcode: OpCode, record: type[Record], reply_size: ReplySize) -> Operation:
+    """Return the row of a read whose reply has the data of znodes below its path."""
+    return Operation(opcode, Kind.READ, record, _first_path, reply_size=reply_size, shows_other_subtrees=True)
+
+
 def _write(opcode: OpCode, record: type[Record], permission: int) -> Operation:
     """Return the row of a write to one znode."""
     return Operation(opcode, Kind.WRITE, record, _first_path, permission, is_audited=True)
@@ -152,10 +163,16 @@ _ROWS: Final = (
     _read(OpCode.EXISTS, requests.ExistsRequest, _first_path, ReplySize.SMALL, is_cheap=True),
     _read(OpCode.GET_CHILDREN, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
     _read(OpCode.GET_CHILDREN2, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
-    _read(OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest, _first_path),
-    _read(OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest, _first_path),
-    _read(OpCode.GET_ACL, requests.GetACLRequest, _first_path),
-    _read(OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest, _first_path, shows_descendants=True),
+    _read(OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest, _first_path, ReplySize.CHILDREN),
+    _read(OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest, _first_path, ReplySize.SUBTREE),
+    _read(OpCode.GET_ACL, requests.GetACLRequest, _first_path, ReplySize.ACL),
+    _read(
+        OpCode.GET_ALL_CHILDREN_NUMBER,
+        requests.GetAllChildrenNumberRequest,
+        _first_path,
+        ReplySize.SMALL,
+        shows_descendants=True,
+    ),
     _read(OpCode.MULTI_READ, None, _paths_of_multi_read),
     # Writes of znodes.
     _write(OpCode.CREATE, requests.CreateRequest, CREATE),
@@ -178,9 +195,9 @@ _ROWS: Final = (
     Operation(OpCode.SET_WATCHES, Kind.CONTROL, requests.SetWatches, runs_alone=True, works_without_quorum=True),
     Operation(OpCode.SET_WATCHES2, Kind.CONTROL, requests.SetWatches2, runs_alone=True, works_without_quorum=True),
     # Without a quorum, a server cannot know which changes it may show (`coord.core.frontend.gates`).
-    Operation(OpCode.READ_CHANGES, Kind.READ, extensions.ReadChangesRequest, _first_path, shows_other_subtrees=True),
-    Operation(OpCode.READ_CHILDREN, Kind.READ, extensions.ReadChildrenRequest, _first_path, shows_other_subtrees=True),
-    Operation(OpCode.READ_HISTORY, Kind.READ, extensions.ReadHistoryRequest, _first_path, shows_other_subtrees=True),
+    _read_below(OpCode.READ_CHANGES, extensions.ReadChangesRequest, ReplySize.CHANGES),
+    _read_below(OpCode.READ_CHILDREN, extensions.ReadChildrenRequest, ReplySize.SUBTREE),
+    _read_below(OpCode.READ_HISTORY, extensions.ReadHistoryRequest, ReplySize.UNKNOWN),
     Operation(OpCode.ERASE_HISTORY, Kind.WRITE, extensions.EraseHistoryRequest, is_audited=True, needs_operator=True),
     # The connection and its session.
     Operation(
@@ -198,7 +215,7 @@ _ROWS: Final = (
     _read(OpCode.GET_EPHEMERALS, requests.GetEphemeralsRequest),
     _read(OpCode.WHO_AM_I, None),
     # Leases. The lease clock does not advance without a leader, so a read would then report wrong remaining times.
-    Operation(OpCode.LEASE_INFO, Kind.READ, extensions.LeaseInfoRequest),
+    Operation(OpCode.LEASE_INFO, Kind.READ, extensions.LeaseInfoRequest, reply_size=ReplySize.LEASE),
     Operation(OpCode.LEASE_LIST, Kind.READ, extensions.LeaseListRequest),
     Operation(OpCode.LEASE_GRANT, Kind.WRITE, extensions.LeaseGrantRequest, is_audited=True),
     Operation(OpCode.LEASE_KEEP_ALIVE, Kind.WRITE, extensions.LeaseKeepAliveRequest),

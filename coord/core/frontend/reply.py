@@ -20,7 +20,6 @@ from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.flow.reply_queue import REFUSALS, Encode, ReplyQueue
 from coord.core.frontend.operations import Operation
-from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.frontend.request import Caller, Request, RequestRefused
 from coord.core.state.machine import Machine, OnOutcome
 from coord_protocol.errors import Code
@@ -56,7 +55,6 @@ class ReplyContext:
     connections: Connections
     output: ClientOutput
     replies: ReplyQueue
-    read_index: ReadIndexWaiters
     listener: RequestListener | None
 
     def reply_to(
@@ -131,8 +129,13 @@ class Reply:
         self._context.connections.close_if_finished(self._connection)
 
     def answer_when_current(self, encode: Encode) -> None:
-        """Call `answer` when this server has applied all entries that are committed now. This takes a quorum round."""
-        self._context.read_index.add(lambda index: self.answer(encode))
+        """Call `answer` when this server has applied all entries that are committed now. This takes a quorum round.
+
+        Only the handler itself may call this, once.
+        """
+        assert self._slot is None, "only a running handler waits for a quorum round, and only once"
+        self._slot = self._context.replies.reserve(self._connection, self._xid, backend=self._backend)
+        self._context.replies.when_current(self._slot, partial(self.answer, encode))
 
     def propose(self, command: bytes, on_outcome: OnOutcome) -> None:
         """Propose a command in the order of the connection's writes. Only the handler itself may call this, once.

@@ -7,6 +7,7 @@ import pytest
 from coord.core.frontend.events import LimitReached
 from coord.core.state.acl import OPEN
 from coord.testing.sim.timing.clock import RandomStopwatch
+from coord_protocol.extensions import ReadChangesRequest, ReadChildrenRequest
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
@@ -138,3 +139,49 @@ def test_client_with_too_large_queued_reads_is_disconnected() -> None:
     assert not reader.frames
     (event,) = [event for event in world.events if isinstance(event, LimitReached)]
     assert event.limit.startswith("MAX_ANSWERED_BYTES = 4194304")
+
+
+@pytest.mark.parametrize(
+    ("opcode", "read"),
+    [
+        (OpCode.READ_CHILDREN, ReadChildrenRequest("/a", "")),
+        (OpCode.READ_CHANGES, ReadChangesRequest("/a", True, 0, 0, False)),
+    ],
+)
+def test_large_pages_behind_a_write_wait_instead_of_closing_the_connection(opcode: OpCode, read: Record) -> None:
+    world = World()
+    client = world.client()
+    client.connect()
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))
+    client.ask(OpCode.CREATE, CreateRequest("/a/b", bytes(LARGE), OPEN, 0))
+
+    client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1), 0)
+    for xid in range(1, 20):
+        client.request(opcode, read, xid)
+    world.settle()
+
+    assert client.take()[::2] == (0, 0)
+    assert all(len(client.take()[3]) > LARGE for _ in range(1, 20))
+
+
+def test_read_between_a_sync_and_a_write_shows_the_commits_of_other_members_but_not_that_write() -> None:
+    world = World(3)
+    follower = next(replica.member for replica in world.replicas.values() if not replica.raft.is_leader)
+    reader, writer = world.client(follower), world.client(follower % 3 + 1)
+    reader.connect()
+    writer.connect()
+    world.cut_off.add(follower)
+    writer.ask(OpCode.SET_DATA, SetDataRequest("/", b"earlier", -1))
+
+    reader.request(OpCode.SYNC, SyncRequest("/"), 0)
+    reader.request(OpCode.GET_DATA, GetDataRequest("/", False), 1)
+    reader.request(OpCode.SET_DATA, SetDataRequest("/", b"later", -1), 2)
+    world.settle()
+    assert not reader.frames
+    assert not reader.connection.queue.held, "the write does not wait for the quorum round"
+    world.cut_off.clear()
+    world.pass_time(3.0, step=0.1)
+
+    assert reader.take()[::2] == (0, 0)
+    assert GetDataResponse.decode(reader.take()[3]).data == b"earlier"
+    assert reader.take()[::2] == (2, 0)

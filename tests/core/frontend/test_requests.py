@@ -221,8 +221,6 @@ def test_close_session_is_answered_in_order() -> None:
     world.cut_off.clear()
 
     client.request(OpCode.CLOSE_SESSION, xid=3)
-    world.settle()
-    assert not client.frames
     world.pass_time(0.5)
 
     assert [client.take()[::2] for _ in range(3)] == [(1, Code.OK), (2, Code.OK), (3, Code.OK)]

@@ -2,26 +2,26 @@
 
 A read behind a write is answered in the middle of an entry batch, before the next write is applied. That work cannot be
 put off, so only few and cheap reads may wait there (`MAX_QUEUED_BYTES`). Any other read blocks its connection until all
-earlier requests are answered.
+earlier requests are answered. That delays all callers of a client, so `ReadHandler.weigh` knows each common read.
 """
+
+from functools import partial
 
 from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import FAST, MAX_QUEUED_BYTES, SLOT_BYTES, SLOW, Answer, Connection, Served, Slot
 from coord.core.frontend.flow.reply_queue import ReplyQueue
 from coord.core.frontend.handlers.reads import ReadHandler
 from coord.core.frontend.operations import Operation
-from coord.core.frontend.read_index import ReadIndexWaiters
 
 
 class ReadScheduler:
     """Serves the reads of one view."""
 
-    def __init__(self, reads: ReadHandler, clock: TurnClock, replies: ReplyQueue, read_index: ReadIndexWaiters) -> None:
+    def __init__(self, reads: ReadHandler, clock: TurnClock, replies: ReplyQueue) -> None:
         self.reads = reads
         self.handlers = reads.handlers
         self._clock = clock
         self._replies = replies
-        self._read_index = read_index
 
     def serve(
         self, connection: Connection, operation: Operation, xid: int, frame: bytes, answer: Answer | None = None
@@ -47,12 +47,12 @@ class ReadScheduler:
         if queue.weight + weight <= MAX_QUEUED_BYTES:
             slot = replies.reserve(connection, xid, frame=frame, weight=weight)
             slot.read = operation
-            self._read_index.add(lambda index: replies.settle(slot, self.handlers[operation.opcode]))
+            replies.when_current(slot, partial(replies.settle, slot, self.handlers[operation.opcode]))
             return FAST
         if not queue.pending:
             # The reply is long, and may need several turns. So a placeholder waits for the quorum round, and the read
             # is then served again, as a read that needs no round.
             queue.confirmed_xid = xid
             placeholder = replies.reserve(connection, xid)
-            self._read_index.add(lambda index: replies.withdraw(placeholder))
+            replies.when_current(placeholder, partial(replies.withdraw, placeholder))
         return connection.block()

@@ -11,6 +11,7 @@ connection.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Annotated, Final
 
 from coord.core.frontend import reply_encoding
@@ -36,8 +37,10 @@ from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.fair_queue import FairQueue
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.operations import Operation
+from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.frontend.request import Caller, LimitExceeded, RequestRefused, explained
 from coord.core.limits import Limit
+from coord.core.state import commands
 from coord.core.state.machine import Machine, OnOutcome, Outcome
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP
 from coord.core.state.watches import TooManyWatches
@@ -52,6 +55,9 @@ Encode = Callable[[int, int], bytes]
 REFUSALS: Final = (RequestRefused, MarshallingError, LimitExceeded, TooManyWatches)
 """Errors of a handler that the client gets as a reply. Any other error is a defect, and closes the connection."""
 
+_NO_OP: Final = commands.keep_alive([])
+"""A command that changes nothing."""
+
 
 class ReplyQueue:
     """The replies of all connections."""
@@ -62,6 +68,7 @@ class ReplyQueue:
         machine: Machine,
         command_queue: CommandQueue,
         fair_queue: FairQueue,
+        read_index: ReadIndexWaiters,
         connections: Connections,
         output: ClientOutput,
         backlog: Backlog,
@@ -71,6 +78,7 @@ class ReplyQueue:
         self._machine = machine
         self._command_queue = command_queue
         self._fair_queue = fair_queue
+        self._read_index = read_index
         self._connections = connections
         self._output = output
         self._gates = output.gates
@@ -82,13 +90,14 @@ class ReplyQueue:
     # Requests that the log answers
 
     def propose(self, slot: Slot, command: bytes, receiver: Slot | OnOutcome, operations: int = 1) -> None:
-        """Propose the command of a pending request, after all earlier reserved slots of its connection are settled.
+        """Propose the command of a pending request. It is applied after all earlier reserved slots are settled.
 
         `receiver` gets the outcome: see `CommandQueue.add`. For `operations`, see `Proposal`.
         """
         connection, work = slot.connection, len(command) + SLOT_BYTES * operations
         if connection.queue.held:
             connection.queue.held.append(HeldCommand(command, receiver, work))
+            self._propose_held(connection)
         elif self._fair_queue.try_admit(command, receiver, work):
             return
         else:
@@ -170,6 +179,16 @@ class ReplyQueue:
             self._propose_held(slot.connection)
             self._drain(slot.connection)
 
+    def when_current(self, slot: Slot, callback: Callable[[], None]) -> None:
+        """Call `callback` when this server has applied all entries that are committed now. It must settle or withdraw
+        the reserved `slot`.
+
+        That takes a quorum round. A write behind the slot does not wait for the round, but follows an empty command
+        into the log. That command is newer than all entries that are committed now, so its outcome replaces the round.
+        """
+        slot.on_current = callback
+        self._read_index.add(partial(_on_current, slot))
+
     def withdraw(self, slot: Slot) -> None:
         """Remove a reserved slot without a reply. No other request of its connection may be pending before it."""
         connection, queue = slot.connection, slot.connection.queue
@@ -183,12 +202,14 @@ class ReplyQueue:
             self._drain(connection)
 
     def _propose_held(self, connection: Connection) -> None:
-        """Propose the commands that have no unsettled slot before them."""
+        """Propose the commands that have no unsettled slot before them, except slots that the log can settle."""
         held = connection.queue.held
         while held:
             first = held[0]
             if isinstance(first, HeldCommand):
                 self._fair_queue.add(connection, first)
+            elif first.on_current is not None and isinstance(held[-1], HeldCommand):
+                self._fair_queue.add(connection, HeldCommand(_NO_OP, partial(_on_current, first), SLOT_BYTES))
             elif first.answer is None:
                 break
             held.popleft()
@@ -266,13 +287,12 @@ class ReplyQueue:
             queue.weight -= slot.weight
             for _ in self._answer(connection, slot.read, answer, slot.xid, slot.frame) or ():
                 pass  # all steps are taken now, before the next write changes the state
-            if outbox.large_bytes > large_before:
-                large = outbox.large_bytes - large_before
-                # The machine pauses after a megabyte of replies, as it does after 1,000 watch events.
-                self._machine.watches.events_since_pause += large // MAX_EVENTS_PER_STEP
-                if large > MAX_ANSWERED_BYTES or outbox.large_bytes > MAX_UNSENT_BYTES:
-                    self._cut_off(connection)
-                    return
+            large = outbox.large_bytes - large_before
+            # The machine pauses after a megabyte of replies, as it does after 1,000 watch events.
+            self._machine.watches.events_since_pause += max(large, slot.weight) // MAX_EVENTS_PER_STEP
+            if large and (large > MAX_ANSWERED_BYTES or outbox.large_bytes > MAX_UNSENT_BYTES):
+                self._cut_off(connection)
+                return
         if pending:
             return
         assert not queue.held, "a command is held only behind a request without a reply"
@@ -334,3 +354,10 @@ class ReplyQueue:
         )
         connection.outbox.frames.clear()
         self._connections.close(connection)
+
+
+def _on_current(slot: Slot, *_: object) -> None:
+    """Call the slot's callback, unless the quorum round or the empty command has already caused that."""
+    callback, slot.on_current = slot.on_current, None
+    if callback is not None:
+        callback()

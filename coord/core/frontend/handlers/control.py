@@ -49,7 +49,6 @@ class ControlRequests:
         self._connections = context.connections
         self._output = context.output
         self._replies = context.replies
-        self._read_index = context.read_index
         self._backlog = backlog
         self._keep_alives = keep_alives
         self._router = router
@@ -82,7 +81,7 @@ class ControlRequests:
         """Reply when this server has applied all entries that are committed now. The reply repeats the path."""
         _, end = SyncRequest.decode_from(frame, BODY)
         slot = self._replies.reserve(connection, xid, frame=frame[BODY:end], weight=end)
-        self._read_index.add(lambda index: self._replies.settle(slot, self._echo))
+        self._replies.when_current(slot, partial(self._replies.settle, slot, self._echo))
 
     def _echo(self, caller: Caller, xid: int, body: bytes) -> bytes:
         return reply_encoding.ok(xid, self._machine.applied_index, body)

@@ -25,7 +25,8 @@ from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
 from coord.core.frontend.request import BODY, Caller, LimitExceeded
 from coord.core.frontend.view import TreeView, View
 from coord.core.limits import Limit
-from coord.core.state.acl import ADMIN, OPEN, READ, permits, shown_to
+from coord.core.state.acl import ADMIN, OPEN, READ, memory_of, permits, shown_to
+from coord.core.state.history.changes import Position
 from coord.core.state.machine import Machine
 from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
@@ -37,6 +38,7 @@ from coord_protocol.extensions import (
     ChildrenRangeRequest,
     LeaseInfoRequest,
     LeaseListRequest,
+    ReadChangesRequest,
     ReadChildrenRequest,
 )
 from coord_protocol.frames import LENGTH
@@ -103,8 +105,14 @@ _MAX_ACL_READS: Final = 16
 """Number of small reads that take as long as the check of the most expensive ACL. A short ACL counts one per entry."""
 
 MAX_QUEUED_CHILDREN: Final[Annotated[int, Limit(smallest=1)]] = 1000
-"""Number of children above which a listing after a write waits until everything before it is answered: encoding it
-takes more than 0.1 ms."""
+"""Number of children or other items above which a read after a write waits until everything before it is answered:
+encoding them takes more than 0.1 ms."""
+
+_PAGE_BYTES: Final = MAX_QUEUED_BYTES // 128
+"""Weight of an empty page. Other clients can fill a page while it waits, and a full page takes a few milliseconds."""
+
+_ITEM_BYTES: Final = 128
+"""Typical length of an item in a page, without its data."""
 
 _NAME_BYTES: Final = 32
 """Typical length of a child's name in a listing."""
@@ -171,14 +179,32 @@ class ReadHandler:
         if size is ReplySize.UNKNOWN:
             return MAX_QUEUED_BYTES
         try:
-            znode = self._view.find(frame[_PATH:-1].decode() or "/")  # the record has a path and the flag `watch`
-        except UnicodeDecodeError:
-            return MAX_QUEUED_BYTES
-        if znode is None:
+            if size is ReplySize.CHANGES:
+                return self._weigh_changes(ReadChangesRequest.decode(frame, BODY))
+            if size is ReplySize.LEASE:
+                lease = self._machine.leases.table.get(LeaseInfoRequest.decode(frame, BODY).lease_id)
+                return 0 if lease is None else _weigh_page(len(lease.znodes), len(lease.meta))
+        except MarshallingError:
+            return 0
+        return sum(self._weigh_znode(size, path) for path in operation.paths(frame))
+
+    def _weigh_znode(self, size: ReplySize, path: str) -> int:
+        if (znode := self._view.find(path)) is None:
             return 0
         if size is ReplySize.DATA:
             return len(znode.data or b"")
+        if size is ReplySize.ACL:
+            return memory_of(znode.acl)
+        if size is ReplySize.SUBTREE:
+            return _weigh_page(znode.child_count, self._machine.tree.sizes.below(path).data_bytes)
         return znode.child_count * _NAME_BYTES if znode.child_count <= MAX_QUEUED_CHILDREN else MAX_QUEUED_BYTES
+
+    def _weigh_changes(self, request: ReadChangesRequest) -> int:
+        """Weigh the changes of all paths, because the page examines them all."""
+        rows = self._machine.history.newest_rows(Position(request.after, request.skip), MAX_QUEUED_CHILDREN)
+        if rows is None:
+            return MAX_QUEUED_BYTES
+        return _weigh_page(len(rows), sum(len(row.data) for row in rows if isinstance(row.data, bytes)))
 
     # Znodes
 
@@ -487,6 +513,10 @@ class ReadHandler:
 
     def _error(self, xid: int, code: Code) -> bytes:
         return reply_encoding.error(xid, self._machine.applied_index, code)
+
+
+def _weigh_page(items: int, data_bytes: int) -> int:
+    return _PAGE_BYTES + items * _ITEM_BYTES + data_bytes if items <= MAX_QUEUED_CHILDREN else MAX_QUEUED_BYTES
 
 
 def _watcher_type(request: CheckWatchesRequest | RemoveWatchesRequest) -> WatcherType:

@@ -339,6 +339,18 @@ class ChangeHistory:
         self.last_acls.add_oldest(entry for entry in head.last_acls if entry.zxid <= self.start.zxid + 1)
         self.files.appendleft(head)
 
+    def newest_rows(self, position: Position, limit: int) -> list[Row] | None:
+        """Return the changes after `position` in any order; None if they exceed `limit`, or are not in memory."""
+        rows: list[Row] = []
+        for segment in reversed(self.segments):
+            first = segment.index_of(position)
+            if len(rows) + len(segment.rows) - first > limit:
+                break
+            rows += segment.rows[first:]
+            if segment.start <= position:
+                return rows
+        return None
+
     def files_after(self, position: Position) -> Iterator[FileHead]:
         """Yield the files with the changes that follow `position`, the oldest first. Yields nothing if memory has these
         changes, or if the first of them are missing."""
