@@ -9,6 +9,7 @@ from typing import Final
 
 import click
 
+from tests.bench import free_locks
 from tests.bench.compare import tell
 from tests.bench.figures import CONSENSUS
 from tests.bench.growth import figures
@@ -62,8 +63,12 @@ def _summary() -> Iterator[str]:
     yield f"| place | added round trip | added to fsync | what | {coord} | {zookeeper} |\n|---|--:|--:|---|--:|--:|"
     for name, place in PLACES.items():
         delays = f"{place.added.round_trip_ms:g} ms | {place.added.fsync_ms:g} ms"
-        for row in map(consensus(name).__getitem__, ("follower", "lock")):
-            values = " | ".join(row.figure.shown(row.medians[each]) for each in (coord, zookeeper))
+        rows = [(consensus(name)[key], coord, zookeeper) for key in ("follower", "lock")]
+        if place is free_locks.PLACE:
+            rate = dict(zip(free_locks.FIGURES, recorded("free_locks").rows, strict=True))["rate"]
+            rows.append((rate, free_locks.COORD, free_locks.KAZOO))
+        for row, *columns in rows:
+            values = " | ".join(row.figure.shown(row.medians[each]) for each in columns)
             yield f"| {name} | {delays} | {row.figure.title} | {values} |"
 
 

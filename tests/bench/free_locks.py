@@ -1,0 +1,122 @@
+"""`python -m tests.bench.free_locks`: measure the locks of a web process, in zones.
+
+The threads of one process share one client of a follower. Each thread locks a new name, and releases it at once. The
+floor of a durable lock is two plain writes: one to acquire, and one to release. The candidates alternate.
+"""
+
+import itertools
+import time
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import click
+
+from coord.cli.bench.load import LoadError
+from tests.bench.callers import Stopwatch, open_kazoo, open_ours
+from tests.bench.compare import JVM_WARMUPS, Results, machine, publish, tell
+from tests.bench.ensembles import Ensemble
+from tests.bench.kinds import Coord, ZooKeeper
+from tests.bench.machine import require_module
+from tests.bench.measures import warm_up
+from tests.bench.places import PLACES
+from tests.bench.recorded.report import Figure, Report
+
+PLACE: Final = PLACES["zones"]
+THREADS: Final = 32
+ROOT: Final = "/bench-locks"
+
+_NUMBERS: Final = itertools.count()
+
+FIGURES: Final = {
+    "alone": Figure("p50 of a free lock, 1 thread", "ms"),
+    "rate": Figure(f"free locks/s, {THREADS} threads with one client"),
+    "cpu": Figure(f"CPU of the client for a lock, {THREADS} threads", "µs"),
+}
+
+
+class Candidate(NamedTuple):
+    open_client: Callable[[str], AbstractContextManager[Any]]
+    lock: Callable[[Any, str], AbstractContextManager[object]]
+    """Returns the lock of a client at a path."""
+
+
+@contextmanager
+def two_writes(client: Any, path: str) -> Iterator[None]:
+    client.create(path, ephemeral=True)
+    yield
+    client.delete(path)
+
+
+COORD, FLOOR, KAZOO = "coord", "two plain writes", "kazoo on ZooKeeper 3.8"
+CANDIDATES: Final = {
+    COORD: Candidate(open_ours, lambda client, path: client.lock(path)),
+    FLOOR: Candidate(open_ours, two_writes),
+    KAZOO: Candidate(open_kazoo, lambda client, path: client.Lock(path)),
+}
+
+
+@click.command(context_settings={"show_default": True})
+@click.option("--rounds", type=click.IntRange(1, 20), default=3, help="Number of rounds of each measurement.")
+@click.option("--duration", type=click.FloatRange(0.1, 10), default=2.0, help="Seconds per measurement.")
+@click.option(
+    "--data", type=click.Path(dir_okay=False, path_type=Path), help="Also write the results to this file, as JSON."
+)
+def main(*, rounds: int, duration: float, data: Path | None) -> None:
+    """Compare free locks with two plain writes, and with kazoo's locks on ZooKeeper.
+
+    Needs kazoo, and Debian's packages `zookeeper`, `gcc` and a Java runtime. Takes about 90 seconds. The machine should
+    have nothing else to do.
+    """
+    try:
+        require_module("kazoo", "kazoo")
+        with Ensemble(Coord(), place=PLACE) as ours, Ensemble(ZooKeeper(), place=PLACE) as theirs:
+            ours.start()
+            theirs.start()
+            warm_up(theirs, JVM_WARMUPS[PLACE.name])
+            results = compare({COORD: ours, FLOOR: ours, KAZOO: theirs}, rounds, duration)
+    except LoadError as error:
+        raise click.ClickException(str(error)) from None
+    names = list(CANDIDATES)
+    command = f"python -m tests.bench.free_locks --rounds {rounds} --duration {duration:g}"
+    conditions = [f"Medians of {rounds} rounds, candidates interleaved.", f"{machine()}."]
+    publish(Report(command, conditions, names, results.rows(FIGURES, names)), data)
+
+
+def compare(ensembles: Mapping[str, Ensemble], rounds: int, duration: float) -> Results:
+    """Measure candidates on their ensembles, which are given by the candidates' names."""
+    results = Results()
+    for _ in range(rounds):
+        for name, ensemble in ensembles.items():
+            open_client, lock = CANDIDATES[name]
+            with open_client(str(ensemble.addresses[ensemble.leader() - 1])) as client:
+                client.ensure_path(ROOT)
+                alone, together = (_measure(partial(lock, client), count, duration).work() for count in (1, THREADS))
+            tell(f"{name}: {together.per_second:,.0f} locks/s, CPU {together.cpu_us:,.0f} µs each")
+            results.add("alone", name, alone.p50_ms)
+            results.add("rate", name, together.per_second)
+            results.add("cpu", name, together.cpu_us)
+    return results
+
+
+def _measure(lock: Callable[[str], AbstractContextManager[object]], threads: int, duration: float) -> Stopwatch:
+    stopwatch = Stopwatch(duration)
+
+    def call(_: int) -> None:
+        is_going_on = True
+        while is_going_on:
+            began = time.perf_counter_ns()
+            with lock(f"{ROOT}/{next(_NUMBERS)}"):
+                pass
+            is_going_on = stopwatch.count(began)
+
+    with ThreadPoolExecutor(threads) as pool:
+        list(pool.map(call, range(threads)))
+    return stopwatch
+
+
+if __name__ == "__main__":
+    main()
