@@ -51,7 +51,7 @@ from coord_client._session.watches import Watch, WatchEvent
 from coord_client._signals import stop_on_signals
 from coord_client._znode import Znode
 from coord_client.crdt import Crdts
-from coord_client.recipes._common.queueing import Contender
+from coord_client.recipes._common.contender import Contender
 from coord_client.recipes.config import ConfigCache, ConfigState, RejectedData
 from coord_client.recipes.counter import Added, Counter
 from coord_client.recipes.election import Election, Leadership

@@ -23,7 +23,7 @@ from coord_client._runtime.misuse import made_by
 from coord_client._session.session import Session
 from coord_client.crdt import Crdts
 from coord_client.recipes._codec import codec_for
-from coord_client.recipes._common.queueing import Layout
+from coord_client.recipes._common.contender import Layout
 from coord_client.recipes.config import ConfigCache, config, parser_for
 from coord_client.recipes.counter import Counter
 from coord_client.recipes.election import Election
@@ -79,26 +79,22 @@ class Client(BaseClient):
         timeout: float | None = None,
         margin: float = 0.0,
         layout: LockLayout = "kazoo",
-        extra_patterns: tuple[str, ...] = (),
     ) -> Lock:
         """Return a lock: `async with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
 
         - `path`: the lock's znode. It is created if it does not exist.
         - `shared`: hold the lock as a reader, together with other readers. By default, the holder excludes all others.
-        - `permits`: number of holders at a time, as in a semaphore. It must be the same for all clients.
+        - `permits`: number of holders at a time, as in a semaphore. Clients with different numbers exclude each other.
         - `name`: shown to other clients; by default the client's name.
         - `timeout`: seconds to wait before `WaitTimeout` is raised; 0: take the lock only if it is free; None: no
           limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
-        - `layout`: the names of the znodes. It must be the same for all clients; see below.
-        - `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
-          `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders.
+        - `layout`: the names of the znodes; see below.
 
-        The layout decides which locks of other libraries can use the same path:
+        coord's clients exclude each other in all layouts. The layout decides which other library can use the same path:
 
-        - "kazoo": kazoo's `Lock`, `ReadLock` and `WriteLock`. With more than one permit: kazoo's `Semaphore`.
-        - "kazoo-semaphore": kazoo's `Semaphore`, also with one permit.
+        - "kazoo": kazoo's `Lock`, `ReadLock` and `WriteLock`.
         - "curator": Curator's `InterProcessMutex`.
         - "curator-read-write": Curator's `InterProcessReadWriteLock`.
 
@@ -113,7 +109,6 @@ class Client(BaseClient):
             timeout=timeout,
             margin=margin,
             layout=layout,
-            extra_patterns=extra_patterns,
         )
 
     def election(

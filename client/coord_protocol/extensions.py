@@ -35,10 +35,12 @@ read-only znode EXTENSIONS_PATH.
     1037 createDelayed     CreateDelayedRequest     CreateResponse; only in a multi
     1038 checkChildren     CheckChildrenRequest     no body; only in a multi
     1039 readChildren      ReadChildrenRequest      ChildrenData
+    1040 turn              TurnRequest              TurnResponse
     1041 checkLease        CheckLeaseRequest        no body; only in a multi
+    1042 firstContender    FirstContenderRequest    FirstContenderResponse
 
-The records of recall are in `numbering.py`, and the records of claim, settle and createDelayed are in
-`queues.py`.
+The records of recall are in `numbering.py`, the records of claim, settle and createDelayed are in `queues.py`, and the
+records of turn and firstContender are in `turns.py`.
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 """
@@ -206,34 +208,14 @@ class ChildrenPage(Record):
     older: int32
 
 
-class ChildOrder(IntEnum):
-    """Order of the children in a range."""
-
-    NAME = 0
-    """By the code points of their names."""
-
-    SEQUENCE = 1
-    """By the last ten characters of their paths, which are the number of a sequential znode; then by name.
-
-    ZooKeeper's negative numbers come first. So does a number from 1,000,000,000 to 2,999,999,999 that follows a dash,
-    because it looks like a negative number."""
-
-
 class ChildrenRangeRequest(Record):
-    """List the first `limit` children of a znode in an `order`, which is a `ChildOrder`.
+    """List some children of a znode, in descending order of their names.
 
-    `start`: name at whose place the range begins, in the direction of `is_descending`. That child is included, and need
-    not exist. With "", the range begins at an end.
-
-    `containing`: texts with slashes between them; only names that contain one of the texts are listed.
+    `before`: the last name of the previous range, or "" for the first range. That child need not exist.
     """
 
     path: pathname
-    order: int32
-    is_descending: boolean
-    start: ustring
-    limit: int32
-    containing: ustring
+    before: ustring
 
 
 class ChildrenRange(Record):

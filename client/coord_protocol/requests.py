@@ -77,7 +77,9 @@ class OpCode(IntEnum):
     CREATE_DELAYED = 1037
     CHECK_CHILDREN = 1038
     READ_CHILDREN = 1039
+    TURN = 1040
     CHECK_LEASE = 1041
+    FIRST_CONTENDER = 1042
 
 
 class CreateMode(IntEnum):

@@ -6,7 +6,8 @@ the clients. In this table, N is a sequence number, and HEX stands for 32 hexade
                 coord, kazoo                        Curator                              others
     lock        HEX__lock__N, HEX__rlock__N         …-lock-N, …__WRIT__N, …__READ__N     write-N, read-N, x-<session>-N
     election    coord: as lock, `ELECTION_MARK`     …-latch-N                            n_N, election-N, candidate-N
-    semaphore   HEX; queue in <path>-__lock__       leases/…-lease-N; queue in locks/
+    semaphore   coord: HEX-permits=<n>__lock__N     leases/…-lease-N; queue in locks/
+                kazoo: HEX; queue in <path>-__lock__
     group       kazoo: HEX__party__, HEX-<name>
     service                                         a UUID, with JSON that repeats it
     queue       items/item-<priority>-N, dead/…; kazoo: entry-<priority>-N
@@ -24,11 +25,14 @@ from contextlib import suppress
 from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
-from coord_client.recipes._common.marks import CLOCK_DATA, ELECTION_MARK, JOB_MARK, PARTITION_MARK, PERMIT_NAME
-from coord_client.recipes._common.queueing import QUEUE_SUFFIX
+from coord_client.recipes._common.marks import CLOCK_DATA, ELECTION_MARK, JOB_MARK, PARTITION_MARK
 from coord_protocol.paths import SEQUENCE_DIGITS, sequence_of
 from coord_protocol.queues import CLAIM_PREFIX, DEAD, DELAY, ERROR, ITEMS
 from coord_protocol.records import EventType
+from coord_protocol.turns import UNLIMITED, parse_contender
+
+QUEUE_SUFFIX: Final = "-__lock__"
+"""Appended to the path of kazoo's semaphore for the queue of its waiting clients."""
 
 # The children of Curator's semaphore that have its permits and its queue.
 CURATOR_PERMITS: Final = "leases"
@@ -41,7 +45,7 @@ _NUMBER: Final = rf"-?[0-9]{{{SEQUENCE_DIGITS}}}$"
 _WORD: Final = r"(?<![a-z])"  # start of a word: "block-" is no "lock-"
 _ITEM: Final = rf"[0-9]{{3}}-[0-9]{{{SEQUENCE_DIGITS}}}"
 
-is_permit = PERMIT_NAME.fullmatch
+is_permit = re.compile(r"[0-9a-f]{32}").fullmatch
 is_permit_count = re.compile(rb"[0-9]{1,9}").fullmatch
 _is_shared = re.compile(rf"(?:__rlock__|__READ__|{_WORD}read-){_NUMBER}").search
 _is_exclusive = re.compile(rf"(?:__lock__|__WRIT__|{_WORD}(?:lock[-_]?|write-|x-[0-9]+-)){_NUMBER}").search
@@ -117,11 +121,8 @@ class Rule(Enum):
 
     ALWAYS = auto()
 
-    EXCLUSIVE = auto()
-    """All earlier znodes of its directory are deleted."""
-
-    SHARED = auto()
-    """All earlier exclusive znodes of its directory are deleted."""
+    TURN = auto()
+    """The earlier znodes of its directory all have its number of permits, and are fewer (`coord_protocol.turns`)."""
 
     CURATOR_PERMIT = auto()
     """Its owner has left the queue of the semaphore."""
@@ -142,6 +143,9 @@ class Role(NamedTuple):
     part: str = ""
     """Name of the item or the partition; "" if the whole recipe is held."""
 
+    permits: int = 1
+    """Number of permits of a contender, for `Rule.TURN`."""
+
     @property
     def title(self) -> str:
         """Text that precedes `part` in a list for users."""
@@ -160,15 +164,15 @@ class Step(NamedTuple):
 def role_of(znode: str, data: bytes) -> Role | None:
     """Return the role of an ephemeral znode; None if it belongs to no recipe.
 
-    A permit has no role here. Its name is too common, so only its parent can show a semaphore.
+    A permit of kazoo has no role here. Its name is too common, so only its parent can show a semaphore.
     """
     parent, _, name = znode.rpartition("/")
     if found := _partition_owner(znode):
-        return Role(_recipe(found[1], Container.PARTITIONS), Rule.EXCLUSIVE, found[2])
+        return Role(_recipe(found[1], Container.PARTITIONS), Rule.TURN, found[2])
     if found := _partition_worker(znode):
         return Role(_recipe(found[1], Container.PARTITIONS), Rule.AUXILIARY)
     if found := _job_contender(znode):
-        return Role(_recipe(found[1], HoldingKind.JOB), Rule.EXCLUSIVE)
+        return Role(_recipe(found[1], HoldingKind.JOB), Rule.TURN)
     if found := _claim(znode):
         return Role(_recipe(found[1], Container.QUEUE), Rule.ALWAYS, found[2])
     if found := _curator_permit(znode):
@@ -177,7 +181,9 @@ def role_of(znode: str, data: bytes) -> Role | None:
         if parent.endswith(QUEUE_SUFFIX):
             return Role(_recipe(parent.removesuffix(QUEUE_SUFFIX), HoldingKind.SEMAPHORE), Rule.WAITS)
         kind = HoldingKind.ELECTION if _has_election_mark(name) or _is_candidate(name) else HoldingKind.LOCK
-        return Role(_recipe(parent, kind), Rule.SHARED if _is_shared(name) else Rule.EXCLUSIVE)
+        _, permits = parse_contender(name) or (0, UNLIMITED if _is_shared(name) else 1)
+        kind = HoldingKind.SEMAPHORE if 1 < permits < UNLIMITED else kind
+        return Role(_recipe(parent, kind), Rule.TURN, permits=permits)
     if _is_party_member(name):
         return Role(_recipe(parent, HoldingKind.GROUP), Rule.ALWAYS)
     return None if _service_in(name, data) is None else Role(_recipe(parent, HoldingKind.SERVICE), Rule.ALWAYS)

@@ -64,6 +64,3 @@ USES: Final[dict[str, Use]] = {
     "semaphore": lambda client, path: client.lock(path, permits=2),
 }
 """One use of each recipe that creates znodes."""
-
-NEED_COORD: Final = {"counter", "queue", "register", "replicated"}
-"""The uses that raise `ExtensionUnavailable` on ZooKeeper."""

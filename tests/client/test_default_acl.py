@@ -21,7 +21,7 @@ from coord_client._connecting import open_client
 from coord_protocol.errors import ApiError, NoAuth
 from coord_protocol.paths import join, parent_of
 from tests.client.backends import on_both_backends
-from tests.client.every_recipe import NEED_COORD, RECIPE_METHODS, USES
+from tests.client.every_recipe import RECIPE_METHODS, USES
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 from tests.client.ways import ClientWorld, in_every_way
@@ -56,14 +56,12 @@ def test_each_recipe_that_creates_znodes_has_a_use() -> None:
 
 
 @pytest.mark.ci
-@in_every_way
+@in_every_way(extensions=True)
 async def test_clients_without_credentials_cannot_change_recipe_znodes(world: ClientWorld) -> None:
     """Other clients with the owner's credentials can use the recipe as usual."""
     options = {"auth": IDENTITY, "default_acl": CREATOR_ALL_ACL}
     async with world.connect(**options) as owner, world.connect(**options) as friend, world.connect() as stranger:
         for name, use in USES.items():
-            if name in NEED_COORD and not world.is_coord:
-                continue
             for client in (owner, friend):
                 async with use(client, f"/{name}/mine"):
                     await assert_protected(owner, stranger, f"/{name}")
@@ -106,19 +104,17 @@ LOOKS: Final[dict[str, Callable[[Client], Awaitable[object]]]] = {
     "Lock.holders": lambda client: client.lock(PATH).holders(),
     "Queue.size": lambda client: client.queue(parent_of(PATH)).size(),
     "replicated": lambda client: entered(client.replicated(PATH)),
-    "Semaphore.holders": lambda client: client.lock(PATH, layout="kazoo-semaphore").holders(),
+    "Semaphore.holders": lambda client: client.lock(PATH, permits=2).holders(),
 }
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_read_without_rights_raises_no_auth(world: ClientWorld) -> None:
     """A protected znode must not be reported as missing: "the lock is free" would be wrong."""
     async with world.connect(auth=IDENTITY, default_acl=CREATOR_ALL_ACL) as owner, world.connect() as stranger:
         await owner.create(PATH, make_parents=True)
         await owner.create("/parent/items")
         for name, look in LOOKS.items():
-            if name in NEED_COORD and not world.is_coord:
-                continue
             with pytest.raises(NoAuth):
                 pytest.fail(f"{name} says {await look(stranger)!r}")
 

@@ -46,7 +46,6 @@ class Ending(Enum):
 
 KINDS: dict[str, Callable[[Any, list[int]], Any]] = {
     "lock": lambda client, _: client.lock("/grant"),
-    "permit": lambda client, _: client.lock("/grant", layout="kazoo-semaphore"),
     "leadership": lambda client, _: client.election("/grant"),
     "partition": lambda client, partitions: client.partitions("/grant", partitions),
     "job": lambda client, _: client.queue("/grant"),

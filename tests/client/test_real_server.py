@@ -136,7 +136,7 @@ async def test_watches_and_ephemeral_znodes_survive_reconnect(world: ClientWorld
         assert len(sockets) == 2
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_lock_passes_through_its_queue(world: ClientWorld) -> None:
     order: list[str] = []
 
@@ -156,7 +156,7 @@ async def test_lock_passes_through_its_queue(world: ClientWorld) -> None:
     assert order == ["one", "two", "three"]
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_other_clients_see_the_leader(world: ClientWorld) -> None:
     async with world.connect() as client, client.election("/leader").watch_leader() as leaders:
         with anyio.fail_after(10):

@@ -188,7 +188,7 @@ async def test_common_calls_take_few_round_trips_between_client_and_server(
             (lambda: client.lock("/locks/a/b"), 1),
             (lambda: client.election("/elections/a"), 1),
             (lambda: client.lock("/files/a", shared=True), 1),
-            (lambda: client.lock("/permits/a", permits=2), 2),
+            (lambda: client.lock("/permits/a", permits=2), 1),
             (queue.take, 1),
         ]
         for _ in range(2):
@@ -200,7 +200,6 @@ async def test_common_calls_take_few_round_trips_between_client_and_server(
                 async with AsyncExitStack() as stack:
                     with taking(round_trips):
                         await stack.enter_async_context(scope())
-                    await trio.sleep(2 * ROUND_TRIP)  # the holder's watch uses the link
                     with taking(1):
                         await stack.aclose()
 
@@ -231,14 +230,13 @@ async def test_hand_over_of_a_leadership(world: SimulatedWorld) -> None:
 
 async def test_semaphore(world: SimulatedWorld) -> None:
     client = await connect(world)
-    await client.create("/permits", b"1")
-    await client.create("/permits-__lock__")
-    semaphore = client.lock("/permits", layout="kazoo-semaphore")
+    await client.lock("/permits", permits=2).acquire()
+    semaphore = client.lock("/permits", permits=2)
 
     await enter_and_leave(semaphore, "Semaphore: acquire", "Semaphore: release")
     await semaphore.acquire()
     async with trio.open_nursery() as nursery:
-        has_entered = await start_waiting(nursery, client.lock("/permits", layout="kazoo-semaphore"))
+        has_entered = await start_waiting(nursery, client.lock("/permits", permits=2))
         with as_promised("Semaphore: from the release to the next holder"):
             nursery.start_soon(semaphore.release)
             await has_entered.wait()

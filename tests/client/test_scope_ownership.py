@@ -34,7 +34,7 @@ async def all_scopes(world: ClientWorld, client: Client) -> list[Any]:
         *await other_scopes(world, client),
         client.lock("/lock", timeout=0),
         client.lock("/files", shared=True, timeout=0),
-        client.lock("/permits", layout="kazoo-semaphore", timeout=WAIT_TIMEOUT),
+        client.lock("/permits", permits=2, timeout=WAIT_TIMEOUT),
         client.election("/election", timeout=0),
         client.lease(ttl=10),
         client.queue("/queue").take(timeout=WAIT_TIMEOUT),

@@ -8,7 +8,7 @@ from coord_protocol.errors import LockLost
 from tests.client.ways import ClientWorld, in_every_way
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_cancelled_contender_leaves_the_queue(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other, other.lock("/lock"):
         with anyio.move_on_after(0.1) as waiting:
@@ -19,7 +19,7 @@ async def test_cancelled_contender_leaves_the_queue(world: ClientWorld) -> None:
         assert len(await client.get_children("/lock")) == 1
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_waiting_call_of_holder_ends_with_its_lock(world: ClientWorld) -> None:
     """A call that waits for an event must end when the lock is lost."""
 
@@ -34,7 +34,7 @@ async def test_waiting_call_of_holder_ends_with_its_lock(world: ClientWorld) -> 
             await wait_while_holding(client, other)
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_no_new_call_starts_within_a_lost_lock(world: ClientWorld) -> None:
     async def take_another(client: Client, other: Client) -> None:
         async with client.lock("/lock") as held:
@@ -51,7 +51,7 @@ async def test_no_new_call_starts_within_a_lost_lock(world: ClientWorld) -> None
         assert await client.lock("/another").contenders() == []
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_lost_lock_closes_inner_scopes_first(world: ClientWorld) -> None:
     left: list[str] = []
 
@@ -74,7 +74,7 @@ async def test_lost_lock_closes_inner_scopes_first(world: ClientWorld) -> None:
         assert await client.lock("/inner").contenders() == []
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_release_raises_no_lock_lost(world: ClientWorld) -> None:
     async with world.connect() as client:
         async with client.lock("/lock") as held:
@@ -85,7 +85,7 @@ async def test_release_raises_no_lock_lost(world: ClientWorld) -> None:
         assert await client.get_children("/lock") == []
 
 
-@in_every_way(cancels_body=True)
+@in_every_way(extensions=True, cancels_body=True)
 async def test_body_is_cancelled_in_any_wait(world: ClientWorld) -> None:
     async def sleep_while_holding(client: Client, other: Client) -> None:
         async with client.lock("/lock") as held:
@@ -98,7 +98,7 @@ async def test_body_is_cancelled_in_any_wait(world: ClientWorld) -> None:
 
 
 @pytest.mark.ci
-@in_every_way
+@in_every_way(extensions=True)
 async def test_released_lock_can_be_left_at_once(world: ClientWorld) -> None:
     """The cancellation must not interrupt the exit from the scope, whichever the event loop processes first."""
 

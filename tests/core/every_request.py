@@ -26,7 +26,7 @@ _PARTS = {
 }
 
 _FIXED_VALUES: dict[type[Record], dict[str, object]] = {
-    ChildrenRangeRequest: {"start": "", "limit": 1000, "containing": ""},
+    ChildrenRangeRequest: {"before": ""},
     LeaseInfoRequest: {"before": 0, "omits_znodes": False},
     LeaseListRequest: {"after": 0, "omits_znodes": False},
     ReadHistoryRequest: {

@@ -34,6 +34,7 @@ KNOWN_PATHS: Final = ("", "/", "/closed", "/closed/guess", "/zookeeper/quota", "
 FOR_OPERATORS: Final = (
     *(OpCode.GET_DATA, OpCode.GET_CHILDREN, OpCode.CHILDREN_PAGE, OpCode.CHILDREN_RANGE, OpCode.MULTI_READ),
     *(OpCode.STATUS, OpCode.LEASE_INFO, OpCode.LEASE_LIST, OpCode.READ_HISTORY, OpCode.READ_CHILDREN),
+    OpCode.FIRST_CONTENDER,
 )
 """Requests that show secrets to an operator. They prove that the test's requests and its search can find one."""
 

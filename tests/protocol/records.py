@@ -75,6 +75,7 @@ from coord_protocol.requests import (
     SyncResponse,
     WhoAmIResponse,
 )
+from coord_protocol.turns import FirstContenderRequest, TurnRequest
 
 REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CREATE: CreateRequest,
@@ -120,6 +121,8 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
     OpCode.READ_CHILDREN: ReadChildrenRequest,
     OpCode.CHILDREN_RANGE: ChildrenRangeRequest,
+    OpCode.TURN: TurnRequest,
+    OpCode.FIRST_CONTENDER: FirstContenderRequest,
     OpCode.RAISE_SEQUENCE: RaiseSequenceRequest,
     OpCode.READ_CHANGES: ReadChangesRequest,
     OpCode.READ_HISTORY: ReadHistoryRequest,

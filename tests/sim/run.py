@@ -91,6 +91,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     one.__name__: one
     for one in (
         *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.lease, locks.threads),
+        locks.mixed_grants,
         locks.partitioner,
         *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, replicated, changes),
         *(following.settings, following.services),

@@ -169,6 +169,7 @@ JOBS = recipe("jobs")
 MAIL = recipe("mail")
 SHARED_LOCK = recipe("read_write_lock")
 SEMAPHORE = recipe("semaphore")
+MIXED_GRANTS = recipe("mixed_grants").but(think=0.02, duration=12.0)
 LOCK_EXPIRES = recipe("lock", CutClient(1.0, 1, 0, 2.0), CutClient(3.0, 2, 0, 2.0)).but(
     think=0.02, duration=5.0, session_timeout=(1.0, 1.0)
 )

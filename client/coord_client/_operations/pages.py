@@ -7,13 +7,12 @@ znode of a lease may be missing if a client tried to delete it meanwhile, in a m
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final, Self
+from typing import Self
 
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.errors import NoLease
 from coord_protocol.extensions import (
-    ChildOrder,
     ChildrenPage,
     ChildrenPageRequest,
     ChildrenRange,
@@ -24,8 +23,6 @@ from coord_protocol.extensions import (
     LeaseListResponse,
 )
 from coord_protocol.requests import GetChildren2Response, GetChildrenRequest, OpCode
-
-_NO_LIMIT: Final = 2**31 - 1
 
 
 class ChildPages:
@@ -78,11 +75,10 @@ class ChildPages:
         names: list[str] = []
         while True:
             # In ascending order, the list would follow a producer of sequential znodes for ever.
-            start = names[-1] if names else ""
-            body = ChildrenRangeRequest(self._full, ChildOrder.NAME, True, start, _NO_LIMIT, "").encode()
+            body = ChildrenRangeRequest(self._full, names[-1] if names else "").encode()
             answer = await self._session.call(Request(OpCode.CHILDREN_RANGE, body, self._full, is_repeatable=True))
             found = ChildrenRange.decode(answer.frame, ANSWER_OFFSET)
-            names += [name for name in found.names if name != start]
+            names += found.names
             if not found.is_cut:
                 return names[::-1]
             if not found.names:

@@ -12,6 +12,7 @@ from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.queues import ClaimResponse
 from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
+from coord_protocol.turns import TurnResponse
 
 _KINDS: Final[dict[int, WatchKind]] = {
     OpCode.GET_DATA: WatchKind.DATA,
@@ -44,6 +45,10 @@ class WatchRegistration:
                 self._watches.arm_for_connection(EventType.HISTORY_GREW, request.path, request.watch)
             elif request.err == Code.OK and request.opcode == OpCode.CLAIM:
                 self._on_claimed(request, request.watch)
+            elif request.err == Code.OK and request.opcode == OpCode.TURN:
+                with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
+                    path = TurnResponse.decode(request.frame, ANSWER_OFFSET).path(request.path)
+                    self._watches.arm(WatchKind.DATA, path, request.watch)
             elif request.err == Code.OK:
                 self._watches.arm(_KINDS[request.opcode], request.path, request.watch)
             elif request.err == Code.NO_NODE and request.opcode == OpCode.EXISTS:

@@ -138,15 +138,16 @@ class Watches:
         self._of_connection: dict[EventType, dict[str, list[Watch]]] = {
             EventType.HISTORY_GREW: {},
             EventType.ITEM_FREE: {},
+            EventType.TURN: {},
         }
-        """One-shot watches of readChanges and of claims. They end with their connection, and are not set again."""
+        """One-shot watches of readChanges, claims and turns. They end with their connection, and are not set again."""
 
     def arm(self, kind: WatchKind, path: str, watch: Watch) -> None:
         """Register the one-shot watch of a read that was answered."""
         _arm(self._one_shot[kind], path, watch)
 
     def arm_for_connection(self, event_type: EventType, path: str, watch: Watch) -> None:
-        """Register the one-shot watch of a readChanges request, or of a claim without an item."""
+        """Register the one-shot watch of a readChanges request, a claim without an item, or a waiting contender."""
         _arm(self._of_connection[event_type], path, watch)
 
     def notify(self, event_type: int, path: str, zxid: int) -> None:

@@ -10,7 +10,7 @@
             if leader is None:
                 break
 
-Fairness: candidates wait in a queue, as for a `Lock` (`coord_client.recipes._common.queueing`). kazoo's `Election` uses
+Fairness: candidates wait in a queue, as for a `Lock` (`coord_protocol.turns`). kazoo's `Election` uses
 the same layout, so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector`
 can take part.
 
@@ -18,7 +18,7 @@ If the session is lost, the body is cancelled before another candidate can lead,
 (`coord_client.recipes.holding`).
 
 `hand_over` has a cost for the candidates that are skipped: they lose their places and join the end of the queue again,
-with one or two round trips each (`ContenderQueue.leave_to`). kazoo and Curator do the same.
+with one or two round trips each. kazoo and Curator do the same.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -31,8 +31,15 @@ from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.streams import Stream, changes_of
 from coord_client.recipes._common.claim import Claim
+from coord_client.recipes._common.contender import (
+    EXCLUSIVE,
+    Contender,
+    Layout,
+    contenders_of,
+    first_contender,
+    leave_to,
+)
 from coord_client.recipes._common.marks import ELECTION_MARK
-from coord_client.recipes._common.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.errors import NoCandidate, NoNode
@@ -44,9 +51,9 @@ class Leadership(Held):
     The token is higher than the token of every earlier leader. Refuse requests that carry an older token.
     """
 
-    def __init__(self, queue: ContenderQueue, claim: Claim) -> None:
+    def __init__(self, client: BaseClient, claim: Claim) -> None:
         super().__init__(claim)
-        self._queue = queue
+        self._client = client
 
     def resign(self) -> None:
         """End the leadership with a planned stop of the body. Then the next candidate leads. See `Held.release`."""
@@ -59,12 +66,12 @@ class Leadership(Held):
         the successor has left the queue when the body ends, the next candidate leads.
         """
         self.check()
-        others = [each for each in await self._queue.contenders() if each.znode != self.znode]
+        others = [each for each in await contenders_of(self._client, self.path) if each.znode != self.znode]
         successor = next((each for each in others if each.name == name), None)
         if successor is None:
             listed = ", ".join(repr(each.name) for each in others) or "none"
             raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {listed}")
-        self._claim.give_up(partial(self._queue.leave_to, successor=successor.znode))
+        self._claim.give_up(partial(leave_to, self._client, self.path, successor=successor.znode))
         await anyio.lowlevel.checkpoint()  # raises the cancellation here if the caller is in the body
 
 
@@ -78,19 +85,18 @@ class Election(Lockable[Leadership]):
     def __init__(
         self, *, client: BaseClient, path: str, name: str | None, timeout: float | None, margin: float, layout: Layout
     ) -> None:
-        if layout not in LOCK_RULES:
-            raise ValueError(f"{path}: layout must be one of {tuple(LOCK_RULES)}, not {layout!r}")
-        self._queue = ContenderQueue(client, path, LOCK_RULES[layout], ELECTION_MARK)
-        lead = partial(Leadership, self._queue)
-        super().__init__(client, path, self._queue, lead, name=name, timeout=timeout, margin=margin)
+        if layout not in EXCLUSIVE:
+            raise ValueError(f"{path}: layout must be one of {tuple(EXCLUSIVE)}, not {layout!r}")
+        kind = EXCLUSIVE[layout]._replace(mark=ELECTION_MARK)
+        super().__init__(client, path, kind, partial(Leadership, client), name=name, timeout=timeout, margin=margin)
 
     async def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""
-        return await self._queue.first()
+        return await first_contender(self._client, self.path)
 
     async def candidates(self) -> list[Contender]:
         """All candidates, the leader first."""
-        return await self._queue.contenders()
+        return await contenders_of(self._client, self.path)
 
     @scope_function
     async def watch_leader(self) -> AsyncIterator[Stream[Contender | None]]:

@@ -47,8 +47,8 @@ from coord_client._runtime.misuse import async_only
 from coord_client._runtime.supervision import Runner, current_runner, require_async, takes_work
 from coord_client._runtime.timeouts import asking, seconds_of
 from coord_client.recipes._common.background import in_background, in_foreground
-from coord_client.recipes._common.claim import Claim, Contest, require_free_permit
-from coord_client.recipes._common.own_znode import OwnZnode, Presence
+from coord_client.recipes._common.claim import Claim, require_free_permit
+from coord_client.recipes._common.contender import Kind, OwnContender, first_contender
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import CoordError, LockLost, WaitTimeout
 from coord_protocol.paths import validate_path
@@ -67,10 +67,10 @@ class Held:
 
     def __init__(self, claim: Claim) -> None:
         node = claim.node
-        assert node.presence is Presence.CREATED, "a holder has a znode"
+        assert node.path, "a holder has a znode"
         self.path: str = claim.path
         """Path of the lock."""
-        self.name: str = node.holder
+        self.name: str = node.name
         """Name of this client, as other clients see it."""
         self.znode: str = node.path
         """Path of this client's own znode, which is below the lock's path."""
@@ -194,7 +194,7 @@ class Lockable(Generic[T]):
         self,
         client: BaseClient,
         path: str,
-        contest: Contest,
+        kind: Kind,
         make_held: Callable[[Claim], T],
         *,
         name: str | None,
@@ -214,7 +214,7 @@ class Lockable(Generic[T]):
         self.margin = margin
         """Seconds before the deadline at which the block is cancelled."""
         self._client = client
-        self._contest = contest
+        self._kind = kind
         self._make_held = make_held
         self._permits = permits
         self._entries: list[_Entry[T]] = []
@@ -230,7 +230,7 @@ class Lockable(Generic[T]):
         call waits for no other holder. After the timeout, it waits at most 1 s for the server's last answer.
 
         Raises `WaitTimeout` if another holder has the grant until the timeout, and `OperationTimeout` if no server
-        answers. After these errors, `SessionExpired` and `ConnectionLost`, our znode is deleted.
+        answers. Our znode is then deleted. If the session expires, the wait continues in the next session.
         """
         return (await self._acquire(self.timeout if timeout is None else timeout)).held
 
@@ -261,7 +261,9 @@ class Lockable(Generic[T]):
         Any other error of `work` is raised after the release. Raises `WaitTimeout` and `ClientClosed`.
         """
         require_async(self.path, work)
-        require_free_permit(self._client, self.path, self._contest.new_contender(self.name), self._permits)
+        require_free_permit(
+            self._client, self.path, OwnContender(self._client, self.path, self._kind, self.name), self._permits
+        )
         return await in_foreground(self._client, self.path, partial(self._compete, work))
 
     @takes_work
@@ -300,7 +302,7 @@ class Lockable(Generic[T]):
 
     async def _acquire(self, timeout: float | None) -> _Entry[T]:
         end = anyio.current_time() + seconds_of(timeout)
-        node = self._contest.new_contender(self.name)
+        node = OwnContender(self._client, self.path, self._kind, self.name)
         claim = Claim(self._client, self.path, node, margin=self.margin, permits=self._permits)
         try:
             with asking(timeout, self.path) as until:
@@ -329,12 +331,12 @@ class Lockable(Generic[T]):
             return False
         claim.at_end.callback(self._free.release)
         with contending_for(claim.lock):
-            return await self._contest.wait_for_turn(claim.node, until=until)
+            return await claim.node.wait_for_turn(until=until)
 
-    async def _describe_holder(self, ours: OwnZnode, deadline: float) -> str:
+    async def _describe_holder(self, ours: OwnContender, deadline: float) -> str:
         """Return the reason for a timeout."""
         with anyio.CancelScope(deadline=deadline), suppress(CoordError):
-            holder = await self._contest.first()
+            holder = await first_contender(self._client, self.path)
             if holder is not None and holder.znode != ours.path:
                 return f"held by {holder.name!r}"
             if self._entries:

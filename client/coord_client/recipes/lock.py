@@ -11,40 +11,36 @@
 
 `acquire()` and `release()` hold the lock without a block, across tasks and threads.
 
-Fairness: all clients wait in one queue, in the order in which they asked (`coord_client.recipes._common.queueing`). A
+Fairness: all clients wait in one queue, in the order in which they asked (`coord_protocol.turns`). A
 *reader*, which has `shared=True`, waits for the writers before it. Each other client is a *writer*, and waits for all
 clients before it. Readers that arrive after a waiting writer wait for that writer, so writers do not starve. A writer's
 token is higher than the tokens of all earlier holders.
 
 If the session is lost, the body is cancelled before another client can get the lock, and `LockLost` is raised after it
 (`coord_client.recipes.holding`). A client that stops waiting deletes its znode. If the client has no connection at that
-time, it deletes the znode in the background after the reconnect (`coord_client.recipes._common.own_znode`).
+time, it deletes the znode in the background after the reconnect (`coord_client.recipes._common.contender`).
 
-Permits: the data of the lock's znode is the number of permits, and a client with another number above 1 is refused. To
-change the number, delete that znode while no permit is in use (`coord_client.recipes._permits`).
-
-A lock with `permits=1` has other znodes than a lock with more permits, so the two locks do not exclude or refuse each
-other. If the number may change from 1 or to 1, give all clients `layout="kazoo-semaphore"` from the start.
+Permits: the first clients in the queue hold the permits. A client waits for all earlier clients that have another
+number of permits. So the number can change while the lock is in use, and the lock never has too many holders.
 """
 
-from itertools import takewhile
-from typing import Final, Literal, get_args
+from typing import Final, Literal
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import made_by
-from coord_client.recipes._common.queueing import LOCK_RULES, READ_RULES, WRITE_RULES, Contender, ContenderQueue
-from coord_client.recipes._permits import Permits
+from coord_client.recipes._common.contender import EXCLUSIVE, READER, Contender, Kind, contenders_of, holders_of
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.arguments import require_optional_seconds, require_type
+from coord_protocol.turns import MAX_PERMITS
 
-LockLayout = Literal["kazoo", "kazoo-semaphore", "curator", "curator-read-write"]
+LockLayout = Literal["kazoo", "curator", "curator-read-write"]
 
 _WRITERS: Final = {
-    "kazoo": WRITE_RULES["kazoo"],
-    "curator": LOCK_RULES["curator"],
-    "curator-read-write": WRITE_RULES["curator"],
+    "kazoo": EXCLUSIVE["kazoo"],
+    "curator": EXCLUSIVE["curator"],
+    "curator-read-write": Kind("curator", "__WRIT__"),
 }
-_READERS: Final = {"kazoo": READ_RULES["kazoo"], "curator-read-write": READ_RULES["curator"]}
+_READERS: Final = {"kazoo": READER, "curator-read-write": Kind("curator", "__READ__")}
 
 
 @made_by("client.lock(path)")
@@ -66,14 +62,13 @@ class Lock(Lockable[Held]):
         timeout: float | None,
         margin: float,
         layout: LockLayout,
-        extra_patterns: tuple[str, ...],
     ) -> None:
         require_type("shared", shared, bool)
         require_type("permits", permits, int)
         require_optional_seconds(timeout=timeout)
-        self._znodes = znodes = _znodes_of(client, path, layout, extra_patterns, shared=shared, permits=permits)
+        kind = _kind_of(path, layout, shared=shared, permits=permits)
         super().__init__(
-            client, path, znodes, Held, name=name, timeout=timeout, margin=margin, permits=permits, is_shared=shared
+            client, path, kind, Held, name=name, timeout=timeout, margin=margin, permits=permits, is_shared=shared
         )
 
     async def holders(self) -> list[Contender]:
@@ -81,37 +76,25 @@ class Lock(Lockable[Held]):
 
         The list is empty if the lock is free.
         """
-        if isinstance(self._znodes, Permits):
-            return await self._znodes.holders()
-        if (first := await self._znodes.first()) is None:
-            return []
-        if not first.is_reader:  # the queue may be long, and is not read
-            return [first]
-        queue = await self._znodes.contenders()
-        return list(takewhile(lambda each: each.is_reader, queue)) or queue[:1]
+        return await holders_of(self._client, self.path)
 
     async def contenders(self) -> list[Contender]:
         """Return the holders, and then the waiting clients in the order of the queue."""
-        return await self._znodes.contenders()
+        return await contenders_of(self._client, self.path)
 
 
-def _znodes_of(
-    client: BaseClient, path: str, layout: LockLayout, extra_patterns: tuple[str, ...], *, shared: bool, permits: int
-) -> ContenderQueue | Permits:
-    """Return the znodes by which the clients compete. Raises `ValueError` for arguments that contradict each other."""
-    if layout not in get_args(LockLayout):
-        raise ValueError(f"{path}: layout must be one of {get_args(LockLayout)}, not {layout!r}")
-    if permits < 1:
-        raise ValueError(f"{path}: permits must be at least 1, not {permits}")
-    if permits > 1 or layout == "kazoo-semaphore":
+def _kind_of(path: str, layout: LockLayout, *, shared: bool, permits: int) -> Kind:
+    """Return the form of the contenders' names. Raises `ValueError` for arguments that contradict each other."""
+    if layout not in _WRITERS:
+        raise ValueError(f"{path}: layout must be one of {tuple(_WRITERS)}, not {layout!r}")
+    if not 1 <= permits <= MAX_PERMITS:
+        raise ValueError(f"{path}: permits must be at least 1 and at most {MAX_PERMITS}, not {permits}")
+    if permits > 1:
         if shared:
             raise ValueError(f"{path}: a semaphore has no readers; leave out `shared`")
-        if extra_patterns:
-            raise ValueError(f"{path}: a semaphore waits for no other locks; leave out `extra_patterns`")
-        if layout not in ("kazoo", "kazoo-semaphore"):
+        if layout != "kazoo":
             raise ValueError(f"{path}: Curator's locks have no permits; leave out `permits` or `layout`")
-        return Permits(client, path, permits)
+        return Kind("kazoo", f"-permits={permits}__lock__")
     if shared and layout not in _READERS:
         raise ValueError(f"{path}: Curator's mutex has no readers; give all clients layout='curator-read-write'")
-    rules = (_READERS if shared else _WRITERS)[layout]
-    return ContenderQueue(client, path, rules._replace(waits_for=(*rules.waits_for, *extra_patterns)))
+    return (_READERS if shared else _WRITERS)[layout]

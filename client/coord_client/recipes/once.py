@@ -51,8 +51,8 @@ from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import asking
 from coord_client.recipes._common.claim import Claim
+from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender, first_contender
 from coord_client.recipes._common.marks import CLOCK_DATA, JOB_MARK
-from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.holding import Held
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import BadVersion, ClusterReset, InvalidRecord, NoNode, SessionExpired, WaitTimeout
@@ -62,6 +62,8 @@ from coord_protocol.printable import printable_time
 SHORTEST_INTERVAL: Final = 0.01  # seconds; the cluster's clock counts milliseconds
 LONGEST_INTERVAL: Final = 1e9  # seconds: 31 years
 LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time again; its own clock may be slow
+
+_KIND: Final = EXCLUSIVE["kazoo"]._replace(mark=JOB_MARK)
 
 
 @scope_function
@@ -115,8 +117,7 @@ class _Worker:
         self._interval_ms = interval_ms
         self._tolerance_ms = interval_ms // 2
         self._waits = waits
-        self._queue = ContenderQueue(client, join(path, "lock"), LOCK_RULES["kazoo"], JOB_MARK)
-        self.contender = self._queue.new_contender(client.name)
+        self.contender = OwnContender(client, join(path, "lock"), _KIND, client.name)
 
     @property
     def _is_stopping(self) -> bool:
@@ -142,22 +143,21 @@ class _Worker:
     async def _try_now(self) -> bool:
         schedule = await self._read()
         # Only workers that can win join the queue. Otherwise frequent calls could keep the queue occupied for ever.
-        if schedule.now_ms < schedule.due_ms or await self._queue.first():
+        if schedule.now_ms < schedule.due_ms or await first_contender(self._client, self.contender.lock):
             return False
         # The schedule is not read again, which would take a write: the claim fails if the job's znode has changed.
-        return await self._queue.wait_for_turn(self.contender, until=-inf) and await self._claim(schedule)
+        return await self.contender.wait_for_turn(until=-inf) and await self._claim(schedule)
 
     async def _wait_for_period(self, until: float) -> bool:
         while True:
             is_last_try = anyio.current_time() >= until
-            self.contender.unwatch()
             await self.contender.try_leave()
             now_ms, due_ms, _ = await self._read()
             pause = LONGEST_SLEEP if self._is_stopping else min((due_ms - now_ms) / 1000, LONGEST_SLEEP)
             if pause > 0:
                 with self._client.session.states.until_closed():
                     await anyio.sleep_until(min(anyio.current_time() + pause, until))
-            elif not await self._queue.wait_for_turn(self.contender, until=until):
+            elif not await self.contender.wait_for_turn(until=until):
                 return False
             elif await self._claim(await self._read()):
                 return True
@@ -186,6 +186,7 @@ class _Worker:
 
     async def _read(self) -> _Schedule:
         client = self._client
+        await client.session.require_extensions(f"{self._path}: this recipe needs coord's servers")
         while True:
             # The claim is read before the time. So the claim is in the future only if the clock was set back.
             try:

@@ -41,7 +41,6 @@ import anyio
 from anyio.abc import TaskGroup
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.parents import Parent
 from coord_client._operations.transaction import Check, Create, Op, Set
 from coord_client._runtime.blocks import current_blocks
 from coord_client._runtime.concurrency import for_each
@@ -54,22 +53,20 @@ from coord_client._session.watches import Watch
 from coord_client.recipes._assignment import assign
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.claim import Claim, require_margin
+from coord_client.recipes._common.contender import EXCLUSIVE, READER, OwnContender
 from coord_client.recipes._common.marks import PARTITION_MARK
-from coord_client.recipes._common.own_znode import OwnZnode
-from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarge
-from coord_protocol.paths import is_valid_path, join, split, validate_path
+from coord_protocol.paths import is_valid_path, join, validate_path
 
 Id = TypeVar("Id", int, str)
 
-_RULES: Final = LOCK_RULES["kazoo"]
+_KIND: Final = EXCLUSIVE["kazoo"]._replace(mark=PARTITION_MARK)
 
-_LIST_INFIX: Final = "__list__"
-"""Stands between the worker's id and the sequence number in the name of a list. Tools do not take it for a lock."""
-_parse_list_name = re.compile(rf"([0-9a-f]{{32}}){_LIST_INFIX}(-?[0-9]+)").fullmatch
+_parse_list_name = re.compile(rf"([0-9a-f]{{32}}){READER.marker}([0-9]+)").fullmatch
+"""A list's znode is a reader of a lock without writers, so it never waits. Its name begins with the worker's id."""
 
 
 class Partition(Held, Generic[Id]):
@@ -94,7 +91,7 @@ class Partitioner(Generic[Id]):
         self._partitions: dict[str, Id] = _checked(path, ids)
         self._client = client
         self._margin = margin
-        self._workers = ContenderQueue(client, join(path, "workers"), _RULES, PARTITION_MARK)
+        self._workers = join(path, "workers")
         self._lists = join(path, "lists")
         self._assignment = join(path, "assignment")
 
@@ -136,10 +133,9 @@ class Partitioner(Generic[Id]):
 
     def _join(self, tasks: TaskGroup, share: "_Share[Id]") -> None:
         """Start the tasks of a member of the group. If they are cancelled, they leave without waiting for `share`."""
-        place = self._workers.new_contender(self.name)
-        worker = split(place.prefix_path)[1].removesuffix(_RULES.infix)  # stays the same in later sessions
-        names = _encode(list(self._partitions))
-        listed = OwnZnode(self._client, Parent(self._lists), worker + _LIST_INFIX, names, sequential=True)
+        place = OwnContender(self._client, self._workers, _KIND, self.name)
+        worker = place.unique  # stays the same in later sessions
+        listed = OwnContender(self._client, self._lists, READER, _encode(list(self._partitions)), worker)
         tasks.start_soon(_forever_with, listed, partial(_publish, listed))
         tasks.start_soon(_forever_with, place, partial(self._assign_when_first, place, {}))
         tasks.start_soon(_forever, partial(self._follow, worker, share))
@@ -162,8 +158,8 @@ class Partitioner(Generic[Id]):
             await owned.wait_for_stop()
 
         path = join(self.path, f"owners/{partition}")
-        queue, grant = ContenderQueue(self._client, path, _RULES, PARTITION_MARK), partial(Partition, partition)
-        lock = Lockable(self._client, path, queue, grant, name=self.name, timeout=None, margin=self._margin)
+        grant = partial(Partition, partition)
+        lock = Lockable(self._client, path, _KIND, grant, name=self.name, timeout=None, margin=self._margin)
         await lock.run(work_and_keep)
 
     async def _read_assignment(self) -> tuple[dict[str, list[str]], int | None, Watch]:
@@ -179,9 +175,9 @@ class Partitioner(Generic[Id]):
 
     # The first worker.
 
-    async def _assign_when_first(self, place: OwnZnode, known_lists: dict[str, bytes]) -> None:
+    async def _assign_when_first(self, place: OwnContender, known_lists: dict[str, bytes]) -> None:
         """Wait until this worker is the first. Then correct the assignment, and wait until it may be wrong again."""
-        await self._workers.wait_for_turn(place)
+        await place.wait_for_turn()
         old, version, rewritten = await self._read_assignment()
         try:
             znodes, joined_or_left = await children_and_watch(self._client, self._lists)
@@ -195,7 +191,8 @@ class Partitioner(Generic[Id]):
                         log.error("%s: the workers list too many partitions, so none moves: %s", self.path, error)
                 with anyio.CancelScope() as waiting:
                     rewritten.add_callback(lambda _: waiting.cancel())
-                    await place.wait_for(joined_or_left)
+                    place.changed.add_callback(lambda _: waiting.cancel())
+                    await joined_or_left.wait()
             finally:
                 joined_or_left.cancel()
         finally:
@@ -215,7 +212,7 @@ class Partitioner(Generic[Id]):
         decoded = {data: _decode_list(data) for data in set(known.values())}  # most workers have the same list
         return {worker: decoded[known[znode]] for _, worker, znode in found if znode in known}
 
-    async def _write(self, place: OwnZnode, assignment: Mapping[str, list[str]], version: int | None) -> None:
+    async def _write(self, place: OwnContender, assignment: Mapping[str, list[str]], version: int | None) -> None:
         data = _encode(assignment).encode()
         write: Op = Create(self._assignment, data) if version is None else Set(self._assignment, data, version)
         with suppress(NoNode, NodeExists, BadVersion):  # the caller reads everything again
@@ -245,17 +242,17 @@ class _Share(Generic[Id]):
             await self._own(partition)
 
 
-async def _publish(listed: OwnZnode) -> None:
+async def _publish(listed: OwnContender) -> None:
     """Create the znode with a worker's list, and delete it when another client has changed it.
 
     The next call then creates a znode with another number. So the first worker needs to read each znode only once.
     """
     try:
-        await listed.ensure_created()
+        await listed.wait_for_turn()
     except RequestTooLarge as error:  # the error of a transaction names no znode
-        raise RequestTooLarge(listed.prefix_path, error.size, error.limit) from None
+        raise RequestTooLarge(listed.prefix, error.size, error.limit) from None
     if listed.version == 0:
-        await listed.keep_until_changed()
+        await listed.changed.wait()
     await listed.try_leave()
 
 
@@ -264,7 +261,7 @@ async def _forever(step: Callable[[], Awaitable[None]]) -> None:
         await retry_forever(step)
 
 
-async def _forever_with(znode: OwnZnode, step: Callable[[], Awaitable[None]]) -> None:
+async def _forever_with(znode: OwnContender, step: Callable[[], Awaitable[None]]) -> None:
     """Like `_forever`, and delete `znode` at the end."""
     try:
         await _forever(step)

@@ -71,7 +71,7 @@ from coord_client._operations.transaction import OpResult
 from coord_client._runtime.validity import ScopeEnded
 from coord_client.crdt import Texts
 from coord_client.reads import Answer, ReadConsistency
-from coord_client.recipes._common.queueing import Layout
+from coord_client.recipes._common.contender import Layout
 from coord_client.recipes.config import T
 from coord_client.recipes.counter import Number
 from coord_client.recipes.lock import LockLayout
@@ -281,26 +281,22 @@ class Client(_BaseClient):
         timeout: float | None = None,
         margin: float = 0.0,
         layout: LockLayout = "kazoo",
-        extra_patterns: tuple[str, ...] = (),
     ) -> Lock:
         """Return a lock: `with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
 
         - `path`: the lock's znode. It is created if it does not exist.
         - `shared`: hold the lock as a reader, together with other readers. By default, the holder excludes all others.
-        - `permits`: number of holders at a time, as in a semaphore. It must be the same for all clients.
+        - `permits`: number of holders at a time, as in a semaphore. Clients with different numbers exclude each other.
         - `name`: shown to other clients; by default the client's name.
         - `timeout`: seconds to wait before `WaitTimeout` is raised; 0: take the lock only if it is free; None: no
           limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
-        - `layout`: the names of the znodes. It must be the same for all clients; see below.
-        - `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
-          `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders.
+        - `layout`: the names of the znodes; see below.
 
-        The layout decides which locks of other libraries can use the same path:
+        coord's clients exclude each other in all layouts. The layout decides which other library can use the same path:
 
-        - "kazoo": kazoo's `Lock`, `ReadLock` and `WriteLock`. With more than one permit: kazoo's `Semaphore`.
-        - "kazoo-semaphore": kazoo's `Semaphore`, also with one permit.
+        - "kazoo": kazoo's `Lock`, `ReadLock` and `WriteLock`.
         - "curator": Curator's `InterProcessMutex`.
         - "curator-read-write": Curator's `InterProcessReadWriteLock`.
 
@@ -1189,7 +1185,7 @@ class _Lockable(Generic[T]):
         call waits for no other holder. After the timeout, it waits at most 1 s for the server's last answer.
 
         Raises `WaitTimeout` if another holder has the grant until the timeout, and `OperationTimeout` if no server
-        answers. After these errors, `SessionExpired` and `ConnectionLost`, our znode is deleted."""
+        answers. Our znode is then deleted. If the session expires, the wait continues in the next session."""
 
     def release(self, held: T | None = None) -> None:
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.

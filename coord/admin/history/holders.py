@@ -8,6 +8,7 @@ held the lock. For the present, no znode is deleted, and the same rule finds the
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
+from heapq import heappush, heappushpop
 from math import inf
 from typing import Final, NamedTuple
 
@@ -108,7 +109,7 @@ def places_of(lifetimes: Iterable[Lifetime], semaphores: Collection[str]) -> lis
     found = []
     for place in places:
         parent, name = split(place.lifetime.path)
-        if place.role.rule in (Rule.EXCLUSIVE, Rule.SHARED):
+        if place.role.rule is Rule.TURN:
             queues[parent].append(place)
         elif place.role.rule is Rule.CURATOR_PERMIT:
             permits[place.path].append(place)
@@ -131,18 +132,24 @@ def _own_role(lifetime: Lifetime) -> Role:
 def _queued(queue: list[Place]) -> Iterator[Place]:
     """Yield the contenders for a lock, each with its predecessor. One marked contender decides the kind of all."""
     first = next((place for place in queue if place.kind is not HoldingKind.LOCK), queue[0]).role
+    before_run: Lifetime | None = None  # a *run* is a series of contenders with the same number of permits
     last: Lifetime | None = None
-    last_exclusive: Lifetime | None = None
-    for lifetime, own, _ in queue:
-        is_shared = own.rule is Rule.SHARED
+    latest_in_run: list[tuple[float, int, Lifetime]] = []  # a heap of as many contenders as there are permits
+    for position, (lifetime, own, _) in enumerate(queue):
+        if position and own.permits != queue[position - 1].role.permits:
+            before_run, latest_in_run = last, []
+        is_full = len(latest_in_run) == own.permits
         if number_of(lifetime.path) < 0:  # after ZooKeeper's overflow, a contender takes the lock at once
             yield Place(lifetime, first._replace(rule=Rule.ALWAYS))
         else:
-            yield Place(lifetime, first._replace(rule=own.rule), last_exclusive if is_shared else last)
-        if last is None or lifetime.end > last.end:
-            last = lifetime
-        if not is_shared and (last_exclusive is None or lifetime.end > last_exclusive.end):
-            last_exclusive = lifetime
+            awaited = _later(before_run, latest_in_run[0][2]) if is_full else before_run
+            yield Place(lifetime, first._replace(permits=own.permits), awaited)
+        (heappushpop if is_full else heappush)(latest_in_run, (lifetime.end, -position, lifetime))
+        last = _later(last, lifetime)
+
+
+def _later(one: Lifetime | None, other: Lifetime) -> Lifetime:
+    return other if one is None or other.end > one.end else one
 
 
 def _curator_semaphore(permits: list[Place], queue: list[Place]) -> Iterator[Place]:

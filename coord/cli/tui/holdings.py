@@ -13,6 +13,7 @@ from coord.admin.history.holders import Lifetime, Place, places_of
 from coord.admin.recognition import Container, Recipe, Rule, is_permit, is_permit_count, number_of
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.paths import parent_of, split
+from coord_protocol.turns import MAX_PERMITS
 
 LEASE_ID_PREFIX: Final = "#"
 """First character of the `Holding.id` of a session or lease without znodes. All other ids are paths."""
@@ -110,7 +111,10 @@ def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes], tokens: 
                 others[parent_of(each.znode)].append(each)
             continue
         waiting = (place for place in places if not place.has_held and place.role.rule is not Rule.AUXILIARY)
-        limit = permits.get(path, 0) if kind is HoldingKind.SEMAPHORE else 0
+        limit = 0
+        if kind is HoldingKind.SEMAPHORE:
+            first = places[0].role
+            limit = first.permits if first.rule is Rule.TURN and first.permits <= MAX_PERMITS else permits.get(path, 0)
         by_path[path] = Holding(path, kind, queued(place for place in places if place.has_held), queued(waiting), limit)
     holdings = [Holding("", HoldingKind(each.kind), [QueuedZnode("", each)]) for each in leases if not each.znodes]
     for path, children in others.items():

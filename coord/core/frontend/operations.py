@@ -12,7 +12,7 @@ from typing import Final
 
 from coord.core.frontend.request import BODY
 from coord.core.state.acl import ADMIN, CREATE, DELETE, WRITE
-from coord_protocol import extensions, numbering, queues, requests
+from coord_protocol import extensions, numbering, queues, requests, turns
 from coord_protocol.errors import MarshallingError
 from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_read_request
@@ -174,6 +174,11 @@ _ROWS: Final = (
         shows_descendants=True,
     ),
     _read(OpCode.MULTI_READ, None, _paths_of_multi_read),
+    # Locks. Only a session has contenders, and a read-only connection has no session.
+    Operation(
+        OpCode.TURN, Kind.READ, turns.TurnRequest, _first_path, reply_size=ReplySize.SMALL, shows_descendants=True
+    ),
+    _read(OpCode.FIRST_CONTENDER, turns.FirstContenderRequest, _first_path, ReplySize.SMALL),
     # Writes of znodes.
     _write(OpCode.CREATE, requests.CreateRequest, CREATE),
     _write(OpCode.CREATE2, requests.CreateRequest, CREATE),

@@ -38,13 +38,6 @@ MAX_PAGE_CHARACTERS: Final[Annotated[int, Limit(smallest=1)]] = 128 * 1024
 """Total length of names, metadata and paths at which a page ends. With four bytes for each character and one more
 lease, a page is still shorter than the 1 MiB that all clients accept."""
 
-MAX_RANGE_WORK: Final[Annotated[int, Limit(smallest=1)]] = 1_000_000
-"""Number of compared characters at which a range ends: a few milliseconds, or about 4,000 contenders of a lock."""
-
-_MAX_TEXTS: Final = 16
-_WORK_PER_NAME: Final = 50
-_WORK_PER_LISTED_CHARACTER: Final = 8  # so that a reply is shorter than the 1 MiB that all clients accept
-
 
 class Page:
     """One reply to a client. The page ends at a limit, but has at least one item unless the list is empty."""
@@ -111,29 +104,14 @@ class Page:
 
 
 def range_of(children: SortedChildren, request: ChildrenRangeRequest) -> ChildrenRange:
-    """Return a range of sorted children.
-
-    The limits of work do not apply to the first two children, so that a client can read a long list in several ranges,
-    however small the limits are. Each range begins with the last child of the previous range.
-    """
-    below, texts = join(request.path or ROOT, ""), request.containing.split("/", _MAX_TEXTS)
-    if len(texts) > _MAX_TEXTS:
-        return ChildrenRange([], is_cut=True)
+    """Return a range of sorted children. The range has at least one child, if there is one."""
+    below, size = join(request.path or ROOT, ""), 0
     names: list[str] = []
-    work = 0
-    start = below + request.start if request.start else None
-    for examined, path in enumerate(children.paths_from(start, is_descending=request.is_descending)):
-        if len(names) >= request.limit:
-            break
-        name = path[len(below) :]
-        work += (len(name) + _WORK_PER_NAME) * (len(texts) + 1)
-        if examined > 1 and (work > MAX_RANGE_WORK or len(names) >= MAX_PAGE_ITEMS):
+    for path in children.paths_before(below + request.before if request.before else None):
+        size += len(path) - len(below)
+        if names and (size > MAX_PAGE_CHARACTERS or len(names) >= MAX_PAGE_ITEMS):
             return ChildrenRange(names, is_cut=True)
-        if any(text in name for text in texts):
-            work += _WORK_PER_LISTED_CHARACTER * len(name)
-            if examined > 1 and work > MAX_RANGE_WORK:
-                return ChildrenRange(names, is_cut=True)
-            names.append(name)
+        names.append(path[len(below) :])
     return ChildrenRange(names, is_cut=False)
 
 
@@ -142,10 +120,8 @@ def children_with_data(
 ) -> ChildrenData:
     """Return a page of sorted children with their data. The page has at least one child, if there is one."""
     below, page = join(request.path or ROOT, ""), ChildrenData([], [], [], has_more=False)
-    before, size, work = below + request.before, 0, 0
-    for path in children.paths_from(before if request.before else None, is_descending=True):
-        if path == before:
-            continue
+    size = work = 0
+    for path in children.paths_before(below + request.before if request.before else None):
         name, znode = path[len(below) :], znodes[path]
         is_readable = permits(znode.acl, READ, caller.identities)
         data = znode.data if is_readable else None

@@ -236,7 +236,17 @@ class Machine:
             if len(data) > _BATCH_HEAD_BYTES:
                 zxid = yield from self._apply_blocks(data, zxid, origin, on_outcome)
                 assert zxid == batch.first + batch.count, "an entry batch has an index for each command"
+        if self.tree.contenders.removed:
+            yield from self._grant_turns(batch.last)
         self.applied_index = batch.first + batch.count - 1
+
+    def _grant_turns(self, zxid: int) -> Iterator[None]:
+        """Tell the waiting clients of this member that the entry batch has made them holders of their locks."""
+        for number, grant in enumerate(self.tree.contenders.take_grants(), 1):
+            if grant is not None:
+                self.watches.fire_turn(grant[1], grant[0].prefix, zxid)
+            if number % STEP == 0 or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from self.watches.pause_and_deliver()
 
     def _expire(self, zxid: int) -> Iterator[None]:
         """End the sessions, leases and delays whose time has passed by the lease clock."""

@@ -52,6 +52,7 @@ from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
 from coord_protocol.queues import ITEM_MARK
 from coord_protocol.records import ACL
+from coord_protocol.turns import MARKER_END, MARKER_ENDS
 
 HEAD: Final = 0
 LEASES: Final = 1
@@ -438,6 +439,8 @@ class Loader:
             force_setattr(znodes[paths[row]], "siblings", encoded)
         self._child_count += sum(counts)
         self._in_queues += [path for path in paths if ITEM_MARK in path]
+        for path in [path for path in paths if path[MARKER_END] in MARKER_ENDS]:
+            self._state.tree.contenders.add(path, znodes[path].owner)
         # Few pieces have a znode that `Tree.index` records, and calling it for each of a million znodes takes 0.1 s.
         if any(expiries) or max(*creates, *versions) >= NEAR_OVERFLOW:
             for path in paths:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from coord.core.limits import Limit
 from coord.core.state.acl import CLOSED, CREATE, OPEN, READ, READ_ONLY, Acl, Identity, LongAcl, permits
 from coord.core.state.alerts import Alert, CounterNearOverflow, WritesRefused
+from coord.core.state.contenders import Contenders
 from coord.core.state.policies import Policies
 from coord.core.state.queue_index import QueueIndex
 from coord.core.state.quotas import LIMITS, QUOTA_PATH, Quotas
@@ -24,6 +25,7 @@ from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.queues import ITEM_MARK
+from coord_protocol.turns import MARKER_END, MARKER_ENDS
 
 ROOT: Final = "/"
 SYSTEM_ROOT: Final = "/zookeeper"
@@ -115,6 +117,9 @@ class Tree:
 
         self.queues = QueueIndex()
         """Free items and delays of the queues. Derived."""
+
+        self.contenders = Contenders()
+        """Queues of the locks. Derived."""
 
         self.alerts: list[Alert] = []
         """Alerts since the caller last cleared the list. Not replicated."""
@@ -363,6 +368,8 @@ class Tree:
             self._forget_tenants(path, parent_path)
         if parent_path in self.child_indexes.by_parent:
             self.child_indexes.on_added(parent_path, path)
+        if path[MARKER_END] in MARKER_ENDS:
+            self.contenders.add(path, znode.owner)
         if ITEM_MARK in path:
             self.queues.update(self.znodes, path)
         if znode.expiry:
@@ -384,6 +391,8 @@ class Tree:
             self._forget_tenants(path, parent_path)
         if parent_path in self.child_indexes.by_parent:
             self.child_indexes.on_removed(parent_path, path)
+        if path[MARKER_END] in MARKER_ENDS:
+            self.contenders.remove(path, znode.owner)
         if ITEM_MARK in path:
             self.queues.update(self.znodes, path)
         if znode.expiry:

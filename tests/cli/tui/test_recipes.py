@@ -106,13 +106,24 @@ async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address
 
 async def test_first_in_the_queue_of_a_semaphore_waits(coord_address: str, kazoo: KazooClient) -> None:
     kazoo.Semaphore("/s", "first", max_leases=1).acquire()
-    async with connect(coord_address, name="second") as client, trio.open_nursery() as nursery:
-        nursery.start_soon(client.lock("/s", layout="kazoo-semaphore").acquire)
+    kazoo.Lock("/s-__lock__", "second").acquire()  # the state of a client that waits for a permit
+    async with connect(coord_address) as client:
         holding = await until_znodes(client, 2)
-        nursery.cancel_scope.cancel()
 
     assert (holding.path, holding.permits, len(holding.holders)) == ("/s", 1, 1)
     assert [each.name for each in holding.contenders] == ["first", "second"]
+
+
+async def test_first_contenders_of_our_semaphore_hold_its_permits(coord_address: str) -> None:
+    async with connect(coord_address) as client, trio.open_nursery() as nursery:
+        for name in "ab":
+            await client.lock("/s", permits=2, name=name).acquire()
+        nursery.start_soon(client.lock("/s", permits=2, name="c").acquire)
+        holding = await until_znodes(client, 3)
+        nursery.cancel_scope.cancel()
+
+    assert (holding.path, holding.kind, holding.permits, len(holding.holders)) == ("/s", "semaphore", 2, 2)
+    assert [each.name for each in holding.contenders] == ["a", "b", "c"]
 
 
 @asynccontextmanager

@@ -1,4 +1,4 @@
-"""Tests of our locks with Curator's layout and Curator's own locks in one queue, on coord and on ZooKeeper."""
+"""Tests of our locks with Curator's layout and Curator's own locks in one queue."""
 
 import anyio
 import pytest
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.needs("java", "curator", "ci group")
 PATH = "/lock"
 
 
-@in_every_way(ways=["trio"])
+@in_every_way(extensions=True, ways=["trio"])
 async def test_curator_mutex_and_our_lock_share_a_queue(world: ClientWorld) -> None:
     log: list[str] = []
     held = anyio.Event()
@@ -45,7 +45,7 @@ async def test_curator_mutex_and_our_lock_share_a_queue(world: ClientWorld) -> N
     assert log == ["we", "curator", "we again"]
 
 
-@in_every_way(ways=["trio"])
+@in_every_way(extensions=True, ways=["trio"])
 async def test_curator_keeps_its_chroot_across_a_session_expiry(world: ClientWorld) -> None:
     """Curator 5.4 would drop its chroot if /zookeeper/config had client addresses, and lock another znode."""
     assert world.root
@@ -60,7 +60,7 @@ async def test_curator_keeps_its_chroot_across_a_session_expiry(world: ClientWor
             await client.lock(PATH, layout="curator", timeout=0).__aenter__()
 
 
-@in_every_way(ways=["trio"])
+@in_every_way(extensions=True, ways=["trio"])
 async def test_curator_read_write_lock_and_ours_share_a_queue(world: ClientWorld) -> None:
     log: list[str] = []
     held, shared = anyio.Event(), anyio.Event()
@@ -112,7 +112,7 @@ async def test_curator_read_write_lock_and_ours_share_a_queue(world: ClientWorld
     assert log[5:] == ["we write"]
 
 
-@in_every_way(ways=["trio"])
+@in_every_way(extensions=True, ways=["trio"])
 async def test_skipped_curator_candidate_joins_election_again(world: ClientWorld) -> None:
     log: list[str] = []
     async with (

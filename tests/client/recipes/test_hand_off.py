@@ -1,19 +1,10 @@
-"""The shortcuts that give a lock in one round trip never give it to two holders.
-
-A waiter with one znode ahead holds the lock when that znode is deleted, without another read. A new holder watches its
-own znode only in the background.
-"""
-
-from collections.abc import Callable
-from typing import Any
+"""A waiter gets its grant with one event. That never gives a lock to two holders, and a lost event delays no grant."""
 
 import anyio
 from anyio.abc import TaskGroup
 
 from coord_client import Client
-from coord_client.recipes.holding import Lockable
-from coord_protocol.jute import Record
-from coord_protocol.requests import OpCode, SetDataRequest
+from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
 from tests.client.opening import client_of, cut
@@ -89,62 +80,57 @@ async def test_waiter_that_a_hand_over_skips_does_not_take_the_lock() -> None:
 
 
 @on_both_backends
-async def test_waiter_reads_the_queue_if_the_release_is_reported_after_a_reconnect() -> None:
-    """After a reconnect, the event for the holder's znode may come before the event for the waiter's own znode."""
+async def test_waiter_learns_after_a_reconnect_whether_it_holds() -> None:
+    for is_deleted, holders in ((False, ["holder", "away"]), (True, ["holder", "next"])):
+        server = InlineServer()
+        async with client_of(server) as client, client_of(server) as away, anyio.create_task_group() as tasks:
+            waiters = Waiters(tasks)
+            await waiters.add(client, "holder")
+            await waiters.add(away, "away")
+            server.is_reachable = False
+            cut(server, away)
+            if is_deleted:
+                server.remove(f"{PATH}/{server.children(PATH)[1]}")
+            await waiters.stop("holder")
+            await waiters.add(client, "next")
+
+            server.is_reachable = True
+            await anyio.sleep(3)
+
+            assert waiters.holders == holders
+            tasks.cancel_scope.cancel()
+
+
+@on_both_backends
+async def test_contender_that_is_deleted_before_it_asks_joins_again() -> None:
     server = InlineServer()
-    async with client_of(server) as client, client_of(server) as away, anyio.create_task_group() as tasks:
+
+    def delete_first(opcode: OpCode, _: object) -> Action:
+        if opcode == OpCode.TURN and server.count(OpCode.MULTI) == 1:
+            server.remove(f"{PATH}/{server.children(PATH)[0]}")
+        return Action.SERVE
+
+    server.on_request = delete_first
+    async with client_of(server) as client, client.lock(PATH) as held:
+        assert held.znode.endswith("0000000001")
+        assert held.znode in server.znodes
+
+
+@on_both_backends
+async def test_waiter_does_not_begin_if_its_deletion_arrives_with_its_grant() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as slow, anyio.create_task_group() as tasks:
         waiters = Waiters(tasks)
         await waiters.add(client, "holder")
-        await waiters.add(away, "away")
-        first, own = (f"{PATH}/{name}" for name in server.children(PATH))
-        server.is_reachable = False
-        cut(server, away)
-        server.remove(own)
-        await waiters.stop("holder")
+        await waiters.add(slow, "slow")
         await waiters.add(client, "next")
-
-        server.on_request = lambda opcode, _: Action.HOLD if opcode == OpCode.SET_WATCHES2 else Action.SERVE
-        server.is_reachable = True
-        await away.session.wait_connected()
-        await anyio.sleep(0.1)
         link = server.links[-1]
-        assert link.held is not None
-        [release] = [frame for frame in link.held if first.encode() in frame]
-        later, link.held = [frame for frame in link.held if frame is not release], [release]
-        link.release()
-        link.held = later
-        await anyio.sleep(0.1)
+        link.held = []
+        await waiters.stop("holder")
+        server.remove(f"{PATH}/{server.children(PATH)[0]}")
+
         link.release()
         await anyio.sleep(0.1)
 
         assert waiters.holders == ["holder", "next"]
         tasks.cancel_scope.cancel()
-
-
-@on_both_backends
-async def test_change_of_the_holders_znode_before_its_watch_is_reported() -> None:
-    grants: list[Callable[[Client], Lockable[Any]]] = [
-        lambda client: client.lock(PATH),
-        lambda client: client.lock(PATH, layout="kazoo-semaphore"),
-    ]
-    changes: dict[str, Callable[[InlineServer, str], None]] = {
-        "DELETED": InlineServer.remove,
-        "DATA_CHANGED": lambda server, path: server.request(OpCode.SET_DATA, SetDataRequest(path, b"", -1)),
-    }
-    for grant in grants:
-        for reason, change in changes.items():
-            server = InlineServer()
-
-            def change_first(
-                opcode: OpCode, record: Record | None, server: Any = server, change: Any = change
-            ) -> Action:
-                path = getattr(record, "path", "")
-                if opcode == OpCode.GET_DATA and path.startswith(f"{PATH}/"):
-                    change(server, path)
-                return Action.SERVE
-
-            async with client_of(server) as client:
-                server.on_request = change_first
-                held = await grant(client).acquire()
-
-                assert reason in await held.wait_lost(1)

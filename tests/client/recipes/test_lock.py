@@ -8,12 +8,15 @@ import pytest
 
 from coord_client import Client, Contender, Create, Delete
 from coord_protocol.errors import (
+    ExtensionUnavailable,
     LockLost,
     WaitTimeout,
 )
 from coord_protocol.jute import Record
-from coord_protocol.requests import GetDataRequest, OpCode
+from coord_protocol.requests import OpCode
+from coord_protocol.turns import TurnRequest
 from tests.client.backends import on_both_backends
+from tests.client.every_recipe import USES
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 
@@ -71,8 +74,8 @@ async def test_contenders_get_the_lock_in_order_of_arrival() -> None:
 
 
 @on_both_backends
-async def test_release_notifies_only_two_contenders() -> None:
-    """The next contender holds the lock without a read. The contender behind it learns that it is next."""
+async def test_release_notifies_only_the_next_contender() -> None:
+    """The next contender holds the lock without a request."""
     server = InlineServer()
     log: list[str] = []
     async with client_of(server, name="a") as client, anyio.create_task_group() as tasks:
@@ -84,7 +87,7 @@ async def test_release_notifies_only_two_contenders() -> None:
         await anyio.sleep(0.5)
 
         assert log == ["a begins"]
-        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, OpCode.CHILDREN_RANGE, OpCode.GET_DATA]
+        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE]
 
 
 @on_both_backends
@@ -114,7 +117,7 @@ async def test_contender_that_stops_waiting_does_not_pass_the_lock_on() -> None:
 
 @on_both_backends
 async def test_contender_deleted_together_with_holder_does_not_get_the_lock() -> None:
-    """One transaction deletes both. The client gets the event for the holder's znode before that for its own."""
+    """One transaction deletes both, the holder's znode first."""
     server = InlineServer()
     log: list[str] = []
     async with (
@@ -177,23 +180,24 @@ async def test_layout_is_that_of_kazoo() -> None:
 
 
 @pytest.mark.parametrize(
-    ("stranger", "patterns", "waits"),
+    ("stranger", "waits"),
     [
-        ("f00d__lock__0000000000", (), True),
-        ("_c_f00d-lock-0000000000", (), False),
-        ("_c_f00d-lock-0000000000", ("-lock-",), True),
-        ("notes", (), False),
+        ("f00d__lock__0000000000", True),
+        ("f00d__rlock__0000000000", True),
+        ("_c_f00d-lock-0000000000", True),
+        ("_c_f00d-__READ__0000000000", True),
+        ("_c_f00d-__WRIT__0000000000", True),
+        ("block-0000000000", False),
+        ("notes", False),
     ],
 )
-def test_lock_waits_for_contenders_of_other_libraries(stranger: str, patterns: tuple[str, ...], waits: bool) -> None:
-    """Always for kazoo's names. For Curator's only on request, as with kazoo's `extra_lock_patterns`."""
-
+def test_lock_waits_for_contenders_of_other_libraries(stranger: str, waits: bool) -> None:
     async def story() -> None:
         server = InlineServer()
         for path in ("/locks", PATH, f"{PATH}/{stranger}"):
             server.create(path)
         async with client_of(server) as client:
-            lock = client.lock(PATH, timeout=0, extra_patterns=patterns)
+            lock = client.lock(PATH, timeout=0)
             if waits:
                 with pytest.raises(WaitTimeout):
                     await lock.__aenter__()
@@ -247,7 +251,7 @@ async def test_write_to_waiting_contender_keeps_its_place_and_fence() -> None:
 
 
 @on_both_backends
-async def test_contender_ignores_predecessor_deleted_before_watch() -> None:
+async def test_contender_ignores_predecessor_deleted_before_it_asks() -> None:
     server = InlineServer()
     log: list[str] = []
     predecessor = f"{PATH}/{32 * '0'}__lock__0000000000"
@@ -255,7 +259,7 @@ async def test_contender_ignores_predecessor_deleted_before_watch() -> None:
         server.create(path)
 
     def remove_predecessor(_: OpCode, record: Record | None) -> Action:
-        if isinstance(record, GetDataRequest) and record.path == predecessor:
+        if isinstance(record, TurnRequest):
             server.remove(predecessor)
         return Action.SERVE
 
@@ -287,21 +291,49 @@ async def test_contender_keeps_its_place_after_reconnect() -> None:
     assert log == ["b begins", "b ends", "c begins", "c ends"]
 
 
-# No orphans.
+@on_both_backends
+async def test_contender_waits_through_an_outage_that_ends_its_session() -> None:
+    server = InlineServer()
+    log: list[str] = []
+    async with (
+        client_of(server, name="a") as a,
+        client_of(server, name="b") as b,
+        anyio.create_task_group() as tasks,
+        a.lock(PATH),
+    ):
+        tasks.start_soon(hold, b, log)
+        await anyio.sleep(0.1)
+        old = b.session_id
+        server.cut_off.add("b")
+        await anyio.sleep(10 * b.session.options.retry_timeout)
+        server.expire(old)
+        server.heal()
+        await anyio.sleep(30)
+
+        assert [each.session_id for each in await a.lock(PATH).contenders()] == [a.session_id, b.session_id]
+        assert b.session_id != old
+
+    assert log == ["b begins", "b ends"]
 
 
 @on_both_backends
-async def test_search_for_znode_at_zookeeper_follows_a_sync() -> None:
-    """The new server may not have applied yet what the old server forwarded to the leader."""
-    server = InlineServer(extensions=False)
+async def test_lock_is_taken_in_the_next_session_if_the_create_reveals_an_expiry() -> None:
+    server = InlineServer()
     async with client_of(server) as client:
-        await client.ensure_path(PATH)
-        server.on_request = Once(Action.CUT_AFTER, OpCode.MULTI)
-        server.seen.clear()
-        async with client.lock(PATH):
-            requests = [(opcode, getattr(record, "path", "")) for opcode, record in server.seen]
-            assert requests[requests.index((OpCode.GET_CHILDREN2, PATH)) - 1] == (OpCode.SYNC, PATH)
-            assert len(contenders(server)) == 1
+        old = client.session_id
+
+        def expire_first(opcode: OpCode, _: object) -> Action:
+            if opcode != OpCode.MULTI or client.session_id != old:
+                return Action.SERVE
+            server.expire(old)
+            return Action.CUT_BEFORE
+
+        server.on_request = expire_first
+        async with client.lock(PATH, timeout=20) as held:
+            assert server.znodes[held.znode].owner == client.session_id != old
+
+
+# No orphans.
 
 
 @on_both_backends
@@ -377,3 +409,16 @@ async def test_release_while_disconnected_takes_effect_after_reconnect() -> None
         await anyio.sleep(5.0)
 
         assert contenders(server) == []
+
+
+# ZooKeeper.
+
+
+@pytest.mark.parametrize("name", ["lock", "reader", "semaphore", "election", "once_per"])
+async def test_recipe_says_that_it_needs_coord_and_writes_nothing(name: str) -> None:
+    server = InlineServer(extensions=False)
+    async with client_of(server) as client:
+        with pytest.raises(ExtensionUnavailable, match="/recipe: this recipe needs coord's servers"):
+            await USES[name](client, "/recipe").__aenter__()
+
+    assert "/recipe" not in server.znodes

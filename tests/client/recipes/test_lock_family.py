@@ -8,6 +8,7 @@ import random
 import re
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from functools import partial
 from itertools import count, product
 from typing import Any, NamedTuple
 
@@ -41,7 +42,7 @@ def read(client: Client, **options: Any) -> Lockable[Any]:
 
 
 def permit(client: Client, **options: Any) -> Lockable[Any]:
-    return client.lock(PATH, layout="kazoo-semaphore", **options)
+    return client.lock(PATH, permits=2, **options)
 
 
 def lock(client: Client, **options: Any) -> Lockable[Any]:
@@ -67,7 +68,7 @@ CASES: dict[str, Case] = {
     "lock": Case(lock, lock),
     "lock as Curator's": Case(curators_lock, curators_lock),
     "read": Case(read, lock),
-    "permit": Case(permit, permit),
+    "permit": Case(permit, lock),
     "leadership": Case(leadership, leadership),
 }
 
@@ -93,7 +94,7 @@ def for_every_lock(story: Story, names: Iterable[str] = CASES) -> Callable[..., 
 
 
 def for_every_exclusive_lock(story: Story) -> Callable[..., None]:
-    return for_every_lock(story, [name for name in CASES if name != "read"])
+    return for_every_lock(story, [name for name in CASES if name not in ("read", "permit")])
 
 
 def left_behind(server: InlineServer) -> list[str]:
@@ -217,18 +218,18 @@ async def test_waiting_continues_after_reconnect(server: InlineServer, case: Cas
 
 
 @for_every_lock
-async def test_waiting_ends_when_session_expires(server: InlineServer, case: Case) -> None:
-    async with client_of(server) as a, client_of(server) as b, case.other(a) as held:
-
-        async def wait() -> None:
-            with pytest.raises(SessionExpired):
-                await case.lock(b).__aenter__()
-
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(wait)
+async def test_wait_continues_in_the_next_session(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as a, client_of(server) as b, anyio.create_task_group() as tasks:
+        async with case.other(a):
+            tasks.start_soon(case.lock(b).acquire)
             await anyio.sleep(1.0)
-            server.expire(b.session_id)
-        assert left_behind(server) == [held.znode]
+            server.expire(old := b.session_id)
+            await anyio.sleep(5.0)
+            assert len(left_behind(server)) == 2
+        await anyio.sleep(1.0)
+
+        (znode,) = left_behind(server)
+        assert server.znodes[znode].owner == b.session_id != old
 
 
 # Loss of the lock.
@@ -269,14 +270,7 @@ async def test_body_is_cancelled_when_znode_is_deleted(server: InlineServer, cas
 @for_every_lock
 async def test_lost_reply_leaves_no_orphan(server: InlineServer, case: Case) -> None:
     """Runs once for each request of the client."""
-    for opcode in (
-        OpCode.CREATE2,
-        OpCode.MULTI,
-        OpCode.GET_DATA,
-        OpCode.CHILDREN_RANGE,
-        OpCode.GET_CHILDREN2,
-        OpCode.DELETE,
-    ):
+    for opcode in (OpCode.MULTI, OpCode.TURN, OpCode.DELETE):
         for action in (Action.CUT_BEFORE, Action.CUT_AFTER):
             async with client_of(server) as client:
                 async with case.lock(client) as held:
@@ -439,7 +433,7 @@ async def test_release_does_not_guess_among_the_permits_of_other_tasks() -> None
         assert left_behind(server) == [permits[1].znode]
 
 
-@for_every_lock
+@partial(for_every_lock, names=[name for name in CASES if name != "permit"])
 async def test_holder_cannot_wait_for_itself(server: InlineServer, case: Case) -> None:
     async def assert_refused() -> None:
         for second in (first, case.lock(client), case.other(client)):
@@ -470,13 +464,9 @@ async def test_task_can_hold_all_permits_but_not_more() -> None:
 # Random faults.
 
 
-def one_of_two_permits(client: Client, **options: Any) -> Lockable[Any]:
-    return client.lock(PATH, permits=2, **options)
-
-
 WORKERS = "abcd"
 
-MAX_HOLDERS: dict[MakeLock, int] = {lock: 1, read: len(WORKERS), one_of_two_permits: 2}
+MAX_HOLDERS: dict[MakeLock, int] = {lock: 1, read: len(WORKERS), permit: 2}
 """Largest number of simultaneous holders that the holder of each kind of lock may see, including itself."""
 
 
@@ -491,9 +481,7 @@ class Grant(NamedTuple):
 
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", seeds(range(6), default=2))
-@pytest.mark.parametrize(
-    "kinds", [[lock], [read, read, lock], [one_of_two_permits]], ids=["lock", "read/write lock", "semaphore"]
-)
+@pytest.mark.parametrize("kinds", [[lock], [read, read, lock], [permit]], ids=["lock", "read/write lock", "semaphore"])
 def test_lock_never_has_too_many_holders(kinds: list[MakeLock], seed: int) -> None:
     """Random partitions, broken connections and lost replies. The server expires sessions by its clock."""
     rng = random.Random(seed)

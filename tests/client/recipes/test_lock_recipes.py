@@ -35,7 +35,7 @@ async def in_thread(function: Callable[[], object]) -> None:
 # Lock.
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_lock_passes_to_the_next_client(world: ClientWorld) -> None:
     log: list[str] = []
     async with world.connect(name="a") as a, world.connect(name="b") as b:
@@ -54,7 +54,7 @@ async def test_lock_passes_to_the_next_client(world: ClientWorld) -> None:
         assert queue[0].token < queue[1].token
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_holder_has_remaining_time_and_is_refused_after_release(world: ClientWorld) -> None:
     async with world.connect() as client:
         await client.create("/report")
@@ -69,7 +69,7 @@ async def test_holder_has_remaining_time_and_is_refused_after_release(world: Cli
             await client.transaction(held.fence(), Set("/report", b"2"))
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_lock_is_lost_when_another_client_deletes_its_znode(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other, anyio.create_task_group() as tasks:
 
@@ -83,7 +83,7 @@ async def test_lock_is_lost_when_another_client_deletes_its_znode(world: ClientW
             await hold_until_lost()
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_lock_works_with_kazoo(world: ClientWorld) -> None:
     log: list[str] = []
     held = anyio.Event()
@@ -118,7 +118,7 @@ async def test_lock_works_with_kazoo(world: ClientWorld) -> None:
 # Read/write lock.
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_readers_share_the_lock_and_a_writer_is_exclusive(world: ClientWorld) -> None:
     log: list[str] = []
     async with world.connect() as client, anyio.create_task_group() as tasks:
@@ -148,7 +148,7 @@ async def test_readers_share_the_lock_and_a_writer_is_exclusive(world: ClientWor
     assert log == ["read", "write", "read late"]
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
     log: list[str] = []
     held, shared = anyio.Event(), anyio.Event()
@@ -202,7 +202,7 @@ async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
 # Semaphore.
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_semaphore_limits_the_number_of_holders(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         semaphore = other.lock(PATH, permits=2, timeout=0)
@@ -217,49 +217,10 @@ async def test_semaphore_limits_the_number_of_holders(world: ClientWorld) -> Non
         assert await semaphore.holders() == await semaphore.contenders() == []
 
 
-@in_every_way
-async def test_semaphore_works_with_kazoo(world: ClientWorld) -> None:
-    log: list[str] = []
-    held = anyio.Event()
-    queue = f"{PATH}-__lock__"
-    async with world.connect() as client, kazoo_of(world) as kazoo, anyio.create_task_group() as tasks:
-        first, second = (kazoo.Semaphore(PATH, name, max_leases=2) for name in ("first", "second"))
-
-        async def kazoo_waits() -> None:
-            await in_thread(second.acquire)
-            log.append("kazoo")
-            held.set()
-
-        async def we_wait() -> None:
-            async with client.lock(PATH, permits=2):
-                log.append("we")
-
-        await in_thread(first.acquire)
-        async with client.lock(PATH, permits=2, name="we") as permit:
-            assert sorted(await anyio.to_thread.run_sync(first.lease_holders)) == ["first", "we"]
-            with pytest.raises(WaitTimeout):
-                await client.lock(PATH, permits=2, timeout=0).__aenter__()
-            tasks.start_soon(kazoo_waits)
-            await client.ensure_path(queue)
-            await standing(client, 1, queue)
-            tasks.start_soon(we_wait)
-            await standing(client, 2, queue)
-            assert log == []
-            await in_thread(first.release)
-            await held.wait()
-            await standing(client, 1, queue)
-            mine, _ = await client.lock(PATH, permits=2).holders()
-            assert mine.znode == permit.znode
-        await standing(client, 0, queue)
-        await in_thread(second.release)
-
-    assert log == ["kazoo", "we"]
-
-
-@in_every_way
-async def test_layout_of_a_semaphore_excludes_kazoos_semaphore_with_one_lease(world: ClientWorld) -> None:
+@in_every_way(extensions=True)
+async def test_semaphore_and_kazoos_lock_exclude_each_other(world: ClientWorld) -> None:
     async with world.connect() as client, kazoo_of(world) as kazoo:
-        theirs, ours = kazoo.Semaphore(PATH), client.lock(PATH, layout="kazoo-semaphore", timeout=0)
+        theirs, ours = kazoo.Lock(PATH), client.lock(PATH, permits=2, timeout=0)
         async with ours:
             assert not await anyio.to_thread.run_sync(lambda: theirs.acquire(blocking=False))
 
@@ -268,22 +229,10 @@ async def test_layout_of_a_semaphore_excludes_kazoos_semaphore_with_one_lease(wo
             await ours.acquire()
 
 
-@in_every_way
-async def test_kazoo_and_we_refuse_a_different_number_of_permits(world: ClientWorld) -> None:
-    async with world.connect() as client, kazoo_of(world) as kazoo:
-        async with client.lock("/ours", permits=2):
-            with pytest.raises(ValueError, match="Inconsistent max leases: 2, expected: 3"):
-                await in_thread(kazoo.Semaphore("/ours", max_leases=3).acquire)
-
-        await in_thread(kazoo.Semaphore("/theirs", max_leases=3).acquire)
-        with pytest.raises(ValueError, match="has 3 permits, not 2"):
-            await client.lock("/theirs", permits=2).__aenter__()
-
-
 # Election.
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_skipped_candidates_join_the_election_again(world: ClientWorld) -> None:
     """Both our candidates and kazoo's notice that their znodes are deleted, and join again."""
     led: list[str] = []
@@ -316,7 +265,7 @@ async def test_skipped_candidates_join_the_election_again(world: ClientWorld) ->
     assert sorted(led) == ["kazoo", "three", "two"]
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_leader_hands_over_to_kazoo_candidate(world: ClientWorld) -> None:
     led: list[str] = []
     async with world.connect(name="one") as one, kazoo_of(world) as kazoo, anyio.create_task_group() as tasks:

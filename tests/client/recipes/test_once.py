@@ -75,7 +75,7 @@ async def workers(job: Job, *, wait: bool, seed: int = 1, servers: int = 1) -> A
         nursery.cancel_scope.cancel()
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_second_call_in_a_period_is_skipped_or_waits(world: ClientWorld) -> None:
     async with world.connect() as first, world.connect() as second:
         async with first.once_per(PATH, HOUR) as run:
@@ -89,7 +89,7 @@ async def test_second_call_in_a_period_is_skipped_or_waits(world: ClientWorld) -
                 assert later.token > run.token
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_run_ends_when_its_lock_is_lost(world: ClientWorld) -> None:
     async def lose_lock() -> None:
         async with client.once_per(PATH, HOUR) as run:

@@ -1,6 +1,6 @@
-"""Tests of locks and queues whose sequence numbers pass 2³¹, on coord and on ZooKeeper.
+"""Tests of locks and queues whose sequence numbers pass 2³¹.
 
-Both servers start from the same files of a ZooKeeper. Each test has its own root in them.
+The server starts from the files of a ZooKeeper. Each test has its own root in them.
 """
 
 from collections.abc import Callable, Iterator
@@ -12,10 +12,9 @@ import pytest
 from msgspec.structs import replace
 
 import coord
-from coord_client import BadArguments, Create, WaitTimeout
+from coord_client import BadArguments, WaitTimeout
 from coord_client.sync import Client, connect
 from tests.backup.zookeeper_import.keeper import client_of as kazoo_of
-from tests.backup.zookeeper_import.keeper import zookeeper
 from tests.backup.zookeeper_import.writing import SnapshotFile, create, entry, log_file
 from tests.cli.commands import Shell
 from tests.client.backends import on_both_backends
@@ -34,9 +33,8 @@ LOCKS: dict[str, Callable[[Client, float], Any]] = {
     "layout": lambda client, timeout: client.lock("/lock", timeout=timeout, layout="curator"),
     "election": lambda client, timeout: client.election("/lock", timeout=timeout),
     "writer": lambda client, timeout: client.lock("/lock", timeout=timeout),
-    "semaphore": lambda client, timeout: client.lock("/lock", layout="kazoo-semaphore", timeout=timeout),
 }
-COUNTERS = dict.fromkeys([*LOCKS, "kazoo", "curator", "numbers", "queues"], LAST) | {"min": -(2**31), "short": -5}
+COUNTERS = dict.fromkeys([*LOCKS, "kazoo", "curator", "queues"], LAST)
 """Next sequence number of the znodes below each root."""
 
 PATIENT, BRIEF = 30.0, 0.05  # seconds to wait for a free lock, and for a held lock
@@ -45,7 +43,7 @@ PATIENT, BRIEF = 30.0, 0.05  # seconds to wait for a free lock, and for a held l
 def write_files(directory: Path) -> Path:
     snapshot = SnapshotFile().znode("/", cversion=len(COUNTERS))
     for root, counter in COUNTERS.items():
-        for path in ("", "/lock", "/lock-__lock__", "/jobs", "/jobs/items"):
+        for path in ("", "/lock", "/jobs", "/jobs/items"):
             snapshot.znode(f"/{root}{path}", cversion=counter)
     files = directory / "version-2"
     files.mkdir()
@@ -61,12 +59,6 @@ def old_coord(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     assert done.code == 0, done.stderr
     with coord.embedded(data) as server:
         yield server.address
-
-
-@pytest.fixture(scope="module")
-def old_zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with zookeeper(write_files(tmp_path_factory.mktemp("zookeeper"))) as keeper:
-        yield keeper.address
 
 
 @pytest.mark.parametrize("kind", LOCKS)
@@ -146,30 +138,3 @@ async def test_recipes_fail_after_the_last_number_of_coord() -> None:
                 await second.lock("/old/items", timeout=1).acquire()
             with pytest.raises(BadArguments, match="sequence number"):
                 await second.queue("/old").put(b"")
-
-
-@pytest.mark.needs("zookeeper")
-def test_zookeeper_repeats_its_last_number_or_assigns_negative_numbers(old_zookeeper: str) -> None:
-    with connect(f"{old_zookeeper}/numbers/lock") as client:
-        single = [client.create(f"/{name}", sequence=True) for name in "abc"]
-        together = client.transaction(*([Create("/d", sequence=True)] * 3))
-
-    assert single == ["/a2147483646", "/b2147483647", "/c2147483647"]
-    assert together == ["/d2147483647", "/d-2147483648", "/d-2147483647"]
-
-
-@pytest.mark.needs("zookeeper")
-@pytest.mark.parametrize("kind", LOCKS)
-def test_contender_fails_and_leaves_after_overflow_on_zookeeper(old_zookeeper: str, kind: str) -> None:
-    with connect(f"{old_zookeeper}/{kind}") as first, connect(f"{old_zookeeper}/{kind}") as second:
-        with LOCKS[kind](first, PATIENT), pytest.raises(BadArguments, match="/lock"):
-            LOCKS[kind](second, PATIENT).acquire()
-
-        assert second.get_children("/lock") == second.get_children("/lock-__lock__") == []
-
-
-@pytest.mark.needs("zookeeper")
-@pytest.mark.parametrize("root", ["min", "short"])
-def test_contender_with_negative_number_fails_on_zookeeper(old_zookeeper: str, root: str) -> None:
-    with connect(f"{old_zookeeper}/{root}") as client, pytest.raises(BadArguments):
-        client.lock("/lock", timeout=PATIENT).acquire()

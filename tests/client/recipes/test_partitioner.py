@@ -69,9 +69,8 @@ def by_worker(**shares: Iterable[int]) -> dict[object, str]:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("extensions", [True, False], ids=["coord", "ZooKeeper"])
-async def test_only_the_necessary_partitions_move(autojump_clock: object, *, extensions: bool) -> None:
-    group = Group(InlineServer(extensions=extensions))
+async def test_only_the_necessary_partitions_move(autojump_clock: object) -> None:
+    group = Group(InlineServer())
     async with AsyncExitStack() as first:
         await first.enter_async_context(group.worker("a"))
         async with group.worker("b"), group.worker("c"):
@@ -180,11 +179,10 @@ async def test_worker_ignores_assigned_partitions_that_it_has_not_listed(autojum
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("extensions", [True, False], ids=["coord", "ZooKeeper"])
 @pytest.mark.parametrize("damage", [None, b"[1]", b"\xff", b"{}", b'["other"]'])
-async def test_damaged_list_is_replaced(damage: bytes | None, autojump_clock: object, *, extensions: bool) -> None:
+async def test_damaged_list_is_replaced(damage: bytes | None, autojump_clock: object) -> None:
     """The worker "b" is cut off during the damage, so that a new first worker reads the damaged list."""
-    group = Group(server := InlineServer(extensions=extensions))
+    group = Group(server := InlineServer())
     async with AsyncExitStack() as first:
         await first.enter_async_context(group.worker("first", []))
         async with group.worker("a", range(2)) as client:

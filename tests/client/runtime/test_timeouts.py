@@ -130,7 +130,7 @@ async def test_timeout_of_zero_returns_what_has_happened_already() -> None:
         assert await held.wait_lost(0)
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
     async with (
         world.connect() as client,
@@ -157,7 +157,7 @@ async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
                 await wait()
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None:
     async with world.connect() as client, AsyncExitStack() as stack:
         enter = stack.enter_async_context

@@ -78,7 +78,7 @@ def try_each_point(action: Callable[[], object], is_free: Callable[[], bool], *,
 
 LOCKABLES: dict[str, Callable[[sync.Client], Any]] = {
     "lock": lambda client: client.lock("/grant"),
-    "permit": lambda client: client.lock("/grant", layout="kazoo-semaphore"),
+    "permit": lambda client: client.lock("/grant", permits=2),
 }
 
 

@@ -36,6 +36,8 @@ FOR_ALL: Final = {
     OpCode.CHECK_CHILDREN,
     OpCode.CHECK_LEASE,
     OpCode.READ_CHILDREN,
+    OpCode.TURN,
+    OpCode.FIRST_CONTENDER,
 }
 """Extensions that any client may use. A new one requires operator rights unless it is listed here."""
 

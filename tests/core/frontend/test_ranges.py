@@ -9,7 +9,6 @@ from coord.core.state import sorted_children
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     HIDDEN_MZXID,
-    ChildOrder,
     ChildrenData,
     ChildrenRange,
     ChildrenRangeRequest,
@@ -22,22 +21,12 @@ from tests.core.users import connected, create
 from tests.core.world import World
 
 
-def expected(names: set[str], request: ChildrenRangeRequest) -> list[str]:
-    def key(name: str) -> tuple[str, str]:
-        return name[-10:] if request.order == ChildOrder.SEQUENCE else "", name
-
-    ordered = sorted(names, key=key, reverse=request.is_descending)
-    if request.start:
-        start = key(request.start)
-        ordered = [name for name in ordered if (key(name) <= start if request.is_descending else key(name) >= start)]
-    return [name for name in ordered if any(text in name for text in request.containing.split("/"))][: request.limit]
-
-
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", range(4))
 def test_range_equals_the_sorted_listing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sorted_children, "MAX_UNINDEXED", 8)
     monkeypatch.setattr(sorted_children, "MAX_SORTED", 2)
+    monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 5)
     world, random = World(), Random(seed)
     client, children = connected(world), {"/a": set[str](), "/b": set[str]()}
     indexes = world.leader.machine.tree.child_indexes.by_parent
@@ -57,13 +46,12 @@ def test_range_equals_the_sorted_listing(seed: int, monkeypatch: pytest.MonkeyPa
         else:
             assert client.ask(*operation)[0] == Code.OK
             children[parent] ^= {child}
-        start, texts = random.choice(("", name())), random.choice(("", "x", "y/1"))
-        order, is_descending = random.choice(list(ChildOrder)), random.random() < 0.5
-        request = ChildrenRangeRequest("/a", order, is_descending, start, random.randrange(6), texts)
+        before = random.choice(("", name()))
 
-        found = client.call(OpCode.CHILDREN_RANGE, request, ChildrenRange)
+        found = client.call(OpCode.CHILDREN_RANGE, ChildrenRangeRequest("/a", before), ChildrenRange)
 
-        assert (found.names, found.is_cut) == (expected(children["/a"], request), False)
+        expected = sorted((each for each in children["/a"] if not before or each < before), reverse=True)
+        assert (found.names, found.is_cut) == (expected[:5], len(expected) > 5)
     assert "/a" in indexes or len(children["/a"]) <= 8
     for child in children["/a"]:
         client.ask(OpCode.DELETE, DeleteRequest(f"/a/{child}", -1))
@@ -74,26 +62,15 @@ def test_index_follows_changes_while_it_is_built(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(sorted_children, "MAX_UNINDEXED", 2)
     monkeypatch.setattr(sorted_children, "MAX_SORTED", 2)
     indexes, children = sorted_children.ChildIndexes(), ["/a/1", "/a/2", "/a/3", "/a/4"]
-    assert indexes.find("/a", children, ChildOrder.NAME) is None
+    assert indexes.find("/a", children) is None
 
     indexes.on_removed("/a", "/a/1")
     indexes.on_removed("/a", "/a/4")
     indexes.on_added("/a", "/a/1")
 
-    index = indexes.find("/a", children[:3], ChildOrder.NAME)
+    index = indexes.find("/a", children[:3])
     assert index is not None
-    assert list(index.paths_from(None, is_descending=False)) == children[:3]
-
-
-def test_search_for_a_rare_name_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pages, "MAX_RANGE_WORK", 1000)
-    client = connected(World())
-    for path in "/a", *(f"/a/{number}" for number in range(20)), "/a/rare":
-        create(client, path)
-
-    request = ChildrenRangeRequest("/a", ChildOrder.NAME, False, "", 1, "rare")
-
-    assert client.call(OpCode.CHILDREN_RANGE, request, ChildrenRange).is_cut
+    assert list(index.paths_before(None)) == children[2::-1]
 
 
 def test_range_needs_the_permission_to_list_the_znode() -> None:
@@ -101,7 +78,7 @@ def test_range_needs_the_permission_to_list_the_znode() -> None:
     create(client, "/closed")
     client.ask(OpCode.SET_ACL, SetACLRequest("/closed", (ACL(31, "ip", "10.9.9.9"),), -1))
 
-    request = ChildrenRangeRequest("/closed", ChildOrder.NAME, False, "", 1, "")
+    request = ChildrenRangeRequest("/closed", "")
 
     assert client.ask(OpCode.CHILDREN_RANGE, request)[0] == Code.NO_AUTH
     assert client.ask(OpCode.READ_CHILDREN, ReadChildrenRequest("/closed", ""))[0] == Code.NO_AUTH

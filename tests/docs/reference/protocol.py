@@ -9,13 +9,13 @@ from typing import Any, Final, get_args, get_origin
 
 from coord.core import status as statuses
 from coord.core.frontend.operations import OPERATIONS, Kind
-from coord_protocol import extensions, jute, multi, numbering, queues, requests
+from coord_protocol import extensions, jute, multi, numbering, queues, requests, turns
 from coord_protocol import records as values
 from coord_protocol.errors import Code, error_for
 from coord_protocol.requests import OpCode
 from tests.docs.reference.markdown import docstrings, link, paragraphs, prose, table
 
-MODULES: Final = (extensions, numbering, queues)
+MODULES: Final = (extensions, numbering, queues, turns)
 FIRST_EXTENSION: Final = 1000  # the lowest opcode of an extension, and minus the highest error code
 
 OF_ZOOKEEPER: Final = (

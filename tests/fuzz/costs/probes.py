@@ -19,7 +19,7 @@ from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.leases import Lease
 from coord.core.state.outcomes import Claimed, MultiFailed
 from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
-from coord_protocol import extensions, numbering, queues, requests
+from coord_protocol import extensions, numbering, queues, requests, turns
 from coord_protocol.errors import Code
 from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.policies import POLICY_PATH
@@ -33,6 +33,7 @@ from tests.fuzz.costs.scene import (
     DEEP,
     EMPTY,
     HARD_LIMITS,
+    LOCKS,
     NESTED,
     NEW,
     OWN,
@@ -109,6 +110,20 @@ def _life_of_connections(scene: Scene) -> None:
         scene.ask([(OpCode.CREATE, CreateRequest(NEW, b"", OPEN, CreateMode.EPHEMERAL)), watch], first, times=1)
         second.connect(welcome.session_id, welcome.password)
         scene.ask([(OpCode.PING, b""), (OpCode.CLOSE_SESSION, b"")], second, times=1)
+
+
+def _life_of_contenders(scene: Scene) -> None:
+    """Join each queue twice, and leave it in the same order, so that the second contender may get its turn."""
+    for lock, marker in {**LOCKS, PARENT: "lock-"}.items():
+        prefixes = [f"{lock}/{name}-{marker}" for name in "ab"]
+        creates = [
+            (OpCode.CREATE, CreateRequest(each, b"", OPEN, CreateMode.EPHEMERAL_SEQUENTIAL)) for each in prefixes
+        ]
+        paths = [requests.CreateResponse.decode(reply).path for reply in scene.ask(creates, times=1)]
+        scene.ask([(OpCode.TURN, turns.TurnRequest(each, True)) for each in prefixes])
+        scene.ask([(OpCode.FIRST_CONTENDER, turns.FirstContenderRequest(lock))])
+        for path in paths:
+            scene.ask([(OpCode.DELETE, DeleteRequest(path, -1))], times=1)
 
 
 def _no_requests(scene: Scene) -> None:
@@ -321,7 +336,8 @@ PROBES: Final[dict[str, Probe]] = {
     "childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(OWN, 0))),
     "last childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(PARENT, 1))),
     "readChildren": _asks((OpCode.READ_CHILDREN, extensions.ReadChildrenRequest(OWN, ""))),
-    "childrenRange": _asks((OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest(PARENT, 1, True, "", 1, ""))),
+    "childrenRange": _asks((OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest(PARENT, "a"))),
+    "turn": _life_of_contenders,
     "readChanges": _asks((OpCode.READ_CHANGES, extensions.ReadChangesRequest(OWN, True, 2**62, 0, False))),
     "readHistory": _asks((OpCode.READ_HISTORY, extensions.ReadHistoryRequest(OWN, 2, False, 0, 0, 0, 0, 0, -1))),
     "eraseHistory": _operator_asks((OpCode.ERASE_HISTORY, extensions.EraseHistoryRequest())),

@@ -42,6 +42,8 @@ SET: Final = "/set"
 CHAIN: Final = "/chain"
 QUEUE: Final = "/app/items"
 """A directory of items. Probes use the lowest priority number, so they claim their own items."""
+LOCKS: Final = {"/app/lock": "__lock__", "/app/files": "__rlock__", "/app/permits": "-permits=999999999__lock__"}
+"""Locks, each with the marker of its contenders. The client also competes for the lock `PARENT`."""
 OTHERS: Final = "/others"
 
 HARD_LIMITS: Final = b"count=-1,bytes=-1=;byteHardLimit=1000000000000;countHardLimit=1000000000"
@@ -101,7 +103,7 @@ class Scene:
 
     def _create_own_znodes(self) -> None:
         own = self.own
-        paths = [PARENT, OWN, f"{OWN}/child", EMPTY, QUEUE, OTHERS, *_POLICIES, *ancestors(DEEP)]
+        paths = [PARENT, OWN, f"{OWN}/child", EMPTY, QUEUE, OTHERS, *LOCKS, *_POLICIES, *ancestors(DEEP)]
         paths += [POLICY_PATH, POLICY_PATH + PARENT, POLICY_PATH + OTHERS, QUOTA_PATH + PARENT, QUOTA_PATH + OTHERS]
         policies = {**_POLICIES, EMPTY: b"reads=session"}
         self.apply([*map(own.create, paths), *(own.create(POLICY_PATH + one, text) for one, text in policies.items())])

@@ -25,6 +25,7 @@ from tests.fuzz.costs.scene import (
     CHAIN,
     DEEP,
     EMPTY,
+    LOCKS,
     NESTED,
     OTHERS,
     OWN,
@@ -76,6 +77,15 @@ def items(scene: Scene, size: int) -> None:
     count, free = size // 4 + 1, other.create(prefix, mode=commands.SEQUENTIAL)
     scene.apply([other.multi(free, free, delaying(prefix, _YEAR_MS)), other.claim(QUEUE)] * count)
     scene.apply(other.multi(ensuring(f"{OTHERS}/queue-{number}/item-100-0000000000")) for number in range(count))
+
+
+def contenders(scene: Scene, size: int) -> None:
+    """Add waiting writers, readers and permits, and contenders of the client's own session."""
+    mode, own = commands.EPHEMERAL | commands.SEQUENTIAL, scene.client.connection.caller
+    for lock, marker in LOCKS.items():
+        scene.apply([scene.other.create(f"{lock}/other{marker}", mode=mode)] * (size // 4 + 1))
+    create = commands.create(own.session, own.epoch, f"{OTHERS}/own__lock__", b"", OPEN_ACL_UNSAFE, mode, 0)
+    scene.apply([create] * (size // 4 + 1))
 
 
 def remembered_outcomes(scene: Scene, size: int) -> None:
@@ -221,6 +231,7 @@ STATES: Final[dict[str, State]] = {
     "undone children": undone_children,
     "deleted ephemerals": deleted_ephemerals,
     "ended leases": ended_leases,
+    "contenders": contenders,
     **{f"policies {text.decode()}": partial(policies, [text]) for text in _TEXTS},
     "policies below the client's subtree": policies_below_own,
     "nested quotas": nested_quotas,

@@ -20,6 +20,7 @@ from tests.sim.bugs import (
     snapshots,
     storage,
     tree,
+    turns,
 )
 from tests.sim.bugs.registry import BUGS, Bug
 
@@ -45,4 +46,5 @@ __all__ = [
     "snapshots",
     "storage",
     "tree",
+    "turns",
 ]

@@ -14,12 +14,10 @@ from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.transaction import Committed
 from coord_client._runtime.validity import ValidityScope
 from coord_client._session.lifetime import SessionLifetime
-from coord_client._session.request import Request
 from coord_client._session.watches import Watches
-from coord_client.recipes import counter, lock
-from coord_client.recipes._common import queueing
-from coord_client.recipes._common.own_znode import OwnZnode
-from coord_client.recipes._permits import Permits
+from coord_client.recipes import counter
+from coord_client.recipes._common import contender
+from coord_client.recipes._common.contender import OwnContender
 from coord_client.recipes.config import ConfigCache
 from coord_client.recipes.replicated import _mapping
 from coord_client.sync._portal import Call
@@ -45,10 +43,13 @@ def body_is_not_cancelled(patch: pytest.MonkeyPatch) -> None:
 def cancelled_create_is_not_searched(patch: pytest.MonkeyPatch) -> None:
     """A contender that has stopped waiting for the reply to its create leaves its znode, which blocks the lock."""
 
-    async def nothing(self: OwnZnode) -> None:
-        self.forget()
+    try_leave = OwnContender.try_leave
 
-    patch.setattr(OwnZnode, "_find", nothing)
+    async def only_if_known(self: OwnContender, delete: contender.Deletion | None = None) -> None:
+        if self.path:
+            await try_leave(self, delete)
+
+    patch.setattr(OwnContender, "try_leave", only_if_known)
 
 
 @bug(scenarios.SERVICES, "a record is registered, and its replica has the others", is_slow=True)
@@ -65,7 +66,7 @@ def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LOCK, "recipes leave nothing behind")
 def parents_are_persistent(patch: pytest.MonkeyPatch) -> None:
     """Each lock that was ever used leaves a znode."""
-    patch.setattr(queueing, "Parent", partial(Parent, mode=CreateMode.PERSISTENT))
+    patch.setattr(contender, "Parent", partial(Parent, mode=CreateMode.PERSISTENT))
 
 
 @bug(scenarios.RECONNECTS, "event before the reply that reveals it")
@@ -94,24 +95,6 @@ def addition_is_repeated_after_a_reconnect(patch: pytest.MonkeyPatch) -> None:
         return committed if connections == client.session.connections else await commit_below(client, *arguments)
 
     patch.setattr(counter, "commit_below", commit_again)
-
-
-@bug(scenarios.SHARED_LOCK, "never too many believers of one lock")
-def writer_ignores_readers(patch: pytest.MonkeyPatch) -> None:
-    """A writer waits only for other writers."""
-    patch.setitem(lock._WRITERS, "kazoo", queueing.LOCK_RULES["kazoo"])
-
-
-@bug(scenarios.SEMAPHORE, "never too many believers of one lock")
-def first_in_the_queue_always_gets_a_permit(patch: pytest.MonkeyPatch) -> None:
-    """The permits in use are not counted."""
-    count_children = Permits._count_children
-
-    async def count_none(self: Permits, read: Request) -> int:
-        await count_children(self, read)
-        return 0
-
-    patch.setattr(Permits, "_count_children", count_none)
 
 
 @bug(scenarios.LEASE_EXPIRES, "no lease ends while its holder believes in it", is_slow=True)

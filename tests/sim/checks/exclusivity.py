@@ -25,7 +25,8 @@ class Claim:
     believes: Callable[[], bool]
     """Returns whether the holder still believes that it holds the lock."""
     limit: float = 1
-    """Number of clients that may hold the lock together with this claim: infinite for a reader."""
+    """Number of clients that may hold the lock together with this claim: infinite for a reader. Claims with
+    different limits exclude each other."""
 
 
 @dataclass(slots=True)
@@ -44,7 +45,7 @@ class Exclusivity:
         """Record that `claim.who` has learned that it holds `lock`. Check that not too many believe the same."""
         others, last = [one for one in self.claims.get(lock, ()) if one.believes()], self.last_tokens.get(lock, 0)
         holders = self.claims[lock] = [*others, claim]
-        if self.is_promised and any(len(holders) > one.limit for one in holders):
+        if self.is_promised and any(len(holders) > one.limit or one.limit != claim.limit for one in holders):
             raise Violation(
                 "never too many believers of one lock",
                 f"{claim.who} won {lock} with {claim.token}, {' and '.join(one.who for one in others)} still believes",

@@ -153,7 +153,7 @@ REPLICATING = ("replicated", "changes")
 
 RECIPES = (
     *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
-    *("settings", "services", "barrier", *REPLICATING, "partitioner"),
+    *("settings", "services", "barrier", *REPLICATING, "partitioner", "mixed_grants"),
 )
 """Workloads of `tests.sim.programs`. Each seed has one of them."""
 

@@ -6,16 +6,21 @@ Each program reports to `tests.sim.checks.exclusivity` when the library says tha
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
+from typing import Final, NamedTuple
 
 import trio
 
 from coord.testing.sim.violation import Violation
-from coord_client import Partition
+from coord_client import Create, Partition
+from coord_client._operations.parents import Parent, commit_below
+from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.holding import Held
+from coord_client.recipes.lock import LockLayout
 from coord_client.sync._facade import to_facade
 from coord_client.sync._portal import Portal
-from coord_protocol.errors import LockLost, NoCandidate, NodeExists, NoLease
-from tests.sim.checks.exclusivity import Belief, Claim
+from coord_protocol.errors import LockLost, NoCandidate, NodeExists, NoLease, NoNode
+from coord_protocol.paths import join, parent_of, split
+from tests.sim.checks.exclusivity import Belief, Claim, belief_in
 from tests.sim.programs.program import EXPECTED, Program, Znodes, children_of
 from tests.sim.programs.threads import LockStepLoop
 
@@ -80,6 +85,106 @@ async def semaphore(program: Program) -> None:
     await program.repeat(step)
 
 
+MIXED: Final = "/data/mixed/owners/lock"
+"""The lock of a job and of a partition, for which coord's clients also compete with all kinds of locks."""
+
+
+class _Library(NamedTuple):
+    """The locks of kazoo or Curator that can share a path."""
+
+    path: str
+    layout: LockLayout
+    writer: str
+    reader: str = ""
+    """`writer` and `reader` are the markers in the names of the contenders; "" if there are no readers."""
+
+
+_LIBRARIES: Final = (
+    _Library(MIXED + "-kazoo", "kazoo", "__lock__", "__rlock__"),
+    _Library(MIXED + "-mutex", "curator", "lock-"),
+    _Library(MIXED + "-read-write", "curator-read-write", "__WRIT__", "__READ__"),
+)
+
+
+async def mixed_grants(program: Program) -> None:
+    """Compete for one path with all kinds of grants and layouts, and for another path with another library."""
+    client, rng = program.client, program.world.rng
+    library = _LIBRARIES[program.world.cluster.profile.seed % len(_LIBRARIES)]
+
+    async def hold(held: Held, limit: float = 1, path: str = MIXED) -> None:
+        await work(program, path, held.token, lambda: held.lost is None, limit)
+
+    async def compete(path: str, layout: LockLayout) -> None:
+        timeout, kind = _timeout(program), rng.choice(("writer", "reader", "permit", "leader"))
+        if kind == "leader" and layout != "curator-read-write":
+            async with client.election(path, timeout=timeout, layout=layout) as leadership:
+                return await hold(leadership, 1, path)
+        shared = kind == "reader" and layout != "curator"
+        permits = rng.choice((2, 2, 3)) if kind == "permit" and layout == "kazoo" else 1
+        async with client.lock(path, shared=shared, permits=permits, timeout=timeout, layout=layout) as held:
+            return await hold(held, inf if shared else permits, path)
+
+    async def step() -> None:
+        match rng.randrange(10):
+            case 0:
+                async with client.once_per(parent_of(MIXED), 0.1) as run:
+                    if run is not None:
+                        await hold(run)
+            case 1:
+                with trio.move_on_after(_duration(program)):
+                    await client.partitions("/data/mixed", ["lock"]).run(own)
+            case 2 | 3:
+                await _compete_as(program, library, reads=bool(library.reader) and rng.random() < 0.5)
+            case 4 | 5:
+                await compete(library.path, library.layout)
+            case _:
+                await compete(MIXED, rng.choice(("kazoo", "kazoo", "curator", "curator-read-write")))
+
+    async def own(partition: Partition[str]) -> None:
+        await _claim_for(program, MIXED, Claim(program.name, partition.token, lambda: partition.lost is None), inf)
+
+    await program.repeat(step)
+
+
+async def _claim_for(program: Program, path: str, claim: Claim, seconds: float) -> None:
+    program.world.exclusivity.begin(path, claim)
+    try:
+        await trio.sleep(seconds)
+    finally:
+        program.world.exclusivity.end(path, claim)
+
+
+async def _compete_as(program: Program, library: _Library, *, reads: bool) -> None:
+    """Hold a lock as kazoo and Curator do: list the queue, and watch a predecessor. The server's rule is not used."""
+    client, path = program.client, library.path
+    prefix = f"foreign{client.session.unique_name()}-{library.reader if reads else library.writer}"
+    awaited = (library.writer,) if reads else (library.writer, library.reader or library.writer)
+
+    async def leave() -> None:
+        for name in await client.get_children(path):
+            if name.startswith(prefix):
+                await client.delete(join(path, name))
+
+    await client.session.wait_connected()
+    believes = belief_in(client.session, client.session_id, program.name).believes
+    try:
+        create = Create(join(path, prefix), ephemeral=True, sequence=True)
+        (znode,), token = await commit_below(client, Parent(path), [create])
+        own = split(str(znode))[1]
+        while own in (names := await client.get_children(path)):
+            ahead = [name for name in names if name[:-10].endswith(awaited) and name[-10:] < own[-10:]]
+            if not ahead:
+                if believes():
+                    claim = Claim(program.name, token, believes, inf if reads else 1)
+                    await _claim_for(program, path, claim, _duration(program))
+                return
+            with suppress(NoNode):
+                _, watch = await client.get_and_watch(join(path, max(ahead, key=lambda name: name[-10:])))
+                await watch.wait()
+    finally:
+        await clean_up(client, leave)
+
+
 async def election(program: Program) -> None:
     async def step() -> None:
         candidacy = program.client.election("/grants/leader")
@@ -101,12 +206,10 @@ async def partitioner(program: Program) -> None:
     async def own(partition: Partition[int]) -> None:
         owned.add(partition)
         claim = Claim(program.name, partition.token, lambda: partition.lost is None)
-        program.world.exclusivity.begin(partition.path, claim)
         try:
-            await trio.sleep_forever()
+            await _claim_for(program, partition.path, claim, inf)
         finally:
             owned.remove(partition)
-            program.world.exclusivity.end(partition.path, claim)
 
     async def step() -> None:
         with trio.move_on_after(3 * _duration(program)):

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
-from typing import Final, Protocol
+from typing import Final
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Delete
@@ -14,11 +14,9 @@ from coord_client._runtime.blocks import (
 )
 from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.validity import ValidityScope, least_margin
-from coord_client.recipes._common.own_znode import Deletion, OwnZnode, loss_mark
-from coord_client.recipes._common.queueing import Contender
+from coord_client.recipes._common.contender import Deletion, OwnContender, loss_mark
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import LockLost, NoAuth
-from coord_protocol.paths import parent_of
 
 # A ping is sent every third of the session timeout, so a healthy session is confirmed for more than 0.6 of the timeout.
 LONGEST_MARGIN: Final = 0.5  # fraction of the session timeout
@@ -33,9 +31,9 @@ def require_margin(client: BaseClient, margin: float) -> None:
         )
 
 
-def require_free_permit(client: BaseClient, path: str, node: OwnZnode, permits: int) -> None:
+def require_free_permit(client: BaseClient, path: str, node: OwnContender, permits: int) -> None:
     """Raise `RuntimeError` if the caller would wait for itself: it has all permits of the grant of `node`."""
-    if len(client.session.lifetime.claims.get((parent_of(node.prefix_path), current_holder()), ())) >= permits:
+    if len(client.session.lifetime.claims.get((node.lock, current_holder()), ())) >= permits:
         raise RuntimeError(f"{path}: this task or thread holds it already, and it is not re-entrant; release it first")
 
 
@@ -49,12 +47,14 @@ class Claim:
     validity: ValidityScope
     """Set by `begin`."""
 
-    def __init__(self, client: BaseClient, path: str, node: OwnZnode, *, margin: float = 0.0, permits: int = 1) -> None:
+    def __init__(
+        self, client: BaseClient, path: str, node: OwnContender, *, margin: float = 0.0, permits: int = 1
+    ) -> None:
         require_margin(client, margin)
         require_free_permit(client, path, node, permits)
         self.path = path
         self.node = node
-        self.lock = parent_of(node.prefix_path)
+        self.lock = node.lock
         """Parent of the znodes of all holders, which identifies the grant."""
         self.holder = current_holder()
         self.at_end = ExitStack()
@@ -69,13 +69,15 @@ class Claim:
 
     def begin(self) -> None:
         """Record that the grant is won. Raises `LockLost` if it has ended already, during a pause of this process."""
-        subject = f"<{self.path} held by {self.node.holder!r}, token {self.node.token}>"
+        subject = f"<{self.path} held by {self.node.name!r}, token {self.node.token}>"
         self.validity = ValidityScope(subject, self._client.session.deadline, margin=self._margin)
         self.at_end.enter_context(self._client.session.lifetime.guarding(self.validity, self.node.session_id))
         self.at_end.enter_context(self._client.session.stop.following(self.validity))
         self.at_end.callback(self.validity.release)
         self.at_end.callback(self._note_loss)
-        self.node.add_callback(self.validity.end)
+        self.node.changed.add_callback(
+            lambda event: self.validity.end(f"another client changed its znode: {event.type.name}")
+        )
         self.validity.check()
         forget_blocks([block for block in inherited_blocks(self.lock) if block.ended is not None])
 
@@ -127,7 +129,7 @@ class Claim:
         await self.node.leave(self._delete)
 
     def _note_loss(self) -> None:
-        if self.validity.lost is not None and self.node.disturbance is None and self._client.session.has_extensions:
+        if self.validity.lost is not None and not self.node.changed.has_fired:
             self._delete = self._delete or self._delete_as_lost
 
     async def _delete_as_lost(self, znode: str) -> None:
@@ -143,16 +145,3 @@ class Claim:
         if not claims[self._key]:
             del claims[self._key]
         self.at_end.close()
-
-
-class Contest(Protocol):
-    """The znodes by which clients compete for a grant: a queue, or the permits of a semaphore."""
-
-    def new_contender(self, name: str) -> OwnZnode:
-        """Return the znode of a new holder, which is not created yet."""
-
-    async def wait_for_turn(self, node: OwnZnode, /, *, until: float) -> bool:
-        """Wait until `node` holds the grant. Return False if the server shows no free grant at the time `until`."""
-
-    async def first(self) -> Contender | None:
-        """Return a holder, or None if the grant is free."""

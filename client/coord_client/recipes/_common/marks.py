@@ -1,6 +1,5 @@
 """Names and data that recipes write into their znodes, and by which `coord.admin` recognizes the recipes."""
 
-import re
 from typing import Final
 
 # The first hex digits of a contender's unique name. The name stays valid in all layouts, and keeps 90 random bits.
@@ -10,6 +9,3 @@ JOB_MARK: Final = "0ce9e410"
 
 CLOCK_DATA: Final = b"once_per"
 """Data of the znode `clock` of a periodic job."""
-
-PERMIT_NAME: Final = re.compile(r"[0-9a-f]{32}")
-"""Name of a semaphore's permit."""

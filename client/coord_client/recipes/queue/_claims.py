@@ -11,7 +11,7 @@ from coord_client._operations.transaction import Extension, commit
 from coord_client._runtime.retry import RETRY_PAUSE
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.watches import Watch
-from coord_client.recipes._common.own_znode import loss_mark
+from coord_client.recipes._common.contender import loss_mark
 from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.queue._retries import Verdict
 from coord_protocol.errors import NoAuth, NoNode, SessionExpired

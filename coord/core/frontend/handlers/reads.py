@@ -22,7 +22,7 @@ from coord.core.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings,
 from coord.core.frontend.operations import Operation, ReplySize
 from coord.core.frontend.pages import Page, children_with_data, range_of
 from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
-from coord.core.frontend.request import BODY, Caller, LimitExceeded
+from coord.core.frontend.request import BODY, Caller, LimitExceeded, explained
 from coord.core.frontend.view import TreeView, View
 from coord.core.limits import Limit
 from coord.core.state.acl import ADMIN, OPEN, READ, memory_of, permits, shown_to
@@ -32,7 +32,6 @@ from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import (
-    ChildOrder,
     ChildrenPageRequest,
     ChildrenRange,
     ChildrenRangeRequest,
@@ -44,6 +43,7 @@ from coord_protocol.extensions import (
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
 from coord_protocol.multi import END, encode_error_result, encode_result, iterate_multi_read_request
+from coord_protocol.paths import split
 from coord_protocol.records import ClientInfo
 from coord_protocol.requests import (
     AddWatchMode,
@@ -65,6 +65,7 @@ from coord_protocol.requests import (
     WatcherType,
     WhoAmIResponse,
 )
+from coord_protocol.turns import FirstContenderRequest, FirstContenderResponse, TurnRequest, TurnResponse
 
 _unpack_size = Struct(">I").unpack_from
 
@@ -155,6 +156,8 @@ class ReadHandler:
             OpCode.CHILDREN_PAGE: self._list_page,
             OpCode.CHILDREN_RANGE: self._list_range,
             OpCode.READ_CHILDREN: self._read_children,
+            OpCode.TURN: self._turn,
+            OpCode.FIRST_CONTENDER: self._first_contender,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
             OpCode.GET_EPHEMERALS: self._get_ephemerals,
@@ -297,8 +300,6 @@ class ReadHandler:
 
     def _list_range(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
         request = ChildrenRangeRequest.decode(frame, BODY)
-        if not min(ChildOrder) <= request.order <= max(ChildOrder) or request.limit < 0:
-            return self._error(xid, Code.BAD_ARGUMENTS)
         return self._try_range(caller, xid, request) or self._list_range_later(caller, xid, request)
 
     def _list_range_later(self, caller: Caller, xid: int, request: ChildrenRangeRequest) -> ReplySteps:
@@ -314,7 +315,7 @@ class ReadHandler:
             return self._error(xid, found)
         if found.children and (path not in tree.znodes or found.children is not tree.znodes[path].children):
             result = ChildrenRange([], is_cut=True)  # the index lacks the unmerged children of a CRDT znode
-        elif (children := tree.child_indexes.find(path, found.children or (), ChildOrder(request.order))) is None:
+        elif (children := tree.child_indexes.find(path, found.children or ())) is None:
             return None
         else:
             result = range_of(children, request)
@@ -326,7 +327,7 @@ class ReadHandler:
         while (parent := tree.znodes.get(path)) is not None:
             if not permits(parent.acl, READ, caller.identities):
                 return self._error(xid, Code.NO_AUTH)
-            if (children := tree.child_indexes.find(path, parent.children or (), ChildOrder.NAME)) is not None:
+            if (children := tree.child_indexes.find(path, parent.children or ())) is not None:
                 return self._ok(xid, children_with_data(children, request, tree.znodes, caller))
             yield None
         return self._error(xid, Code.NO_NODE)
@@ -414,6 +415,32 @@ class ReadHandler:
         if znode is None:
             return Code.NO_NODE
         return znode if permits(znode.acl, perms, caller.identities) else Code.NO_AUTH
+
+    # Locks
+
+    def _turn(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request, contenders = TurnRequest.decode(frame, BODY), self._machine.tree.contenders
+        if not self._is_tree:
+            raise explained(caller, "a lock needs one order of all writes, and this subtree has none")
+        if not caller.has_session or (place := contenders.find(caller.session, request.prefix)) is None:
+            return self._error(xid, Code.NO_NODE)
+        znode = self._machine.znodes[place.path]
+        if not all(permits(each.acl, READ, caller.identities) for each in (znode, self._machine.znodes[place.lock])):
+            return self._error(xid, Code.NO_AUTH)
+        is_holder = contenders.is_holder(place)
+        if request.watch:
+            self._watches.add_data(caller.connection, place.path)
+            if not is_holder:
+                contenders.wait(place, caller.connection)
+        return self._ok(xid, TurnResponse(place.number, znode.czxid, znode.version, is_holder))
+
+    def _first_contender(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        path = FirstContenderRequest.decode(frame, BODY).path or "/"
+        found = self._look_up(caller, path, READ)
+        if isinstance(found, Code):
+            return self._error(xid, found)
+        first = self._machine.tree.contenders.first(path)
+        return self._ok(xid, FirstContenderResponse("" if first is None else split(first.path)[1]))
 
     # Watches
 

@@ -1,0 +1,302 @@
+"""The ephemeral znode by which this client holds a lock or waits for it, and the queue of such znodes.
+
+The server decides whose turn it is (`coord_protocol.turns`). The client creates its znode and asks for its turn in one
+round trip. If the client must wait, it gets one event, with its grant. That watch ends with its connection, so the
+client asks again after a reconnect.
+
+The caller may be cancelled before the reply to the create arrives. So the znode's name begins with a unique prefix, by
+which the server finds the znode.
+"""
+
+import uuid
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Final, Literal, NamedTuple
+
+import anyio
+
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.parents import Parent, commit_below
+from coord_client._operations.transaction import Check, Create, Delete, Set
+from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
+from coord_client._session.connection import NO_SESSION
+from coord_client._session.request import ANSWER_OFFSET, Request
+from coord_client._session.watches import Watch, WatchEvent, end_early
+from coord_client.recipes._common.recovery import clean_up
+from coord_protocol.arguments import require_type
+from coord_protocol.errors import ApiError, ClusterReset, NoNode, SessionExpired
+from coord_protocol.paths import join
+from coord_protocol.records import EventType
+from coord_protocol.requests import OpCode
+from coord_protocol.turns import (
+    UNLIMITED,
+    FirstContenderRequest,
+    FirstContenderResponse,
+    TurnRequest,
+    TurnResponse,
+    parse_contender,
+)
+
+Layout = Literal["kazoo", "curator"]
+
+Deletion = Callable[[str], Awaitable[None]]
+"""Function that deletes the znode at a path."""
+
+
+class Kind(NamedTuple):
+    """The form of a contender's name: the library whose names it follows, and the marker before its number."""
+
+    layout: Layout
+    marker: str
+
+    mark: str = ""
+    """First hex digits of the unique part, by which `coord.admin` recognizes the recipe."""
+
+
+EXCLUSIVE: Final[dict[Layout, Kind]] = {"kazoo": Kind("kazoo", "__lock__"), "curator": Kind("curator", "lock-")}
+READER: Final = Kind("kazoo", "__rlock__")
+
+
+class Contender(NamedTuple):
+    """A client in the queue, as other clients see it.
+
+    `name` is the name that the client has given, `znode` is its znode in the queue, and `session_id` is its session.
+    """
+
+    name: str
+    token: int
+    """Fencing token that the contender has, or will have, as the holder. Tokens of one queue only increase."""
+    znode: str
+    session_id: int
+
+    @property
+    def is_reader(self) -> bool:
+        """Whether the contender requests the shared (read) side of a read/write lock."""
+        return (parsed := parse_contender(self.znode)) is not None and parsed[1] == UNLIMITED
+
+
+class OwnContender:
+    """This client's znode in the queue of the lock `lock`. `wait_for_turn` creates it.
+
+    `name` is the znode's data, which other clients see. `unique`: 32 hex digits, random by default.
+    """
+
+    def __init__(self, client: BaseClient, lock: str, kind: Kind, name: str, unique: str = "") -> None:
+        require_type("name", name, str)
+        self.lock = lock
+        self.name = name
+        self.unique = unique or kind.mark + client.session.unique_name()[len(kind.mark) :]
+        start = self.unique if kind.layout == "kazoo" else f"_c_{uuid.UUID(self.unique, version=4)}-"
+        self.prefix = join(lock, start + kind.marker)
+        """Path of the znode without its sequence number."""
+        self.session_id = NO_SESSION
+        """Session in which the create was sent; `NO_SESSION` while the znode is known to be absent."""
+        self.path = ""
+        """Path of the znode; "" until the client knows it."""
+        self.token = 0
+        """Fencing token: the zxid of the znode's creation."""
+        self.version = 0
+        """Version of the znode at the grant."""
+        self.changed = Watch()
+        """Fires when another client changes or deletes the znode. `wait_for_turn` replaces this object."""
+        self._client = client
+        self._full = client.session.chroot.to_server(self.prefix)
+
+    async def wait_for_turn(self, *, until: float = inf) -> bool:
+        """Wait until this znode holds the lock. Return False if the server shows another holder at the time `until`.
+
+        The znode is created again if its session expires, or if another client deletes it. Once a server has answered,
+        the wait continues through outages. Raises `ClusterReset`, and `ExtensionUnavailable` on ZooKeeper's servers.
+        """
+        session, has_waited = self._client.session, False
+        while True:
+            turn = Watch()  # set before the request, because its event may arrive together with the reply
+            session.watches.arm_for_connection(EventType.TURN, self._full, turn)
+            try:
+                is_holder = await self._ask()
+                if is_holder is False:
+                    if anyio.current_time() >= until:
+                        return False
+                    has_waited = True
+                    is_holder = await self._wait(turn, until)
+                if is_holder and not self.changed.has_fired and self.session_id == session.session_id:
+                    return True
+            except ClusterReset:
+                raise
+            except SessionExpired:
+                continue
+            except TEMPORARY:
+                if not has_waited:
+                    raise
+                await anyio.sleep(RETRY_PAUSE)
+            finally:
+                turn.cancel()
+
+    async def _ask(self) -> bool | None:
+        """Create the znode if it is absent, and watch it. Return whether it holds, or None if it was deleted."""
+        session = self._client.session
+        await session.wait_connected()
+        await session.require_extensions(f"{self.lock}: this recipe needs coord's servers")
+        self.changed.cancel()
+        self.changed = Watch()
+        request = self._new_request(self.changed)
+        if self.session_id == NO_SESSION or self.session_id != session.session_id:
+            # The create is sent in exactly this session or not at all: there is no checkpoint before it is queued.
+            self.session_id, self.path = session.session_id, ""
+            create = Create(self.prefix, self.name.encode(), ephemeral=True, sequence=True)
+            try:
+                results, _ = await commit_below(self._client, Parent(self.lock), [create], then=[request])
+            except ApiError:
+                self._forget()
+                raise
+            self.path = str(results[0])
+        return await self._read(request)
+
+    def _new_request(self, watch: Watch | None) -> Request:
+        body = TurnRequest(self._full, watch is not None).encode()
+        return Request(OpCode.TURN, body, self._full, is_repeatable=True, watch=watch)
+
+    async def _read(self, request: Request) -> bool | None:
+        try:
+            answer = TurnResponse.decode((await self._client.session.call(request)).frame, ANSWER_OFFSET)
+        except NoNode:
+            self._forget()
+            return None
+        self.path, self.token, self.version = answer.path(self.prefix), answer.czxid, answer.version
+        return answer.is_holder
+
+    async def _wait(self, turn: Watch, until: float) -> bool:
+        """Return True at the grant. Return False at `until`, at the connection's end, or at a change of the znode."""
+
+        def stop_waiting(event: WatchEvent) -> None:
+            end_early(turn, event.zxid)
+
+        self.changed.add_callback(stop_waiting)
+        with anyio.CancelScope(deadline=until):
+            return (await turn.wait()).type is EventType.TURN
+        return False
+
+    async def leave(self, delete: Deletion | None = None) -> None:
+        """Delete the znode: now if possible, otherwise in the background as soon as possible. Never raises.
+
+        `delete` replaces the plain deletion.
+        """
+        self.changed.cancel()
+        if self.session_id != NO_SESSION:
+            await clean_up(self._client, partial(self.try_leave, delete))
+
+    async def try_leave(self, delete: Deletion | None = None) -> None:
+        """Make one attempt to delete the znode, if it exists. Raises the error of any request that fails."""
+        self.changed.cancel()
+        if not self.path and self._may_exist:
+            await self._read(self._new_request(None))
+        if self._may_exist:
+            with suppress(NoNode):
+                await (delete or self._client.delete)(self.path)
+        self._forget()
+
+    @property
+    def _may_exist(self) -> bool:
+        return self.session_id != NO_SESSION and self.session_id == self._client.session_id
+
+    def _forget(self) -> None:
+        self.session_id, self.path = NO_SESSION, ""
+
+
+def loss_mark(znode: str) -> Set:
+    """Return the operation that precedes the deletion of a holder's own znode, if the holder has lost its grant.
+
+    Without this write in the same transaction, the history could not tell the loss from a release.
+    """
+    return Set(znode, b"")
+
+
+async def leave_to(client: BaseClient, lock: str, ours: str, *, successor: str) -> None:
+    """Delete our znode `ours` so that the contender with the znode `successor` becomes the first.
+
+    One transaction deletes our znode and all znodes between ours and the successor's. The skipped contenders join the
+    queue again when they notice the deletion; none of them has held the lock. Contenders behind the successor keep
+    their places. If the successor has left the queue, or the transaction is refused, only our znode is deleted.
+    """
+    while True:
+        znodes = await _read_queue(client, lock)
+        if ours not in znodes:
+            return
+        behind = znodes[znodes.index(ours) + 1 :]
+        if successor not in behind:
+            break
+        # From the last to the first, so that kazoo learns of its own deletion before the deletions ahead.
+        deletes = [Delete(znode) for znode in reversed(behind[: behind.index(successor)])]
+        try:
+            await client.transaction(*deletes, Delete(ours), Check(successor))
+            return
+        except NoNode as error:
+            if error.op_index == len(deletes):
+                return
+            # Otherwise another contender has left in the meantime: read the queue again.
+        except ApiError:
+            break
+    await client.delete(ours)
+
+
+async def first_contender(client: BaseClient, lock: str) -> Contender | None:
+    """Return the oldest holder of a lock, or None if the lock is free."""
+    session, full = client.session, client.session.chroot.to_server(lock)
+    await session.require_extensions(f"{lock}: this recipe needs coord's servers")
+    while True:
+        request = Request(OpCode.FIRST_CONTENDER, FirstContenderRequest(full).encode(), full, is_repeatable=True)
+        try:
+            name = FirstContenderResponse.decode((await session.call(request)).frame, ANSWER_OFFSET).name
+        except NoNode:
+            return None
+        if not name:
+            return None
+        for contender in await _read_contenders(client, [join(lock, name)]):
+            return contender
+
+
+async def holders_of(client: BaseClient, lock: str) -> list[Contender]:
+    """Return the holders of a lock, the oldest first."""
+    while (first := await first_contender(client, lock)) is not None:
+        if _permits_of(first.znode) == 1:  # the queue may be long, and is not read
+            return [first]
+        queue = await _read_queue(client, lock)
+        count = 0
+        while count < len(queue) and count < _permits_of(queue[count]) == _permits_of(queue[0]):
+            count += 1
+        if holders := await _read_contenders(client, queue[:count]):
+            return holders
+    return []
+
+
+async def contenders_of(client: BaseClient, lock: str) -> list[Contender]:
+    """Return the holders of a lock, and then the waiting clients in the order of the queue."""
+    return await _read_contenders(client, await _read_queue(client, lock))
+
+
+def _permits_of(znode: str) -> int:
+    parsed = parse_contender(znode)
+    assert parsed is not None, "the queue has only contenders"
+    return parsed[1]
+
+
+async def _read_queue(client: BaseClient, lock: str) -> list[str]:
+    """Return the znodes of all contenders, in the order of the queue."""
+    try:
+        names = await client.get_children(lock)
+    except NoNode:
+        return []
+    numbered = sorted((parsed[0], name) for name in names if (parsed := parse_contender(name)) is not None)
+    return [join(lock, name) for _, name in numbered]
+
+
+async def _read_contenders(client: BaseClient, znodes: list[str]) -> list[Contender]:
+    """Read the contenders with these znodes. Deleted znodes are skipped."""
+    found = []
+    for znode in znodes:
+        with suppress(NoNode):
+            data, stat = await client.get(znode)
+            found.append(Contender(data.decode(errors="replace"), stat.czxid, znode, stat.ephemeral_owner))
+    return found

@@ -1,0 +1,95 @@
+"""The contenders for a lock, and the rule by which a server tells whose turn it is.
+
+A *contender* is a child of the lock's znode whose name ends with a marker and a sequence number. The numbers give the
+order of the lock's *queue*. The marker gives the contender's number of *permits*:
+
+    marker                   permits     used by
+    __lock__                 1           kazoo's locks, writers and elections
+    lock-                    1           Curator's mutex and `LeaderSelector`, and Go's `zk.Lock`
+    __WRIT__                 1           Curator's writers
+    __rlock__                unlimited   kazoo's readers
+    __READ__                 unlimited   Curator's readers
+    -permits=<n>__lock__     n           coord's semaphores. kazoo's locks wait for these contenders too
+
+**A contender holds the lock if all contenders before it have its number of permits, and are fewer than that number.**
+
+New contenders join the end of the queue. So a holder stays a holder until its znode is deleted, and a server that lags
+behind cannot name a holder too early. The data of the lock's znode has no meaning.
+"""
+
+import re
+from typing import Final
+
+from coord_protocol.jute import Record, boolean, int32, int64, pathname, ustring
+
+MAX_PERMITS: Final = 999_999_999
+
+UNLIMITED: Final = MAX_PERMITS + 1
+"""Number of permits of a reader."""
+
+MARKER_END: Final = slice(-11, -10)
+"""Place of a character that is one of `MARKER_ENDS` in the path of each contender. This test is cheaper than a call."""
+
+MARKER_ENDS: Final = "_-"
+
+_LONGEST_ENDING: Final = 37  # characters of the longest marker, and of a number with a sign
+
+_find_ending = re.compile(
+    r"(?:(__rlock__|__READ__)|-permits=([1-9][0-9]{0,8})__lock__|__lock__|__WRIT__|(?<![a-z])lock-)"
+    r"([0-9]{10}|-[0-9]{9,10})\Z"
+).search
+
+
+def parse_contender(path: str) -> tuple[int, int] | None:
+    """Return the sequence number and the permits in a contender's path or name; None for other znodes.
+
+    A znode from ZooKeeper can have a negative number. It comes first, because kazoo and Curator let it take the lock.
+
+    >>> parse_contender("/a/x__lock__0000000007"), parse_contender("x-permits=3__lock__0000000008")
+    ((7, 1), (8, 3))
+    >>> parse_contender("x-lock--2147483648"), parse_contender("block-0000000007")
+    ((-2147483648, 1), None)
+    """
+    if (found := _find_ending(path, len(path) - _LONGEST_ENDING)) is None:
+        return None
+    return int(found[3]), UNLIMITED if found[1] else int(found[2] or 1)
+
+
+class TurnRequest(Record):
+    """Find the session's contender whose path is `prefix` and a number, and ask whether it holds its lock.
+
+    The client sends this request directly behind the create, before it knows the number. The errors are NoNode, and
+    NoAuth unless the client may read both the lock's znode and the contender.
+
+    With `watch`, the request sets a data watch on the contender. If the contender waits, the request also sets a
+    one-shot watch of the type `TURN` on `prefix`. That watch fires when the contender becomes a holder, and ends with
+    its connection.
+    """
+
+    prefix: pathname
+    watch: boolean
+
+
+class TurnResponse(Record):
+    """The contender's sequence `number`, its `czxid` and `version`, and whether it `is_holder`."""
+
+    number: int64
+    czxid: int64
+    version: int32
+    is_holder: boolean
+
+    def path(self, prefix: str) -> str:
+        """Return the contender's path."""
+        return f"{prefix}{self.number:010}"
+
+
+class FirstContenderRequest(Record):
+    """Find the first contender of the lock at `path`. The work does not depend on the length of the queue."""
+
+    path: pathname
+
+
+class FirstContenderResponse(Record):
+    """The `name` of the first contender; "" if the lock is free."""
+
+    name: ustring

@@ -1,0 +1,109 @@
+"""The queues of all locks, and the clients of this member that wait for their turn (`coord_protocol.turns`).
+
+The queues are derived from the tree, so the log needs no command for locks. Each operation takes logarithmic time,
+however many contenders, permits or other children a lock has.
+
+A waiting client gets its grant at the end of an entry batch. So a contender that is deleted together with its
+predecessor gets no grant, also if the machine pauses between the two deletions.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from sortedcontainers import SortedDict, SortedList
+
+from coord_protocol.paths import SEQUENCE_DIGITS, parent_of
+from coord_protocol.turns import parse_contender
+
+
+class Place(NamedTuple):
+    """A contender. Places sort by their lock, and then in the order of its queue."""
+
+    lock: str
+    number: int
+    path: str
+    permits: int
+    owner: int
+
+    @property
+    def prefix(self) -> str:
+        """The path without the sequence number."""
+        return self.path[:-SEQUENCE_DIGITS]
+
+
+class Contenders:
+    """The contenders of all locks. The locks share the sorted lists, because most locks have only one contender."""
+
+    def __init__(self) -> None:
+        self._queues: SortedList[Place] = SortedList()
+        self._by_permits: SortedList[tuple[int, Place]] = SortedList()
+        self._by_owner: SortedList[tuple[int, str]] = SortedList()
+        self._waiting: SortedDict[Place, int] = SortedDict()
+        """Connection of each contender that waits at this member. The connection may be closed. Not replicated."""
+        self.removed: list[Place] = []
+        """Contenders that were removed since `take_grants`, if any client waits. A failed multi has restored some."""
+
+    def add(self, path: str, owner: int) -> None:
+        """Add a znode that was created, restored or loaded, if it is a contender."""
+        if (place := _place_of(path, owner)) is not None:
+            self._queues.add(place)
+            self._by_permits.add((place.permits, place))
+            self._by_owner.add((owner, path))
+
+    def remove(self, path: str, owner: int) -> None:
+        """Remove a deleted znode, if it is a contender."""
+        if (place := _place_of(path, owner)) is not None:
+            self._queues.discard(place)
+            self._by_permits.discard((place.permits, place))
+            self._by_owner.discard((owner, path))
+            if self._waiting:
+                self.removed.append(place)
+
+    def find(self, owner: int, prefix: str) -> Place | None:
+        """Return the contender of the session `owner` whose path is `prefix` and a sequence number, or None."""
+        _, path = next(self._by_owner.irange((owner, prefix + "0"), (owner, prefix + ":")), (owner, ""))
+        return _place_of(path, owner) if path[:-SEQUENCE_DIGITS] == prefix else None
+
+    def first(self, lock: str) -> Place | None:
+        """Return the first contender of a lock, or None."""
+        return _first_of(lock, self._queues.irange((lock,)))
+
+    def is_holder(self, place: Place) -> bool:
+        """Return whether all contenders before `place` have its number of permits, and are fewer than that number."""
+        queues, equals, start = self._queues, self._by_permits, (place.lock,)
+        ahead = queues.bisect_left(place) - queues.bisect_left(start)
+        if not 0 < ahead < place.permits:
+            return ahead == 0
+        return ahead == equals.bisect_left((place.permits, place)) - equals.bisect_left((place.permits, start))
+
+    def wait(self, place: Place, connection: int) -> None:
+        """Record that a connection waits for the turn of a contender."""
+        self._waiting[place] = connection
+
+    def take_grants(self) -> Iterator[tuple[Place, int] | None]:
+        """Yield each waiting contender that has become a holder, with its connection. Yield None after other work.
+
+        The tree must not change before the iterator ends.
+        """
+        removed, self.removed = self.removed, []
+        locks: dict[str, None] = {}
+        for place in removed:
+            if place not in self._queues:
+                self._waiting.pop(place, None)
+                locks[place.lock] = None
+            yield None
+        for lock in locks:
+            # The holders are the beginning of the queue, so the search ends at the first contender that still waits.
+            while (first := _first_of(lock, self._waiting.irange((lock,)))) is not None and self.is_holder(first):
+                yield first, self._waiting.pop(first)
+            yield None
+
+
+def _place_of(path: str, owner: int) -> Place | None:
+    parsed = parse_contender(path)
+    return None if parsed is None else Place(parent_of(path), parsed[0], path, parsed[1], owner)
+
+
+def _first_of(lock: str, places: Iterator[Place]) -> Place | None:
+    place = next(places, None)
+    return place if place is not None and place.lock == lock else None

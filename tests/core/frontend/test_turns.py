@@ -1,0 +1,194 @@
+"""The server says whose turn it is: the rule, the one event of a waiting client, and the limits of the request."""
+
+from random import Random
+from typing import Final
+
+import pytest
+
+from coord.core.state import machine
+from coord.core.state.acl import OPEN
+from coord.core.state.snapshots import Loader, freeze
+from coord_protocol.errors import Code
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import ACL, EventType, WatcherEvent
+from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetACLRequest
+from coord_protocol.turns import (
+    UNLIMITED,
+    FirstContenderRequest,
+    FirstContenderResponse,
+    TurnRequest,
+    TurnResponse,
+)
+from tests.core.backends.chain import world as chain
+from tests.core.users import connected, create
+from tests.core.world import Client, World
+
+LOCK: Final = "/lock"
+PERMITS: Final = {
+    **dict.fromkeys(("__lock__", "lock-", "__WRIT__"), 1),
+    **dict.fromkeys(("__rlock__", "__READ__"), UNLIMITED),
+    **{f"-permits={permits}__lock__": permits for permits in (2, 3)},
+}
+FAILS: Final = OpCode.DELETE, DeleteRequest("/missing", -1)
+
+
+def join(client: Client, name: str, lock: str = LOCK) -> tuple[str, bool]:
+    """Create a contender whose name is `name` and a number. Return its path, and whether it holds."""
+    prefix = f"{lock}/{name}"
+    client.request(OpCode.CREATE, CreateRequest(prefix, b"", OPEN, CreateMode.EPHEMERAL_SEQUENTIAL))
+    client.request(OpCode.TURN, TurnRequest(prefix, watch=True))
+    client.world.settle()
+    (_, _, created, _), (_, _, code, body) = client.take(), client.take()
+    assert created == code == Code.OK
+    answer = TurnResponse.decode(body)
+    return answer.path(prefix), answer.is_holder
+
+
+def grants(client: Client) -> list[str]:
+    """Take the client's events, and return the prefixes of the contenders that have got their turn."""
+    client.world.settle()
+    frames = [client.take() for _ in client.frames[:]]
+    events = [WatcherEvent.decode(body) for xid, _, _, body in frames if xid == -1]
+    return [event.path for event in events if event.type == EventType.TURN]
+
+
+def deleting(*paths: str) -> list[tuple[OpCode, DeleteRequest]]:
+    return [(OpCode.DELETE, DeleteRequest(path, -1)) for path in paths]
+
+
+def start(count: int) -> list[Client]:
+    world = World()
+    clients = [connected(world) for _ in range(count)]
+    create(clients[0], LOCK)
+    return clients
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_each_contender_learns_once_that_it_holds_by_the_rule(seed: int) -> None:
+    (client, other), random = start(2), Random(seed)
+    queue: dict[str, int] = {}
+    told: set[str] = set()
+    for step in range(200):
+        if len(queue) < random.randrange(9):
+            marker = random.choice([*PERMITS, *["__rlock__", "-permits=3__lock__"] * 3])
+            path, is_holder = join(client, f"{step}-{marker}")
+            queue[path] = PERMITS[marker]
+            told |= {path[:-10]} if is_holder else set()
+        else:
+            leaving, fails = random.sample(list(queue), min(len(queue), random.choice((1, 2)))), random.random() < 0.3
+            other.ask(OpCode.MULTI, encode_multi_request([*deleting(*leaving), *[FAILS] * fails]))
+            for path in () if fails else leaving:
+                del queue[path]
+                told.discard(path[:-10])
+        new = grants(client)
+        assert told.isdisjoint(new)
+        told.update(new)
+
+        permits = list(queue.values())
+        holders = [
+            path
+            for ahead, path in enumerate(queue)
+            if ahead < permits[ahead] and {*permits[: ahead + 1]} == {permits[0]}
+        ]
+        assert told == {path[:-10] for path in holders}
+        first = other.call(OpCode.FIRST_CONTENDER, FirstContenderRequest(LOCK), FirstContenderResponse).name
+        assert first == next(iter(queue), "").removeprefix(f"{LOCK}/")
+
+
+def test_contenders_of_an_ended_session_get_no_turn_across_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine, "STEP", 1)
+    leaving, waiting = start(2)
+    for name in "abc":
+        join(leaving, f"{name}__lock__")
+    for name in "de":
+        join(waiting, f"{name}__rlock__")
+    join(waiting, "f__lock__")
+
+    leaving.request(OpCode.CLOSE_SESSION)
+
+    assert grants(leaving) == []
+    assert grants(waiting) == [f"{LOCK}/d__rlock__", f"{LOCK}/e__rlock__"]
+
+
+def test_machine_pauses_while_it_wakes_many_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine, "STEP", 10)
+    writer, reader = start(2)
+    path, _ = join(writer, "w__lock__")
+    for number in range(100):
+        join(reader, f"{number}__rlock__")
+    state = writer.world.leader.machine
+    state.tree.contenders.remove(path, state.znodes[path].owner)
+
+    assert sum(1 for _ in state._grant_turns(state.applied_index)) >= 10
+    assert not state.tree.contenders._waiting
+
+
+def test_server_forgets_waiting_contenders_that_leave() -> None:
+    holder, waiting = start(2)
+    join(holder, "a__lock__")
+    join(waiting, "b__lock__")
+    path, _ = join(waiting, "c__lock__")
+    index = holder.world.leader.machine.tree.contenders
+
+    holder.ask(*deleting(path)[0])
+    assert len(index._waiting) == 1
+    waiting.request(OpCode.CLOSE_SESSION)
+    holder.world.settle()
+
+    assert (len(index._waiting), len(index._queues), len(index._by_owner), index.removed) == (0, 1, 1, [])
+
+
+def test_snapshot_has_the_queues() -> None:
+    (client,) = start(1)
+    for name in "a__rlock__", "b__READ__", "c-lock-":
+        join(client, name)
+    state = client.world.leader.machine
+    frozen, loader = freeze(state), Loader()
+    while (piece := frozen.next_piece(2, 1000)) is not None:
+        loader.add(piece)
+
+    loaded = loader.finish().tree.contenders
+
+    assert list(loaded._queues) == list(state.tree.contenders._queues)
+    assert [loaded.is_holder(place) for place in loaded._queues] == [True, True, False]
+
+
+def test_request_finds_only_a_contender_of_its_own_session() -> None:
+    owner, other = start(2)
+    join(owner, "a__lock__")
+    create(owner, f"{LOCK}/plain-", mode=CreateMode.EPHEMERAL_SEQUENTIAL)
+
+    assert other.ask(OpCode.TURN, TurnRequest(f"{LOCK}/a__lock__", watch=True))[0] == Code.NO_NODE
+    for prefix in f"{LOCK}/a", f"{LOCK}/a__lock__0", f"{LOCK}/plain-", "":
+        assert owner.ask(OpCode.TURN, TurnRequest(prefix, watch=True))[0] == Code.NO_NODE
+
+
+@pytest.mark.parametrize("closes_lock", [True, False])
+def test_request_needs_the_permission_to_read_the_lock_and_the_contender(*, closes_lock: bool) -> None:
+    (client,) = start(1)
+    path, _ = join(client, "a__lock__")
+
+    client.ask(OpCode.SET_ACL, SetACLRequest(LOCK if closes_lock else path, (ACL(31, "ip", "10.9.9.9"),), -1))
+
+    assert client.ask(OpCode.TURN, TurnRequest(path[:-10], watch=True))[0] == Code.NO_AUTH
+    assert client.ask(OpCode.FIRST_CONTENDER, FirstContenderRequest(LOCK))[0] == Code.NO_AUTH * closes_lock
+
+
+def test_grant_and_reply_wait_for_the_tail_of_a_chain() -> None:
+    world, (head, middle, tail) = chain.start()
+    for client, name in (head, "a__lock__"), (middle, "b__lock__"):
+        chain.create(client, f"/c/{name}", mode=CreateMode.EPHEMERAL_SEQUENTIAL)
+    first = head.call(OpCode.FIRST_CONTENDER, FirstContenderRequest("/c"), FirstContenderResponse).name
+    assert not middle.call(OpCode.TURN, TurnRequest("/c/b__lock__", watch=True), TurnResponse).is_holder
+    chain.lose(world, lambda sender, receiver, message: receiver == tail.member)
+
+    head.request(*deleting(f"/c/{first}")[0])
+    world.pass_time(0.2)
+    assert f"/c/{first}" not in world.replicas[middle.member].machine.znodes
+    middle.request(OpCode.TURN, TurnRequest("/c/b__lock__", watch=False))
+    world.settle()
+    assert not middle.frames
+    chain.heal(world)
+    world.pass_time(0.5)
+
+    assert grants(middle) == ["/c/b__lock__"]
