@@ -45,8 +45,8 @@ V = TypeVar("V")
 class Client(BaseClient):
     """All operations of one session. `connect` creates a client, which is unusable after the end of that scope.
 
-    `lease`, `leases` and `crdt` are coord's extensions. Their calls raise `ExtensionUnavailable` if the server is a
-    ZooKeeper.
+    Leases, CRDTs and all recipes except `config` need coord's servers. They raise `ExtensionUnavailable` if the server
+    is a ZooKeeper.
     """
 
     def __init__(self, *, session: Session, default_acl: tuple[ACL, ...]) -> None:

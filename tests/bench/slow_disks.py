@@ -22,6 +22,7 @@ from tests.bench.recorded.report import Figure, Report, Row
 SYNCS: Final = (1.2, 2.0, 4.0)  # seconds
 SECONDS: Final = 30.0
 HOLDERS: Final = 6
+MARGIN: Final = 0.5  # seconds before its session's deadline at which a lock with default settings is lost
 DELAY_FILE: Final = "delay"
 
 
@@ -91,15 +92,14 @@ async def _use(servers: str, delay_file: Path, sync: float, seconds: float) -> O
     writes = 0
 
     async def hold(number: int, task_status: trio.TaskStatus[None]) -> None:
+        """Keep a session for as long as it would keep a lock. `client.lock` itself does not work on ZooKeeper."""
         async with connect(servers) as client:
-            with suppress(CoordError):
-                async with client.lock(f"/lock-{number}"):
-                    holders.add(number)
-                    task_status.started()
-                    try:
-                        await trio.sleep_forever()
-                    finally:
-                        holders.discard(number)
+            session, first = client.session, client.session_id
+            holders.add(number)
+            task_status.started()
+            while session.session_id == first and trio.current_time() < session.deadline - MARGIN:
+                await trio.sleep_until(session.deadline - MARGIN)
+            holders.discard(number)
 
     async def write(task_status: trio.TaskStatus[None]) -> None:
         nonlocal writes

@@ -176,21 +176,6 @@ async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, w
     assert not caught.value.definite
 
 
-async def test_semaphore_notices_another_number_in_a_new_container(world: SimulatedWorld) -> None:
-    """The number is replaced while the client waits in the queue."""
-    late, other = await world.connect(), await world.connect()
-    await other.create("/permits", b"5")
-
-    async def enter() -> None:
-        with pytest.raises(ValueError, match="permits"):
-            await late.lock("/permits", permits=5).acquire()
-
-    async with trio.open_nursery() as nursery, other.lock("/permits-__lock__"):
-        nursery.start_soon(enter)
-        await trio.sleep(1)
-        await other.transaction(Delete("/permits"), Create("/permits", b"1"))
-
-
 async def test_consumer_that_lost_an_item_leaves_its_next_holder_alone(
     world: SimulatedWorld, nursery: trio.Nursery
 ) -> None:

@@ -18,6 +18,7 @@ caches: encoded replies (`Znode.body`), decoded and shared ACLs (`acl`), the low
     system             rules for /zookeeper and the znodes below it
     configuration      the data of /zookeeper/config
     policies           the index of the policies of subtrees
+    contenders         the queues of the locks, and the clients that wait for their turn
     quotas             limits for the znodes and bytes in a subtree
     sizes              the number of znodes and bytes below each znode
     alerts             warnings for the operator about limits

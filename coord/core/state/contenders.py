@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from sortedcontainers import SortedDict, SortedList
 
-from coord_protocol.paths import SEQUENCE_DIGITS, parent_of
+from coord_protocol.paths import MAX_SEQUENCE, SEQUENCE_DIGITS, parent_of
 from coord_protocol.turns import parse_contender
 
 
@@ -66,11 +66,11 @@ class Contenders:
 
     def first(self, lock: str) -> Place | None:
         """Return the first contender of a lock, or None."""
-        return _first_of(lock, self._queues.irange((lock,)))
+        return _first_of(lock, self._queues.irange(_start_of(lock)))
 
     def is_holder(self, place: Place) -> bool:
         """Return whether all contenders before `place` have its number of permits, and are fewer than that number."""
-        queues, equals, start = self._queues, self._by_permits, (place.lock,)
+        queues, equals, start = self._queues, self._by_permits, _start_of(place.lock)
         ahead = queues.bisect_left(place) - queues.bisect_left(start)
         if not 0 < ahead < place.permits:
             return ahead == 0
@@ -94,7 +94,9 @@ class Contenders:
             yield None
         for lock in locks:
             # The holders are the beginning of the queue, so the search ends at the first contender that still waits.
-            while (first := _first_of(lock, self._waiting.irange((lock,)))) is not None and self.is_holder(first):
+            while (first := _first_of(lock, self._waiting.irange(_start_of(lock)))) is not None and self.is_holder(
+                first
+            ):
                 yield first, self._waiting.pop(first)
             yield None
 
@@ -102,6 +104,11 @@ class Contenders:
 def _place_of(path: str, owner: int) -> Place | None:
     parsed = parse_contender(path)
     return None if parsed is None else Place(parent_of(path), parsed[0], path, parsed[1], owner)
+
+
+def _start_of(lock: str) -> Place:
+    """Return a place before all contenders of a lock."""
+    return Place(lock, -MAX_SEQUENCE, "", 0, 0)
 
 
 def _first_of(lock: str, places: Iterator[Place]) -> Place | None:

@@ -180,6 +180,21 @@ async def test_semaphore_has_several_holders_and_its_queue_has_none() -> None:
 
 
 @on_both_backends
+async def test_permit_begins_when_the_rule_for_turns_allows_it() -> None:
+    async with scene() as at:
+        a, b, c, d = (client.lock(PATH, permits=n) for client, n in zip(at.clients.values(), (2, 2, 2, 3), strict=True))
+        await at.queue(a, b, c, d)
+        await at.release(b)
+        await at.release(c)
+        assert ends(await at.holders()) == [("a", None), ("b", RELEASED), ("c", RELEASED)]
+        await at.release(a)
+
+        first, second, third, fourth = await at.holders()
+
+        assert (third.since, fourth.since) == (second.until, first.until)
+
+
+@on_both_backends
 async def test_order_continues_beyond_the_overflow_of_sequence_numbers() -> None:
     async with scene() as at:
         client = at.clients["a"]

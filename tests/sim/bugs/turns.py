@@ -16,7 +16,7 @@ TOO_MANY = "never too many believers of one lock"
 
 
 def _ahead_of(index: Contenders, place: Place) -> list[Place]:
-    return list(index._queues.irange((place.lock,), place, inclusive=(True, False)))
+    return [each for each in index._queues if each.lock == place.lock and each < place]
 
 
 @bug(scenarios.SHARED_LOCK, TOO_MANY)
