@@ -39,12 +39,14 @@ A *grant* is something that a client holds until it releases or loses it: a lock
 All errors can be imported from this package. `coord_protocol.errors` shows their hierarchy.
 """
 
+from coord_client._checks import Check
 from coord_client._client import Client
 from coord_client._connecting import connect
+from coord_client._grants.grant import Grant
 from coord_client._operations.changes import ChangeSet, ChangeStream, ZnodeEvent
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.leases import Lease, Leases
-from coord_client._operations.transaction import Check, Create, Delete, Op, Set
+from coord_client._operations.transaction import Create, Delete, Op, Set
 from coord_client._runtime.streams import Stream
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Watch, WatchEvent
@@ -76,7 +78,6 @@ from coord_protocol.errors import (
     ExtensionUnavailable,
     HistoryCompacted,
     InvalidRecord,
-    LeaseLost,
     LockLost,
     NoAuth,
     NoCandidate,
@@ -136,6 +137,7 @@ __all__ = [
     "Election",
     "EventType",
     "ExtensionUnavailable",
+    "Grant",
     "Held",
     "HistoryCompacted",
     "InvalidRecord",
@@ -144,7 +146,6 @@ __all__ = [
     "Lease",
     "LeaseInfo",
     "LeaseKey",
-    "LeaseLost",
     "Leases",
     "Lock",
     "LockLost",

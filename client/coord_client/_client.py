@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from coord_client._grants.grant import JOB_GRACE_PERIOD
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.leases import DEFAULT_TTL, Lease, LeaseKeeper, Leases
 from coord_client._runtime.misuse import made_by
@@ -58,16 +59,16 @@ class Client(BaseClient):
         """Counters, registers and sets that work without a quorum: `await client.crdt.counter("/visits").add(1)`."""
 
     def lease(
-        self, ttl: float = DEFAULT_TTL, *, name: str | None = None, meta: bytes = b""
+        self, ttl: float = DEFAULT_TTL, *, name: str | None = None, meta: bytes = b"", grace_period: float = 0.0
     ) -> AbstractAsyncContextManager[Lease]:
         """Grant a lease: `async with client.lease(ttl=10, name="nightly") as lease: …`; see
         `coord_client._operations.leases`.
 
         `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
         list of leases. Raises `NoAuth` unless the client may create children of the root, a child of the root, or the
-        root of a subtree with a quota.
+        root of a subtree with a quota. `lock` explains `grace_period`.
         """
-        return self._lease_keeper.grant(ttl, self.name if name is None else name, meta)
+        return self._lease_keeper.grant(ttl, self.name if name is None else name, meta, grace_period)
 
     def lock(
         self,
@@ -78,6 +79,7 @@ class Client(BaseClient):
         name: str | None = None,
         timeout: float | None = None,
         margin: float = 0.0,
+        grace_period: float = 0.0,
         layout: LockLayout = "kazoo",
     ) -> Lock:
         """Return a lock: `async with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
@@ -90,6 +92,8 @@ class Client(BaseClient):
           limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
+        - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
+          `Grant.should_stop` needs this time to end by itself.
         - `layout`: the names of the znodes; see below.
 
         coord's clients exclude each other in all layouts. The layout decides which other library can use the same path:
@@ -108,6 +112,7 @@ class Client(BaseClient):
             name=name,
             timeout=timeout,
             margin=margin,
+            grace_period=grace_period,
             layout=layout,
         )
 
@@ -118,17 +123,28 @@ class Client(BaseClient):
         name: str | None = None,
         timeout: float | None = None,
         margin: float = 0.0,
+        grace_period: float = 0.0,
         layout: Layout = "kazoo",
     ) -> Election:
         """Return an election: `async with client.election(path) as …`; see `coord_client.recipes.election`.
 
-        `path` is the election's znode. `lock` explains `name`, `timeout` and `margin`. With the `layout` "kazoo",
-        kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can take part.
+        `path` is the election's znode. `lock` explains `name`, `timeout`, `margin` and `grace_period`.
+
+        With the `layout` "kazoo", kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can
+        take part.
         """
-        return Election(client=self, path=path, name=name, timeout=timeout, margin=margin, layout=layout)
+        return Election(
+            client=self, path=path, name=name, timeout=timeout, margin=margin, grace_period=grace_period, layout=layout
+        )
 
     def once_per(
-        self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None
+        self,
+        path: str,
+        interval: float,
+        *,
+        wait: bool = False,
+        timeout: float | None = None,
+        grace_period: float = JOB_GRACE_PERIOD,
     ) -> AbstractAsyncContextManager[Held | None]:
         """Run a job on one worker per `interval` seconds: `async with client.once_per(path, 60) as run: if run: …`.
 
@@ -137,11 +153,15 @@ class Client(BaseClient):
 
         With `wait`, raises `WaitTimeout` if this worker gets no period in `timeout` seconds. Raises `OperationTimeout`
         if no server answers by then; a period is skipped if this worker was just claiming it.
+
+        `grace_period`: seconds that a running job gets to finish in a planned stop.
         """
-        return once_per(self, path, interval, wait=wait, timeout=timeout)
+        return once_per(self, path, interval, wait=wait, timeout=timeout, grace_period=grace_period)
 
     @overload
-    def queue(self, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...) -> Queue[bytes]: ...
+    def queue(
+        self, path: str, *, max_attempts: int | None = ..., retry_delay: float = ..., grace_period: float = ...
+    ) -> Queue[bytes]: ...
     @overload
     def queue(
         self,
@@ -151,6 +171,7 @@ class Client(BaseClient):
         converter: Converter | None = ...,
         max_attempts: int | None = ...,
         retry_delay: float = ...,
+        grace_period: float = ...,
     ) -> Queue[V]: ...
     @overload
     def queue(
@@ -161,6 +182,7 @@ class Client(BaseClient):
         converter: Converter | None = ...,
         max_attempts: int | None = ...,
         retry_delay: float = ...,
+        grace_period: float = ...,
     ) -> Queue[Any]: ...
     def queue(
         self,
@@ -170,31 +192,41 @@ class Client(BaseClient):
         converter: Converter | None = None,
         max_attempts: int | None = DEFAULT_MAX_ATTEMPTS,
         retry_delay: float = 1.0,
+        grace_period: float = JOB_GRACE_PERIOD,
     ) -> Queue[Any]:
         """Return a queue of jobs: `await client.queue(path, Job).put(job)`; see `coord_client.recipes.queue`.
 
         `path` is the queue's znode. `kind` is the type of the items' values. `replicated` explains `kind` and
         `converter`.
 
-        Two arguments apply to the items that this object takes:
+        Three arguments apply to the items that this object takes:
 
         - `max_attempts`: number of attempts after which an item moves to `Queue.dead_letters`; None: no limit.
         - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
           are 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow alike, up to 30 times.
+        - `grace_period`: seconds that a running job gets to finish in a planned stop. Then the job is cancelled, and
+          its item returns to the queue.
         """
         codec = codec_for(path, kind, converter)
-        return Queue(client=self, path=path, codec=codec, max_attempts=max_attempts, retry_delay=retry_delay)
+        return Queue(
+            client=self,
+            path=path,
+            codec=codec,
+            max_attempts=max_attempts,
+            retry_delay=retry_delay,
+            grace_period=grace_period,
+        )
 
     def partitions(
-        self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0
+        self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0, grace_period: float = 0.0
     ) -> Partitioner[Id]:
         """Return a worker that shares partitions: `await client.partitions(path, range(64)).run(work)`; see
         `coord_client.recipes.partitioner`.
 
         All workers pass the same `path`, where the recipe keeps its znodes. `ids` are the partitions that this worker
-        can own: numbers, or names that are valid for znodes. `lock` explains `name` and `margin`.
+        can own: numbers, or names that are valid for znodes. `lock` explains `name`, `margin` and `grace_period`.
         """
-        return Partitioner(client=self, path=path, ids=ids, name=name, margin=margin)
+        return Partitioner(client=self, path=path, ids=ids, name=name, margin=margin, grace_period=grace_period)
 
     @overload
     def counter(self, path: str, *, default: int = ..., ttl: float | None = ...) -> Counter[int]: ...

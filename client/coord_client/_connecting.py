@@ -7,7 +7,6 @@ import warnings
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from math import inf
 from pathlib import Path
 from random import Random, SystemRandom
 from ssl import SSLContext
@@ -22,7 +21,7 @@ from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
 from coord_client._session.dialing import Dial, dial_tcp
 from coord_client._session.host_provider import HostProvider
-from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_GRACE_PERIOD, DEFAULT_SESSION_TIMEOUT, SessionOptions
+from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
 from coord_client._session.placement import Placement
 from coord_client._session.sasl import check_login, credentials_of
 from coord_client._session.session import Session
@@ -48,7 +47,6 @@ def connect(
     session_timeout: float = DEFAULT_SESSION_TIMEOUT,
     connect_timeout: float | None = None,
     retry_timeout: float | None = None,
-    grace_period: float = DEFAULT_GRACE_PERIOD,
     wait: bool = True,
     read_only: bool = False,
     prefer_near: bool = True,
@@ -83,8 +81,6 @@ def connect(
     - `connect_timeout`: time to wait for the first connection. With 0, the servers get one second. The default is
       `session_timeout`, and up to 30 s more while a name server is slow.
     - `retry_timeout`: time for which an operation waits for a connection. The default is `session_timeout`.
-    - `grace_period`: time that a job, or the function of a lock, leadership or partition, gets to end in a planned
-      stop. After that time, it is stopped as after a loss. Closing the client is a planned stop of `run` and `running`.
 
     Special cases:
 
@@ -110,7 +106,6 @@ def connect(
         session_timeout=session_timeout,
         connect_timeout=connect_timeout,
         retry_timeout=retry_timeout,
-        grace_period=grace_period,
         wait=wait,
         read_only=read_only,
         prefer_near=prefer_near,
@@ -132,7 +127,6 @@ async def open_client(
     session_timeout: float = DEFAULT_SESSION_TIMEOUT,
     connect_timeout: float | None = None,
     retry_timeout: float | None = None,
-    grace_period: float = DEFAULT_GRACE_PERIOD,
     wait: bool = True,
     read_only: bool = False,
     prefer_near: bool = True,
@@ -167,7 +161,6 @@ async def open_client(
         look_up_timeout=look_up_timeout,
         retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
         drift=drift,
-        grace_period=grace_period,
         max_request_bytes=max_request_bytes,
         waits_at_start=wait,
         name=name,
@@ -248,9 +241,6 @@ def _context_of(tls: object, from_files: TlsContext | None) -> TlsContext | None
 def _check_options(options: SessionOptions) -> None:
     require_type("name", options.name, str, optional=True)
     require_type("max_request_bytes", options.max_request_bytes, int)
-    require_seconds(grace_period=options.grace_period)
-    if not 0 <= options.grace_period < inf:
-        raise ValueError(f"grace_period must be a finite number of seconds, not {options.grace_period}")
     if options.tls is not None and options.dial is not dial_tcp:
         raise ValueError("`dial` replaces the TCP connection, and cannot be used with TLS")
 

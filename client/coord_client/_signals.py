@@ -7,28 +7,29 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
+from math import inf
 
 import anyio
 
+from coord_client._checks import Check
 from coord_client._client import Client
-from coord_client._runtime.cancellation import NEVER
+from coord_client._grants.grant import Grant
+from coord_client._grants.life_cycle import CLEAN_UP_TIME
 from coord_client._runtime.event_loop import running_trio
-from coord_client._runtime.life_cycle import Phase
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.validity import ValidityScope
 
 
 @scope_function
 async def stop_on_signals(client: Client, *others: Client) -> AsyncIterator[None]:
     """`async with connect(…) as client, stop_on_signals(client): …`: end the block at SIGTERM or Ctrl-C.
 
-    The signal begins a planned stop of `client` and of the `others`. The functions of all calls of `run` and `running`
-    stop at the same time, and no queue gives out a further item. The client waits for its open jobs, and for all work
-    that uses `should_stop`. Then the block is interrupted as by Ctrl-C, and the `with` statement ends without an error.
+    The signal begins a planned stop of `client` and of the `others`. All their grants stop at the same time, and no
+    queue gives out a further item. When all work with a `grace_period` has ended, or has used up that period, the block
+    is cancelled as by Ctrl-C. The `with` statement then ends without an error.
 
-    The clients' `grace_period` bounds the stop. After it, the grants are lost, and the block is interrupted again. A
-    second Ctrl-C ends that period, and a second SIGTERM does nothing.
+    A block that still runs 5 s later is cancelled again. A second Ctrl-C ends all grants at once, and a second SIGTERM
+    does nothing.
 
     The scope replaces the handlers of both signals, and restores them at its end. Do not use it under a server that
     handles signals itself, such as uvicorn. Raises `RuntimeError` outside of the main thread.
@@ -36,16 +37,14 @@ async def stop_on_signals(client: Client, *others: Client) -> AsyncIterator[None
     for each in (client, *others):
         if not isinstance(each, Client):
             raise TypeError("this stop_on_signals needs an async client; for threads, import it from coord_client.sync")
-    block = ValidityScope("stop_on_signals", anyio.current_time() + NEVER)  # stops like the block of a grant
+    # The block is cancelled like the work of a grant.
+    block = Grant("stop_on_signals", 0, Check("/"), deadline=inf, margin=0, grace_period=0)
 
     def interrupt() -> None:
-        if block.phase is Phase.HELD:
-            block.stop(NEVER)
-        else:
-            block.end("the grace period is over")
+        block._lose("the program is stopping") if block.should_stop() else block._stop()
 
     shutdown = Shutdown([client, *others], interrupt)
-    with block.cancelling(), closing(shutdown), handling_signals(_in_task(shutdown.on_signal)):
+    with block._cancelling(), closing(shutdown), handling_signals(_in_task(shutdown.on_signal)):
         yield
 
 
@@ -53,7 +52,7 @@ class Shutdown:
     """The planned stop of some clients after a signal. It runs in their event loop.
 
     It calls `interrupt` when their work has ended. The block may swallow that interruption, or hang in its clean-up. So
-    the end of the grace period, and each further Ctrl-C, call `interrupt` again.
+    the end of the time for a clean-up, and each further Ctrl-C, call `interrupt` again.
     """
 
     def __init__(self, clients: Sequence[Client], interrupt: Callable[[], object]) -> None:
@@ -75,25 +74,26 @@ class Shutdown:
             self._begin()
         elif number is signal.SIGINT:
             for session in self._sessions:
-                for grant in session.stop.grants:
-                    grant.stop(grace_period=0)
+                for grant in session.grants.held:
+                    grant._stop(cancels_work=False)
+                    grant._lose("a second Ctrl-C has ended its planned stop")
             if self._has_interrupted:
                 self._interrupt_block()
 
     def _begin(self) -> None:
-        stops = [session.stop for session in self._sessions]
-        for stop in stops:
-            stop.begin()
-        grants = [each for stop in stops for each in stop.grants if each.handles_stop and each.phase is Phase.STOPPING]
-        ends_at = anyio.current_time() + max(stop.longest_time for stop in stops)
+        for session in self._sessions:
+            session.grants.stop()
+        held = [grant for session in self._sessions for grant in session.grants.held]
+        stopping = [grant for grant in held if grant._grace_period and grant.should_stop()]
 
         async def interrupt_after_work() -> None:
             try:
-                for grant in grants:
-                    await grant.wait_ended()
+                for grant in stopping:
+                    with anyio.CancelScope(deadline=grant._grace_ends_at):
+                        await grant.wait_lost()
             finally:  # also if the client is closed meanwhile
                 self._interrupt_block()
-            await anyio.sleep_until(ends_at)
+            await anyio.sleep(CLEAN_UP_TIME)
             self._interrupt_block()
 
         if waiter := next((session for session in self._sessions if not session.is_closed), None):

@@ -19,8 +19,7 @@
     ├── ClientClosed                    the client was closed before or during the call
     ├── ExtensionUnavailable            the server is a plain ZooKeeper, without this request
     ├── ClusterReset                    the cluster was restored or replaced, and may have lost writes
-    ├── LockLost                        the lock was lost, and the body was cancelled
-    ├── LeaseLost                       the lease ended, and the body was cancelled
+    ├── LockLost                        a grant was lost: a lock, a leadership, a lease, an item
     ├── NoCandidate                     no candidate of the election has this name
     ├── StaleToken                      a resource has seen the token of a newer holder
     └── InvalidRecord                   a ValueError: the data of a znode cannot be converted
@@ -33,7 +32,7 @@ catch only `WaitTimeout`: an outage raises `OperationTimeout`.
 
 Which errors to catch: around an operation, catch the `ApiError`s that you expect (`NoNode` after a read), and let the
 others propagate. Before a retry, check `error.definite`: True means that the request had no effect, False that it may
-have had one. Catch the end of a grant (`SessionExpired`, `LockLost`, `LeaseLost`) around the scope that owns the grant,
+have had one. Catch the end of a grant (`SessionExpired`, `LockLost`) around the scope that owns the grant,
 not around single calls.
 """
 
@@ -388,9 +387,15 @@ class NoCandidate(CoordError):
 
 
 class LockLost(CoordError):
-    """The lock was lost, so its `with` block was cancelled and its writes are refused. Another client may hold it."""
+    """A grant was lost, such as a lock, a lease or an item. Another client may hold it.
+
+    The grant's `with` block is cancelled, and its writes and its fence are refused.
+    """
 
     definite = True
+
+    subject: str | None = None
+    """The `repr` of the grant; None if a fence was refused."""
 
 
 class StaleToken(CoordError):
@@ -405,13 +410,6 @@ class StaleToken(CoordError):
         """Token that was refused."""
         self.newest = newest
         """Newest token that the resource has seen; None if unknown."""
-
-
-class LeaseLost(CoordError):
-    """The lease ended or could not be renewed in time, so the body of its `with` block was cancelled.
-
-    The lease's znodes may have been deleted. Other clients may have created them again since.
-    """
 
 
 class InvalidRecord(CoordError, ValueError):

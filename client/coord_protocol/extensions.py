@@ -418,7 +418,7 @@ class DeletionReason(IntEnum):
     """An operator has ended the znode's session or lease."""
 
     TIMED_OUT = 6
-    """The holder has lost its grant, and then deleted its znode: its grace period was over, or its session was not
+    """The holder has lost its grant, and then deleted its znode: its work has overrun a stop, or its session was not
     confirmed in time. Only the list of past holders has this reason. A server reports such a deletion as `RELEASED`."""
 
 

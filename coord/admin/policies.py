@@ -21,9 +21,9 @@ import anyio
 
 from coord.admin.server_status import read_status
 from coord_client import Client
+from coord_client._grants.blocks import outside_of_blocks
 from coord_client._operations.pages import ChildPages
 from coord_client._operations.policies import crdt_type, read_policy, require_policies
-from coord_client._runtime.blocks import outside_of_blocks
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
 from coord_client._session.request import Request
 from coord_client._session.session import Session

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
-from coord_client import Client, LeaseLost, LockLost
+from coord_client import Client
 
 GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
     lambda client: client.lock("/lock"),
@@ -15,4 +15,3 @@ GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
     lambda client: client.queue("/queue").take(),
     lambda client: client.lease(ttl=10),
 ]
-LOST = (LockLost, LeaseLost)

@@ -222,7 +222,7 @@ async def test_release_in_another_thread_is_refused_and_changes_nothing() -> Non
         held = await lock.acquire()
         await queue.put(b"")
         async with queue.take() as item:
-            for release in (held.release, item.give_back, lambda: asyncio.run(lock.release())):
+            for release in (held.release, item.release, lambda: asyncio.run(lock.release())):
                 with ThreadPoolExecutor(1) as pool, pytest.raises(RuntimeError, match="another event loop"):
                     pool.submit(release).result()
 

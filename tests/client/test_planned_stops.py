@@ -44,13 +44,13 @@ class Ending(Enum):
     END_OF_GRACE = auto()
 
 
-KINDS: dict[str, Callable[[Any, list[int]], Any]] = {
-    "lock": lambda client, _: client.lock("/grant"),
-    "leadership": lambda client, _: client.election("/grant"),
-    "partition": lambda client, partitions: client.partitions("/grant", partitions),
-    "job": lambda client, _: client.queue("/grant"),
+KINDS: dict[str, Callable[..., Any]] = {
+    "lock": lambda client, _, **options: client.lock("/grant", **options),
+    "leadership": lambda client, _, **options: client.election("/grant", **options),
+    "partition": lambda client, partitions, **options: client.partitions("/grant", partitions, **options),
+    "job": lambda client, _, **options: client.queue("/grant", **options),
 }
-"""Functions that return a recipe, from a client and a list of partitions."""
+"""Functions that return a recipe, from a client, a list of partitions and options."""
 
 SAVED = ["begins", "saves", "next finds saved"]
 REFUSED = ["begins", "is refused", "next finds nothing"]
@@ -66,7 +66,7 @@ EXPECTED: dict[Ending, tuple[list[str], list[str]]] = {
     Ending.REBALANCE: (SAVED, CONSUMED),
     Ending.LOSS: (REFUSED, REFUSED),
     Ending.LOSS_WHILE_STOPPING: (REFUSED, REFUSED),
-    Ending.END_OF_GRACE: (REFUSED, REFUSED),
+    Ending.END_OF_GRACE: (SAVED, SAVED),
 }
 PLANNED = (Ending.END_OF_SCOPE, Ending.CANCELLATION, Ending.SIGTERM, Ending.REBALANCE)
 OUTLASTING = (Ending.LOSS, Ending.LOSS_WHILE_STOPPING, Ending.END_OF_GRACE)
@@ -75,7 +75,7 @@ OUTLASTING = (Ending.LOSS, Ending.LOSS_WHILE_STOPPING, Ending.END_OF_GRACE)
 
 @dataclass
 class Case:
-    """One cell of the table. `asks`: whether the function waits with `wait_for_stop`, and so handles its stop."""
+    """One cell of the table. `asks`: whether the function waits with `wait_for_stop`, and has a grace period."""
 
     hosts: str
     kind: str
@@ -89,12 +89,9 @@ class Case:
     has_rival: bool = False
     scopes: list[object] = field(default_factory=list)
 
-    @property
-    def options(self) -> dict[str, Any]:
-        return {"name": "worker", "grace_period": SHORT_GRACE if self.ending is Ending.END_OF_GRACE else 25}
-
     def recipe(self, client: Any) -> Any:
-        return KINDS[self.kind](client, [0, 1] if self.ending is Ending.REBALANCE else [1])
+        grace_period = SHORT_GRACE if self.ending is Ending.END_OF_GRACE else 25 if self.asks else 0
+        return KINDS[self.kind](client, [0, 1] if self.ending is Ending.REBALANCE else [1], grace_period=grace_period)
 
     def is_first(self, grant: Any) -> bool:
         """Return whether this call is under test. Report a later call."""
@@ -167,7 +164,7 @@ async def run_worker(case: Case) -> None:
         await until(lambda: case.events)
         case.start_rival()
 
-    async with coord_client.connect(case.hosts, **case.options) as client:
+    async with coord_client.connect(case.hosts, name="worker") as client:
         recipe = case.recipe(client)
         if case.ending is Ending.CANCELLATION and not trio.lowlevel.in_trio_run():
             task = asyncio.create_task(recipe.run(work))
@@ -223,7 +220,7 @@ def run_worker_in_threads(case: Case) -> None:
             raise
         case.events.append("saves")
 
-    with coord_client.sync.connect(case.hosts, **case.options) as client:
+    with coord_client.sync.connect(case.hosts, name="worker") as client:
         recipe = case.recipe(client)
         if case.ending is Ending.CANCELLATION:
             with pytest.raises(KeyboardInterrupt):

@@ -36,16 +36,18 @@ def defined_names(tree: ast.Module) -> Iterator[str]:
 
 @pytest.mark.ci
 def test_client_uses_no_private_name_of_another_library_and_no_call_stack() -> None:
-    """A module may use a private name only if the module itself defines that name, or if it names a module of the
-    client."""
+    """A module may use a private name only if the module itself defines that name, if it names a module of the
+    client, or if it is a member of a grant."""
     trees = {path.relative_to(CLIENT): ast.parse(path.read_bytes()) for path in CLIENT.glob("coord_*/**/*.py")}
 
     own_modules = {part for module in trees for part in module.with_suffix("").parts}
+    grants = [tree for module, tree in trees.items() if module.stem in ("grant", "holding", "_item")]
+    own_names = own_modules.union(*map(defined_names, grants))
 
     found = {
         f"{module}: {name}"
         for module, tree in trees.items()
-        for name in set(used_names(tree)) - set(defined_names(tree)) - own_modules - NAMED_TUPLE_API
+        for name in set(used_names(tree)) - set(defined_names(tree)) - own_names - NAMED_TUPLE_API
         if name in FRAME_API or (name.startswith("_") and not name.endswith("__"))
     }
     assert trees

@@ -15,8 +15,8 @@ import anyio
 import pytest
 import trio
 
-from coord_client import Client, connect, sync
-from coord_client._runtime.blocks import current_blocks
+from coord_client import Client, Create, connect, sync
+from coord_client._grants.blocks import current_blocks
 from coord_client._runtime.event_loop import running_trio
 from coord_protocol.errors import ClientClosed, LockLost, WaitTimeout
 from tests.client.ways import ClientWorld, in_every_way
@@ -270,7 +270,9 @@ def test_lost_lock_interrupts_its_body_through_any_wrapper(client: sync.Client) 
         decorated()
 
 
-def test_worker_thread_of_a_lost_async_lock_cannot_write(client: sync.Client, coord_address: str) -> None:
+def test_worker_thread_that_outlives_a_lost_async_lock_is_stopped_by_its_check_and_its_fence(
+    client: sync.Client, coord_address: str
+) -> None:
     """asyncio cancels the wait for a thread, but not the thread."""
     is_left = threading.Event()
     errors: list[LockLost] = []
@@ -278,7 +280,7 @@ def test_worker_thread_of_a_lost_async_lock_cannot_write(client: sync.Client, co
     def work(held: Any) -> None:
         client.delete(held.znode)
         is_left.wait(WAIT_TIMEOUT)
-        for step in (held.check, lambda: client.create("/late")):
+        for step in (held.check, lambda: client.transaction(held.fence(), Create("/late"))):
             with pytest.raises(LockLost) as caught:
                 step()
             errors.append(caught.value)

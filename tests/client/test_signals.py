@@ -114,8 +114,8 @@ def test_all_functions_of_all_clients_stop_at_the_same_time(run: Run, client: Cl
 
     async def main() -> None:
         async with (
-            coord_client.connect(coord_address, grace_period=5) as one,
-            coord_client.connect(coord_address, grace_period=5) as other,
+            coord_client.connect(coord_address) as one,
+            coord_client.connect(coord_address) as other,
             coord_client.stop_on_signals(one, other),
             one.queue("/jobs").running(work),
             other.queue("/jobs").running(work),
@@ -157,10 +157,10 @@ def test_second_ctrl_c_ends_the_grace_period(run: Run, client: Client, coord_add
         await anyio.sleep_forever()
 
     async def main() -> None:
-        async with coord_client.connect(coord_address, grace_period=600) as worker:
+        async with coord_client.connect(coord_address) as worker:
             with anyio.fail_after(WAIT_TIMEOUT):
                 async with coord_client.stop_on_signals(worker):
-                    await worker.queue("/jobs").run(hang)
+                    await worker.queue("/jobs", grace_period=600).run(hang)
 
     run(main)
 
@@ -171,7 +171,6 @@ def test_second_ctrl_c_ends_the_grace_period(run: Run, client: Client, coord_add
 def test_signal_does_not_reach_the_grants_inside_of_a_job(run: Run, client: Client, coord_address: str) -> None:
     async def step(held: coord_client.Held) -> None:
         send(signal.SIGTERM)
-        held.should_stop()
         await items[0].wait_for_stop()
         seen.append(held.should_stop())
 
@@ -251,9 +250,8 @@ def test_stop_of_a_leader_that_consumes_in_a_thread_prints_nothing(client: Clien
     assert attempts_left(client) == [(b"b", 1), (b"c", 1)]
 
 
-@pytest.mark.parametrize("then", ["ctrl-c", pytest.param("end of the grace period", marks=pytest.mark.ci)])
+@pytest.mark.parametrize("then", ["ctrl-c", pytest.param("end of the clean-up", marks=pytest.mark.ci)])
 def test_block_that_swallows_its_interruption_is_interrupted_again(then: str, coord_address: str) -> None:
-    grace_period = 600 if then == "ctrl-c" else 0
 
     def swallow() -> None:
         swallowed.append(True)
@@ -262,7 +260,7 @@ def test_block_that_swallows_its_interruption_is_interrupted_again(then: str, co
 
     async def main() -> None:
         async with (
-            coord_client.connect(coord_address, grace_period=grace_period) as worker,
+            coord_client.connect(coord_address) as worker,
             coord_client.stop_on_signals(worker),
         ):
             with suppress(asyncio.CancelledError):
@@ -274,7 +272,7 @@ def test_block_that_swallows_its_interruption_is_interrupted_again(then: str, co
 
     swallowed = list[bool]()
     asyncio.run(main())
-    with connect(coord_address, grace_period=grace_period) as worker, stop_on_signals(worker):
+    with connect(coord_address) as worker, stop_on_signals(worker):
         with suppress(SystemExit):
             send(signal.SIGTERM)
             time.sleep(WAIT_TIMEOUT)

@@ -3,7 +3,8 @@
 from contextlib import suppress
 from typing import Final, Protocol
 
-from coord_client._operations.transaction import Check, Delete, Op, OpResult
+from coord_client._checks import Check
+from coord_client._operations.transaction import Delete, Op, OpResult
 from coord_client._runtime.concurrency import for_each
 from coord_client._session.session import Session
 from coord_protocol.errors import ApiError, CoordError, NoNode, NotEmpty, RequestTooLarge

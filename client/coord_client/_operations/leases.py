@@ -9,7 +9,7 @@ that asked for it, as long as some process keeps it alive. `detach` leaves the s
 `client.leases.resume(key)` takes the lease over, in the same process or another one. Otherwise the lease is revoked at
 the end of the scope, and its znodes are deleted at once.
 
-If the lease ends while the body runs, the body is stopped (`coord_client._runtime.blocks`), and `LeaseLost` is raised:
+If the lease ends while the body runs, the body is stopped (`coord_client._grants.blocks`), and `LockLost` is raised:
 
 - before the lease can have ended on the server: the client relies on it until ttl·(1 - drift) after it *sent* the
   latest keep-alive that was confirmed. Keep-alives are sent every third of the ttl. They continue after reconnects and
@@ -38,14 +38,14 @@ from typing import Final, Literal, overload
 
 import anyio
 
+from coord_client._grants.blocks import block_of, cleaning_up
+from coord_client._grants.grant import Grant, least_margin, require_grace_period
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.pages import add_older_znodes, read_lease, read_leases
-from coord_client._operations.transaction import Check, lease_fence
-from coord_client._runtime.blocks import cleaning_up, guarded
+from coord_client._operations.transaction import lease_fence
 from coord_client._runtime.event_loop import new_event
 from coord_client._runtime.misuse import checked_scope
-from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
@@ -54,7 +54,6 @@ from coord_protocol.errors import (
     ClientClosed,
     ConnectionLost,
     CoordError,
-    LeaseLost,
     NoAuth,
     NoLease,
     SessionExpired,
@@ -77,10 +76,22 @@ KEEP_ALIVES_PER_TTL: Final = 3  # as many as there are pings per session timeout
 REFUSED_PAUSE: Final = 0.2  # seconds to wait after a server has refused a keep-alive
 
 
-class Lease:
-    """A lease that this client keeps alive."""
+class Lease(Grant):
+    """A lease that this client keeps alive. Its token is its id."""
 
-    def __init__(self, client: BaseClient, key: LeaseKey, name: str, ttl: float, confirmed_at: float) -> None:
+    _is_lease = True
+
+    def __init__(
+        self, client: BaseClient, key: LeaseKey, name: str, ttl: float, confirmed_at: float, grace_period: float
+    ) -> None:
+        super().__init__(
+            f"<lease {key.id:#x} {name!r} of {ttl:g} s>",
+            key.id,
+            lease_fence(key),
+            deadline=confirmed_at + ttl * (1 - client.session.options.drift),
+            margin=least_margin(ttl),
+            grace_period=grace_period,
+        )
         self.key = key
         """Key to take over the lease with `Leases.resume`."""
         self.id: int = key.id
@@ -92,38 +103,11 @@ class Lease:
         self._client = client
         self._confirmed_at = confirmed_at
         """Time at which the latest confirmed keep-alive, or the grant, was sent."""
-        deadline = confirmed_at + ttl * (1 - client.session.options.drift)
-        self._validity = ValidityScope(repr(self), deadline, margin=least_margin(ttl), is_lease=True)
         self._is_detached = False
 
-    @property
-    def deadline(self) -> float:
-        """Time until which the lease is known to be alive, on the clock of `anyio.current_time()`.
-
-        Each confirmed keep-alive extends the deadline.
-        """
-        return self._validity.deadline
-
-    def remaining(self) -> float:
-        """Return the seconds until the deadline; 0 if the lease has ended or its scope was left."""
-        return self._validity.remaining()
-
-    @property
-    def lost(self) -> str | None:
-        """Reason why work under the lease must stop; None while the work may continue."""
-        return self._validity.ended
-
-    def check(self) -> None:
-        """Raise `LeaseLost` if work under the lease must stop."""
-        self._validity.check()
-
-    async def wait_lost(self, timeout: float | None = None) -> str:
-        """Wait until work under the lease must stop, and return the reason.
-
-        Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body ends
-        normally. Raises `WaitTimeout` if the lease is still held after `timeout` seconds.
-        """
-        return await self._validity.wait_ended(timeout)
+    def release(self) -> None:
+        self._client.session.require_own_loop()
+        self._stop()
 
     def detach(self) -> LeaseKey:
         """Keep the lease at the end of the scope, and return its key.
@@ -177,16 +161,9 @@ class Lease:
         )
         return (created, stat) if include_stat else created
 
-    def fence(self) -> Check:
-        """Return a check for a transaction, which then raises `LockLost` if the lease has ended."""
-        return lease_fence(self.key)
-
-    def __repr__(self) -> str:
-        return f"<lease {self.id:#x} {self.name!r} of {self.ttl:g} s>"
-
     # For `LeaseKeeper`.
 
-    def _due_at(self) -> float:
+    def _keep_alive_at(self) -> float:
         """Return the time at which this lease needs its next keep-alive."""
         return self._confirmed_at + self.ttl / KEEP_ALIVES_PER_TTL
 
@@ -197,10 +174,10 @@ class Lease:
     def _on_keep_alive(self, sent_at: float, remaining_ms: int) -> None:
         """Handle the answer to a keep-alive sent at `sent_at`. `remaining_ms` is negative if the lease has ended."""
         if remaining_ms < 0:
-            self._validity.end("it has ended on the server: revoked, or not kept alive in time")
+            self._lose("it has ended on the server: revoked, or not kept alive in time")
             return
         self._confirmed_at = sent_at
-        self._validity.extend(sent_at + remaining_ms / 1000 * (1 - self._client.session.options.drift))
+        self._extend(sent_at + remaining_ms / 1000 * (1 - self._client.session.options.drift))
 
 
 async def revoke(session: Session, key: LeaseKey) -> None:
@@ -220,39 +197,40 @@ class LeaseKeeper:
         """Set when a lease was added, because the new lease may be due before the other leases."""
         self._is_running = False
 
-    def grant(self, ttl: float, name: str, meta: bytes) -> AbstractAsyncContextManager[Lease]:
+    def grant(self, ttl: float, name: str, meta: bytes, grace_period: float) -> AbstractAsyncContextManager[Lease]:
         """Return a scope with a new lease."""
         require_seconds(ttl=ttl)
-        return checked_scope("lease", self._hold(partial(self._granted, ttl, name, meta)))
+        require_grace_period(grace_period)
+        return checked_scope("lease", self._hold(partial(self._granted, ttl, name, meta, grace_period)))
 
-    def resume(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:
+    def resume(self, key: LeaseKey, grace_period: float) -> AbstractAsyncContextManager[Lease]:
         """Return a scope with a lease that was granted before."""
-        return checked_scope("leases.resume", self._hold(partial(self._resumed, key)))
+        require_grace_period(grace_period)
+        return checked_scope("leases.resume", self._hold(partial(self._resumed, key, grace_period)))
 
     @asynccontextmanager
     async def _hold(self, take: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
         lease = await take()
         lost = None
-        self._session.lifetime.leases.append(lease._validity)
+        self._session.grants.add(lease)
         try:
             self._held.append(lease)
             self._lease_added.set()
             if not self._is_running:
                 self._is_running = True
                 self._client.session.start_soon(self._keep_all_alive)
-            with guarded(lease._validity):
+            async with block_of(lease):
                 yield lease
-            lost = lease._validity.lost
+            lost = lease._loss
         finally:
-            self._session.lifetime.leases.remove(lease._validity)
-            lease._validity.release()
+            self._session.grants.remove(lease)
             await self._release(lease)
         if lost is not None:
-            raise LeaseLost(f"{lease!r}: {lost}")
+            raise lease._error(lost)
 
     # Grant and take over.
 
-    async def _granted(self, ttl: float, name: str, meta: bytes) -> Lease:
+    async def _granted(self, ttl: float, name: str, meta: bytes, grace_period: float) -> Lease:
         if not 0 < ttl < float("inf"):
             raise ValueError(f"a lease's ttl must be a number of seconds, not {ttl}")
         body = LeaseGrantRequest(round(ttl * 1000), name, meta, 0).encode()
@@ -267,14 +245,14 @@ class LeaseKeeper:
             granted = LeaseGrantResponse.decode(answer.frame, ANSWER_OFFSET)
             key = LeaseKey(granted.lease_id, granted.secret or b"")
             if self._session.connections == connections:
-                return Lease(self._client, key, name, granted.ttl_ms / 1000, sent_at)
+                return Lease(self._client, key, name, granted.ttl_ms / 1000, sent_at, grace_period)
             with suppress(NoLease):  # the reconnect has used a part of the ttl, or all of it
-                return Lease(self._client, key, name, granted.ttl_ms / 1000, await self._renew(key))
+                return Lease(self._client, key, name, granted.ttl_ms / 1000, await self._renew(key), grace_period)
 
-    async def _resumed(self, key: LeaseKey) -> Lease:
+    async def _resumed(self, key: LeaseKey, grace_period: float) -> Lease:
         sent_at = await self._renew(key)
         info = await read_lease(self._session, key.id, with_znodes=False)
-        return Lease(self._client, key, info.name, info.ttl_ms / 1000, sent_at)
+        return Lease(self._client, key, info.name, info.ttl_ms / 1000, sent_at, grace_period)
 
     async def _renew(self, key: LeaseKey) -> float:
         """Send a keep-alive until it is answered. Return a time just before it was last sent. Raises `NoLease`."""
@@ -299,7 +277,7 @@ class LeaseKeeper:
         """Send keep-alives while there are leases. When the client is closed, report all leases as lost."""
         try:
             while self._held:
-                due_at = min(lease._due_at() for lease in self._held)
+                due_at = min(lease._keep_alive_at() for lease in self._held)
                 if anyio.current_time() < due_at:
                     self._lease_added = new_event()
                     with anyio.CancelScope(deadline=due_at):
@@ -311,12 +289,12 @@ class LeaseKeeper:
         finally:
             self._is_running = False
             for lease in self._held:
-                lease._validity.end("the client was closed")
+                lease._lose("the client was closed")
 
     async def _keep_alive(self) -> None:
         """Send one request for all leases that are due now or soon, so that leases are renewed together."""
         # Lost leases need no keep-alive; their bodies are being cancelled.
-        self._held = [lease for lease in self._held if lease._validity.lost is None]
+        self._held = [lease for lease in self._held if lease._loss is None]
         sent_at = anyio.current_time()
         due = [lease for lease in self._held if sent_at >= lease._batchable_at()][:MAX_LEASES_PER_REQUEST]
         if not due:
@@ -390,13 +368,13 @@ class Leases:
         self._keeper = keeper
         self._session = session
 
-    def resume(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:
+    def resume(self, key: LeaseKey, *, grace_period: float = 0.0) -> AbstractAsyncContextManager[Lease]:
         """Take over a lease: `async with client.leases.resume(LeaseKey.parse(text)) as lease: …`.
 
         `key` is the `Lease.key` of a lease that was detached, or whose holder has died. Raises `NoLease` if the lease
-        has ended.
+        has ended. `Client.lock` explains `grace_period`.
         """
-        return self._keeper.resume(key)
+        return self._keeper.resume(key, grace_period)
 
     async def revoke(self, key: LeaseKey) -> None:
         """End the lease with this `key` now, and delete its znodes.

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final, NamedTuple
 
+from coord_client._checks import Check, Fence
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._session.chroot import Chroot
 from coord_client._session.request import ANSWER_OFFSET, Request
@@ -33,7 +34,6 @@ from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
     ANY_VERSION,
-    CheckVersionRequest,
     Create2Response,
     CreateMode,
     CreateRequest,
@@ -82,27 +82,7 @@ def creation(
     return OpCode.CREATE_WITH_LEASE, CreateWithLeaseRequest(path, data, acl, mode, lease.id, lease.secret)
 
 
-class Check(NamedTuple):
-    """Refuse the transaction unless `path` exists and has `version`.
-
-    A `version` of -1 accepts any version.
-    """
-
-    path: str
-    version: int = ANY_VERSION
-
-    def _request(self, path: str) -> Operation:
-        """Return the request; `path` is the path on the server."""
-        return OpCode.CHECK, CheckVersionRequest(path, self.version)
-
-
-class _Fence(Check):
-    """A check whose refusal raises `LockLost`. A recipe would take `NoNode` or `BadVersion` as a reason to retry."""
-
-    __slots__ = ()
-
-
-class _LeaseFence(_Fence):
+class _LeaseFence(Fence):
     """A check that a lease has not ended. Its `path` names the lease for messages, and is not the path of a znode."""
 
     key: LeaseKey
@@ -118,7 +98,7 @@ def lease_fence(key: LeaseKey) -> Check:
 def fencing(fence: Check | None) -> tuple[Check, ...]:
     """Return the operations that a recipe adds to the end of a transaction for its argument `fence`."""
     require_type("fence", fence, Check, optional=True)
-    return () if fence is None else (fence if isinstance(fence, _Fence) else _Fence(*fence),)
+    return () if fence is None else (fence if isinstance(fence, Fence) else Fence(*fence),)
 
 
 class Create(NamedTuple):
@@ -264,7 +244,7 @@ def _is_refused_parent(operation: Op | Extension, code: int) -> bool:
 def _error_of(operations: Sequence[Op | Extension], index: int, code: int, chroot: Chroot) -> CoordError:
     """Return the error for the refused operation of a transaction."""
     operation, place = operations[index], f"operation {index + 1} of {len(operations)}"
-    if isinstance(operation, _Fence) and code in (Code.NO_NODE, Code.BAD_VERSION, Code.NO_LEASE):
+    if isinstance(operation, Fence) and code in (Code.NO_NODE, Code.BAD_VERSION, Code.NO_LEASE):
         return LockLost(f"{operation.path}: this fence has refused a write, because its grant has ended; stop the work")
     error: CoordError
     if code == Code.NO_NODE and isinstance(operation, Create):

@@ -13,10 +13,10 @@ from math import inf
 
 import anyio
 
-from coord_client._runtime.blocks import current_blocks, outside_of_blocks
+from coord_client._grants.blocks import current_blocks, outside_of_blocks
+from coord_client._grants.registry import Stoppable
 from coord_client._runtime.event_loop import new_event, running_trio, withdraw_cancellation_by_asyncio
 from coord_client._runtime.logs import log
-from coord_client._runtime.supervision import Runner
 from coord_client._session.request import Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
@@ -45,12 +45,12 @@ async def client_tasks(session: Session) -> AsyncIterator[None]:
     """
     top = _TopTask(session)
     with outside_of_blocks():
-        session.stop.top_task = _start_top_level(top)
+        session.grants.top_task = _start_top_level(top)
     try:
         await top.started.wait()
         yield
     finally:
-        top.closers = session.stop.runners_around(current_blocks())
+        top.closers = session.grants.runners_around(current_blocks())
         top.left.set()
         with anyio.CancelScope(shield=True):
             await (top.closed if top.closers else top.ended).wait()
@@ -97,7 +97,7 @@ class _TopTask:
         self.closed = new_event()
         self.ended = new_event()
         self.failure: BaseException | None = None
-        self.closers: list[Runner] = []
+        self.closers: list[Stoppable] = []
         """Runners whose function closes the client. That function must not wait for its own end."""
         self._session = session
         # Shielded: the session must still send its last request when the group is cancelled.
@@ -132,7 +132,7 @@ class _TopTask:
                         log.info("the session could not be closed, and expires later: %r", error)
                         return
                     self._session.states.set(SessionState.LOST)  # SUSPENDED would say that the client still tries
-                    self._session.lifetime.end_guarded(f"the client was closed after an error: {error}")
+                    self._session.grants.on_session_ended(f"the client was closed after an error: {error}")
                     raise
                 except BaseException:
                     # At its end, `asyncio.run` cancels all tasks, also the tasks of the connection. The session needs a
@@ -147,7 +147,7 @@ class _TopTask:
             at_end.callback(self._session_scope.cancel)
             try:
                 with anyio.CancelScope(shield=True):
-                    await self._session.stop.finish(self.closers)
+                    await self._session.grants.finish(self.closers)
             finally:
                 await self._session.close()
 

@@ -10,7 +10,6 @@ from coord_client.renewal import Identities, Renewable, TlsContext
 from coord_protocol.frames import MAX_FRAME_BYTES
 
 DEFAULT_SESSION_TIMEOUT: Final = 10.0  # seconds
-DEFAULT_GRACE_PERIOD: Final = 25.0  # seconds; with the clean-up and the close, less than the 30 s of Kubernetes
 DEFAULT_DRIFT: Final = 0.05  # real clocks differ far less
 
 
@@ -29,9 +28,6 @@ class SessionOptions:
 
     retry_timeout: float = DEFAULT_SESSION_TIMEOUT
     """Seconds for which a request waits for a connection."""
-
-    grace_period: float = DEFAULT_GRACE_PERIOD
-    """Seconds for which a grant stays valid in a planned stop."""
 
     drift: float = DEFAULT_DRIFT
     """Fraction by which a server's clock may run faster than the client's clock."""

@@ -3,7 +3,8 @@
 from enum import Enum, auto
 from typing import Final
 
-from coord_client._runtime.blocks import Block
+from coord_client._grants.blocks import ended_among
+from coord_client._grants.grant import Grant
 from coord_client._runtime.event_loop import Event
 from coord_client._session.watches import Watch
 from coord_protocol.errors import CoordError
@@ -74,7 +75,7 @@ class Request:
         """True if the request may be sent again after its answer was lost."""
         self.watch = watch
         """One-shot watch that this request sets, or None."""
-        self.blocks: tuple[Block, ...] = ()
+        self.blocks: tuple[Grant, ...] = ()
         """Blocks that have asked for this write. It is not sent after the end of one of their grants."""
         self.is_bound = False
         """Whether this write belongs to the session of its call, and so must not continue in the next session."""
@@ -106,7 +107,7 @@ class Request:
     @property
     def is_withdrawn(self) -> bool:
         """Whether this write must not be sent any more."""
-        return self.is_abandoned or any(block.ended for block in self.blocks)
+        return self.is_abandoned or ended_among(self.blocks) is not None
 
     def on_answer(self, zxid: int, err: int, frame: bytes) -> None:
         self.state, self.zxid, self.err, self.frame = RequestState.ANSWERED, zxid, err, frame

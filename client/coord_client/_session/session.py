@@ -37,8 +37,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import anyio
 
-from coord_client._runtime.blocks import current_blocks, ended_block, outside_of_blocks, refuse_write
-from coord_client._runtime.client_stop import ClientStop
+from coord_client._grants.blocks import current_blocks, ended_among, outside_of_blocks, refuse_write
+from coord_client._grants.registry import Grants
 from coord_client._runtime.event_loop import Event, event_class, loop_getter
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import TEMPORARY, retry_forever
@@ -134,7 +134,8 @@ class Session:
         """The only source of randomness of the client and its recipes."""
         self.handshake = Handshake(self, credentials, accepts_read_only=accepts_read_only)
         self.connector = Connector(host_provider, options, rng)
-        self.lifetime = SessionLifetime(options.session_timeout, options.drift)
+        self.grants = Grants()
+        self.lifetime = SessionLifetime(options.session_timeout, options.drift, self.grants)
         self.lineage = Lineage()
         """Lineage that the servers continue. A new object replaces it when the cluster is restored or replaced."""
         self.states = StateBroadcast()
@@ -147,7 +148,6 @@ class Session:
         """True if the client is being closed, or is closed."""
         self.tasks = anyio.create_task_group()
         """Background tasks of the client. `coord_client._session.client_tasks` runs this group."""
-        self.stop = ClientStop(options.grace_period)
         self.may_use_operator_socket = True
         """Whether a request that needs operator rights is repeated on the server's operator socket if it is refused."""
         self.needs_leader = False
@@ -241,7 +241,7 @@ class Session:
         `then`: reads that are sent directly behind a write, which saves their round trip. Call them in their order.
 
         Raises the error in the answer to `check` or to `request`, or one of the errors in the module's docstring. A
-        write from the block of a lost grant raises `LockLost` or `LeaseLost`: see `coord_client._runtime.blocks`.
+        write from the block of a lost grant raises `LockLost`: see `coord_client._grants.blocks`.
         """
         self.require_own_loop()  # otherwise the call would never be woken
         request.blocks = () if request.opcode in _READS else current_blocks()
@@ -271,7 +271,7 @@ class Session:
             await self._poison_requests.admit(request)
             if self.lifetime.expiries != expiries and (request.is_bound or lineage.is_lost):
                 raise SessionExpired(definite=True)
-            if request.blocks and (block := ended_block()) is not None:
+            if request.blocks and (block := ended_among(request.blocks)) is not None:
                 await refuse_write(block)
             require_pinned_lineages()
             if (transport := self.transport) is not None:
@@ -292,7 +292,7 @@ class Session:
             raise
         if request.state is RequestState.ANSWERED:
             return
-        if request.state is RequestState.UNSENT and (block := ended_block()) is not None:
+        if request.state is RequestState.UNSENT and (block := ended_among(request.blocks)) is not None:
             await refuse_write(block)
         raise request.failure or (ClientClosed() if self.is_closed else ConnectionLost())
 
@@ -344,13 +344,13 @@ class Session:
         transport = self.transport
         if transport is None:
             assert give_up_at is not None, "the wait for a connection has a limit"
-            if request.blocks and (block := ended_block()) is not None:
+            if request.blocks and (block := ended_among(request.blocks)) is not None:
                 await refuse_write(block)
             transport = await self._next_transport(give_up_at, lineage)
         await self._poison_requests.admit(request)
         if transport is not self.transport:
             transport = await self._next_transport(anyio.current_time() + self.options.retry_timeout, lineage)
-        if request.blocks and (block := ended_block()) is not None:
+        if request.blocks and (block := ended_among(request.blocks)) is not None:
             await refuse_write(block)
         require_pinned_lineages()
         self.require_fitting(request)
@@ -427,7 +427,7 @@ class Session:
         transport, self.transport = self.transport, None
         self.is_closed = True
         # This comes first, because closeSession lets other clients get the locks.
-        self.lifetime.end_guarded("the client was closed")
+        self.grants.on_session_ended("the client was closed")
         if transport is not None or (self.states.current is SessionState.SUSPENDED and self._can_be_resumed()):
             log.info("closing session %#x", self.session_id)
             closed = self._closing = self._new_event()

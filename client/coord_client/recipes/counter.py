@@ -20,10 +20,11 @@ other write. `add` needs coord's servers.
 
 from typing import Generic, NamedTuple, TypeVar
 
+from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.policies import crdt_type
-from coord_client._operations.transaction import Check, Extension, fencing
+from coord_client._operations.transaction import Extension, fencing
 from coord_client._runtime.misuse import made_by
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import ExtensionError, InvalidRecord, MarshallingError, NoNode

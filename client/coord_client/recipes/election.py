@@ -3,7 +3,7 @@
     election = client.election("/workers/leader", name="worker 7")
     async with election as leadership:
         print(leadership.token)                 # we are the leader; cancelled before another candidate can lead
-        leadership.resign()                     # or `await leadership.hand_over("worker 2")`: the body ends
+        leadership.release()                    # or `await leadership.hand_over("worker 2")`: the body ends
 
     async with election.watch_leader() as leaders:
         async for leader in leaders:            # other clients see the current leader and its token
@@ -30,7 +30,6 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.streams import Stream, changes_of
-from coord_client.recipes._common.claim import Claim
 from coord_client.recipes._common.contender import (
     EXCLUSIVE,
     Contender,
@@ -46,23 +45,15 @@ from coord_protocol.errors import NoCandidate, NoNode
 
 
 class Leadership(Held):
-    """The leadership of an election: a `Held` that the leader can end with `resign` or `hand_over`.
+    """The leadership of an election: a `Held` that the leader can end with `release` or `hand_over`.
 
     The token is higher than the token of every earlier leader. Refuse requests that carry an older token.
     """
 
-    def __init__(self, client: BaseClient, claim: Claim) -> None:
-        super().__init__(claim)
-        self._client = client
-
-    def resign(self) -> None:
-        """End the leadership with a planned stop of the body. Then the next candidate leads. See `Held.release`."""
-        self.release()
-
     async def hand_over(self, name: str) -> None:
         """Hand the leadership to the candidate `name`: the body stops, and then that candidate leads.
 
-        It ends like `resign`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
+        It ends like `release`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
         the successor has left the queue when the body ends, the next candidate leads.
         """
         self.check()
@@ -71,7 +62,8 @@ class Leadership(Held):
         if successor is None:
             listed = ", ".join(repr(each.name) for each in others) or "none"
             raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {listed}")
-        self._claim.give_up(partial(leave_to, self._client, self.path, successor=successor.znode))
+        self._delete = partial(leave_to, self._client, self.path, successor=successor.znode)
+        self.release()
         await anyio.lowlevel.checkpoint()  # raises the cancellation here if the caller is in the body
 
 
@@ -83,12 +75,22 @@ class Election(Lockable[Leadership]):
     """
 
     def __init__(
-        self, *, client: BaseClient, path: str, name: str | None, timeout: float | None, margin: float, layout: Layout
+        self,
+        *,
+        client: BaseClient,
+        path: str,
+        name: str | None,
+        timeout: float | None,
+        margin: float,
+        grace_period: float,
+        layout: Layout,
     ) -> None:
         if layout not in EXCLUSIVE:
             raise ValueError(f"{path}: layout must be one of {tuple(EXCLUSIVE)}, not {layout!r}")
         kind = EXCLUSIVE[layout]._replace(mark=ELECTION_MARK)
-        super().__init__(client, path, kind, partial(Leadership, client), name=name, timeout=timeout, margin=margin)
+        super().__init__(
+            client, path, kind, Leadership, name=name, timeout=timeout, margin=margin, grace_period=grace_period
+        )
 
     async def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""

@@ -5,7 +5,7 @@ Locks and elections return a `Held`. The grant is lost before the session can ha
 
     lock = client.lock("/locks/report")
 
-    async with lock as held:       # a loss cancels the block, and refuses its writes (`coord_client._runtime.blocks`)
+    async with lock as held:       # a loss cancels the block, and refuses its writes (`coord_client._grants.blocks`)
         ...
 
     held = await lock.acquire()    # a loss interrupts nothing: use `held.check()` and `held.fence()`
@@ -15,176 +15,176 @@ Locks and elections return a `Held`. The grant is lost before the session can ha
     async def work(held): ...
     await lock.run(work)           # runs `work` like a block, and acquires the lock again after each loss
 
-A *planned stop* is no loss: the grant stays valid until the work has ended, for at most the client's `grace_period`.
-The end of `running`, a cancellation of `run`, and `held.release()` are planned stops. See `Held.should_stop`.
+A *planned stop* is no loss: it sets the flag `held.should_stop()`, and cancels the work after the `grace_period`.
+The end of `running`, a cancellation of `run`, and `held.release()` are planned stops.
 
 Code that blocks the event loop cannot be cancelled, nor can a suspended process. Requests that such code sends
 afterwards are refused if they carry the token: `held.token` for external stores, which must remember the highest token
 seen, and `held.fence()` for transactions in coord.
 """
 
+from __future__ import annotations
+
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
-from dataclasses import dataclass
 from functools import partial
 from math import inf
 from types import TracebackType
 from typing import Final, Generic, TypeVar
 
 import anyio
-import anyio.lowlevel
 
+from coord_client._checks import Fence
+from coord_client._grants.blocks import block_of, current_holder, entry_to_leave
+from coord_client._grants.grant import Grant, least_margin, require_grace_period
+from coord_client._grants.registry import SESSION_EXPIRED
+from coord_client._grants.runner import Runner, require_async, takes_work
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Check
-from coord_client._runtime.blocks import (
-    contending_for,
-    current_blocks,
-    current_holder,
-    entry_to_leave,
-)
+from coord_client._operations.transaction import Delete
+from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.misuse import async_only
-from coord_client._runtime.supervision import Runner, current_runner, require_async, takes_work
 from coord_client._runtime.timeouts import asking, seconds_of
 from coord_client.recipes._common.background import in_background, in_foreground
-from coord_client.recipes._common.claim import Claim, require_free_permit
-from coord_client.recipes._common.contender import Kind, OwnContender, first_contender
+from coord_client.recipes._common.contender import Deletion, Kind, OwnContender, first_contender, loss_mark
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import CoordError, LockLost, WaitTimeout
+from coord_protocol.errors import CoordError, NoAuth, WaitTimeout
 from coord_protocol.paths import validate_path
 
 NAMING_TIMEOUT: Final = 0.2  # seconds after a timeout in which the name of the holder is read, for the error
 
-T = TypeVar("T")
+# A ping is sent every third of the session timeout, so a healthy session is confirmed for more than 0.6 of the timeout.
+LONGEST_MARGIN: Final = 0.5  # fraction of the session timeout
+
 R = TypeVar("R")
 
 
-class Held:
-    """A lock, permit or leadership that this client holds.
+def require_margin(client: BaseClient, margin: float) -> None:
+    """Raise `ValueError` if the margin, in seconds, does not fit the client's session timeout."""
+    require_seconds(margin=margin)
+    if not 0 <= margin <= (longest := LONGEST_MARGIN * client.session.timeout):
+        raise ValueError(
+            f"invalid margin of {margin:g} s: with this session timeout it must be from 0 to {longest:g} s"
+        )
 
-    Any thread may call `check`, `should_stop`, `remaining` and `fence`.
-    """
 
-    def __init__(self, claim: Claim) -> None:
-        node = claim.node
-        assert node.path, "a holder has a znode"
-        self.path: str = claim.path
+def require_free_permit(client: BaseClient, path: str, permits: int = 1) -> None:
+    """Raise `RuntimeError` if the caller would wait for itself, because it has all permits of the lock at `path`."""
+    if client.session.grants.holders[path, current_holder()] >= permits:
+        raise RuntimeError(f"{path}: this task or thread holds it already, and it is not re-entrant; release it first")
+
+
+class Held(Grant):
+    """A lock, a permit or the run of a periodic job that this client holds."""
+
+    def __init__(self, client: BaseClient, path: str, node: OwnContender, margin: float, grace_period: float) -> None:
+        """Begin the grant that `node` has won. The caller must end it with `_leave`."""
+        session = client.session
+        super().__init__(
+            f"<{path} held by {node.name!r}, token {node.token}>",
+            node.token,
+            Fence(node.path, node.version),
+            deadline=session.deadline,
+            margin=max(margin, least_margin(session.timeout)),
+            grace_period=grace_period,
+        )
+        self.path: str = path
         """Path of the lock."""
         self.name: str = node.name
         """Name of this client, as other clients see it."""
         self.znode: str = node.path
         """Path of this client's own znode, which is below the lock's path."""
-        self.token: int = node.token
-        """Fencing token: the zxid at which our znode was created. It is higher than every earlier holder's token."""
-        self._version = node.version
-        self._claim = claim
-        self._validity = claim.validity
-
-    def fence(self) -> Check:
-        """Return a check to put first in a transaction, which then fails if we no longer hold the lock.
-
-        The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode.
-
-        The writes of recipes accept the check as their argument `fence`, and raise `LockLost` if it fails.
-        """
-        return Check(self.znode, self._version)
+        self._client = client
+        self._node = node
+        self._holder = current_holder()
+        self._block: AbstractAsyncContextManager[None] | None = None
+        """The holder's `with` block; None after `acquire`."""
+        self._delete: Deletion | None = None
+        """Replaces the plain deletion of the znode."""
+        self._on_left: Callable[[], object] = lambda: None
+        session.grants.holders[path, self._holder] += 1
+        session.grants.add(self)
+        if node.session_id != session.session_id:
+            self._lose(SESSION_EXPIRED)
+        node.changed.add_callback(lambda event: self._lose(f"another client changed its znode: {event.type.name}"))
 
     def release(self) -> None:
-        """Release the lock without waiting.
+        self._client.session.require_own_loop()
+        if self._block is not None:
+            self._stop()
+        elif self._end():
+            queued = self._client.session.grants.starting_release = new_event()
+            self._client.session.start_soon(self._leave_in_background, queued)
 
-        For the lock's block, this is a planned stop: see `should_stop`. The block's exit deletes our znode. After
-        `acquire`, a background task deletes the znode.
-        """
-        self._claim.give_up()
+    async def _enter_block(self) -> None:
+        """Begin the holder's `with` block. The caller must end it with `_exit_block`, unless this call raises."""
+        self._block = block_of(self)
+        try:
+            await self._block.__aenter__()
+        except BaseException:
+            await self._leave()
+            raise
 
-    @property
-    def deadline(self) -> float:
-        """Time until which the lock is known to be held, on the clock of `anyio.current_time()`.
+    async def _exit_block(self, error: BaseException | None) -> bool:
+        """End the `with` block, and release the grant. Return whether `error` is swallowed. Raises `LockLost`."""
+        assert self._block is not None
+        kind, trace = (None, None) if error is None else (type(error), error.__traceback__)
+        try:
+            is_swallowed = bool(await self._block.__aexit__(kind, error, trace))
+            if error is None or is_swallowed:
+                await self._release()
+            return is_swallowed
+        finally:
+            await self._leave()
 
-        Each answered ping extends the deadline. The lock ends earlier if another client deletes our znode.
-        """
-        return self._validity.deadline
+    async def _release(self) -> None:
+        """Call `_leave`, and then raise `LockLost` if the grant was lost."""
+        self._client.session.require_own_loop()
+        loss = self._loss
+        await self._leave()
+        if loss is not None:
+            raise self._error(loss)
 
-    def remaining(self) -> float:
-        """Seconds until the deadline, or the end of a grace period; 0 if the lock was lost or was released."""
-        return self._validity.remaining()
+    async def _leave(self) -> None:
+        """End the grant, and delete its znode. Later calls do nothing."""
+        if self._end():
+            await self._node.leave(self._delete)
 
-    @property
-    def lost(self) -> str | None:
-        """Reason why the lock is lost or released; None while we hold the lock, also during a planned stop."""
-        return self._validity.ended
+    async def _leave_in_background(self, queued: Event) -> None:
+        self._client.session.grants.starting_release = None
+        queued.set()  # there is no checkpoint before the request is queued
+        await self._node.leave(self._delete)
 
-    def check(self) -> None:
-        """Raise `LockLost` if the lock is lost or released. During a planned stop, we still hold the lock."""
-        self._validity.check()
+    def _end(self) -> bool:
+        """End the grant in this client. Return False if that has happened before."""
+        session, key = self._client.session, (self.path, self._holder)
+        if self not in session.grants.held:
+            return False
+        if self._loss is not None and not self._node.changed.has_fired:
+            self._delete = self._delete or self._delete_as_lost
+        session.grants.holders[key] -= 1
+        if not session.grants.holders[key]:
+            del session.grants.holders[key]
+        session.grants.remove(self)
+        self._on_left()
+        return True
 
-    def should_stop(self) -> bool:
-        """Return whether the work should end, because a planned stop has begun, or because the lock is lost.
-
-        Work that has called this method or `wait_for_stop` handles a planned stop itself, and is not interrupted. So
-        `while not held.should_stop(): …` finishes each step that it has begun, and can then save its state. Make the
-        first call before the first step.
-
-        A planned stop interrupts other work. A task is cancelled. In a thread, `sleep` raises `ScopeEnded`, and so does
-        a call that waits for longer than a second or two.
-
-        In both cases, the lock is held until the work has ended, or is lost at the end of the client's `grace_period`.
-        A loss stops all work at once.
-        """
-        return self._validity.should_stop()
-
-    async def wait_for_stop(self, timeout: float | None = None) -> None:
-        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
-        await self._validity.wait_for_stop(timeout)
-
-    async def wait_lost(self, timeout: float | None = None) -> str:
-        """Wait until the lock is lost or released, and return the reason.
-
-        Use this after `acquire`, and in tasks that are not cancelled with the lock's block. Raises `WaitTimeout` if
-        the lock is still held after `timeout` seconds.
-        """
-        return await self._validity.wait_ended(timeout)
-
-    async def sleep(self, seconds: float) -> None:
-        """Sleep for `seconds`, or until the work should stop. Use this in place of `time.sleep` and `asyncio.sleep`.
-
-        Raises `LockLost` if the lock is lost or released. In a planned stop, the call returns early to work that uses
-        `should_stop`, and interrupts other work.
-        """
-        require_seconds(seconds=seconds)
-        validity = self._validity
-        with anyio.move_on_after(seconds):
-            await validity.wait_until(lambda: validity.is_stop_due)
-        await anyio.lowlevel.checkpoint()
-        self.check()
-        if validity.interrupts_work:
-            runner = current_runner.get(None)
-            own = [block for block in current_blocks() if runner is None or block not in runner.outer]
-            if any(block.validity is validity for block in own):
-                raise validity.new_scope_ended()
-            raise LockLost(f"{validity.subject}: it is about to be released")  # no `with` would catch `ScopeEnded`
-
-    def __repr__(self) -> str:
-        return self._validity.subject
+    async def _delete_as_lost(self, znode: str) -> None:
+        try:
+            await self._client.transaction(loss_mark(znode), Delete(znode))
+        except NoAuth:
+            await self._client.delete(znode)
 
 
-@dataclass(slots=True, eq=False)
-class _Entry(Generic[T]):
-    """One holder of a `Lockable`."""
-
-    holder: object
-    claim: Claim
-    held: T
-    block: AbstractAsyncContextManager[None] | None = None
-    """The holder's `with` block; None after `acquire`."""
+H = TypeVar("H", bound=Held)
 
 
 @async_only
-class Lockable(Generic[T]):
+class Lockable(Generic[H]):
     """A grant that is held by a `with` block, or from `acquire` to `release`.
 
     When the grant is lost, its block is cancelled, each later write from the block raises, and the `with` statement
-    raises `LockLost`. `coord_client._runtime.blocks` has the exact rule.
+    raises `LockLost`. `coord_client._grants.blocks` has the exact rule.
 
     Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
     through the same client, with any object, gets `RuntimeError`.
@@ -195,16 +195,18 @@ class Lockable(Generic[T]):
         client: BaseClient,
         path: str,
         kind: Kind,
-        make_held: Callable[[Claim], T],
+        make_held: Callable[[BaseClient, str, OwnContender, float, float], H],
         *,
         name: str | None,
         timeout: float | None,
         margin: float,
+        grace_period: float,
         permits: int = 1,
         is_shared: bool = False,
     ) -> None:
         """`permits`: number of holders at a time. `is_shared`: whether any number of tasks can hold one permit each."""
         validate_path(path)
+        require_grace_period(grace_period)
         self.path = path
         """Path of the lock."""
         self.name = name if name is not None else client.name
@@ -213,15 +215,17 @@ class Lockable(Generic[T]):
         """Seconds to wait for the grant; 0: take it only if it is free; None: no limit."""
         self.margin = margin
         """Seconds before the deadline at which the block is cancelled."""
+        self.grace_period = grace_period
+        """Seconds after the start of a planned stop at which the work is cancelled."""
         self._client = client
         self._kind = kind
         self._make_held = make_held
         self._permits = permits
-        self._entries: list[_Entry[T]] = []
+        self._holders: list[H] = []
         self._free = anyio.Semaphore(sys.maxsize if is_shared else permits, fast_acquire=True)
         """Limits the holders of this object. A holder that has lost the grant counts until it has released it."""
 
-    async def acquire(self, *, timeout: float | None = None) -> T:
+    async def acquire(self, *, timeout: float | None = None) -> H:
         """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
 
         Returns a `Held`. A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
@@ -232,42 +236,40 @@ class Lockable(Generic[T]):
         Raises `WaitTimeout` if another holder has the grant until the timeout, and `OperationTimeout` if no server
         answers. Our znode is then deleted. If the session expires, the wait continues in the next session.
         """
-        return (await self._acquire(self.timeout if timeout is None else timeout)).held
+        return await self._acquire(self.timeout if timeout is None else timeout)
 
-    async def release(self, held: T | None = None) -> None:
+    async def release(self, held: H | None = None) -> None:
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
 
         `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
         object. Raises `RuntimeError` if there is nothing to release. But with `held`, the call does nothing if
-        the grant was released before, for example by `held.release()` or `resign()`.
+        the grant was released before, for example by `held.release()`.
         """
-        entries = [each for each in self._entries if each.block is None and (held is None or each.held is held)]
-        if held is None or any(each.held is held for each in self._entries):
-            await entry_to_leave(entries, current_holder(), self.path).claim.release()
+        acquired = [each for each in self._holders if each._block is None and held in (None, each)]
+        if held is None or held in self._holders:
+            await entry_to_leave(acquired, current_holder(), self.path)._release()
 
     @takes_work
-    async def run(self, work: Callable[[T], Awaitable[R]]) -> R:
+    async def run(self, work: Callable[[H], Awaitable[R]]) -> R:
         """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
 
         `work` runs in a task of its own. It is stopped like a `with` block if the grant is lost. A cancellation of this
-        call is a planned stop (see `Held.should_stop`), and is raised when `work` has ended.
+        call is a planned stop (see `Grant`), and is raised when `work` has ended.
 
         The call continues through connection loss and session expiry. It also starts again if `work` raises these
         errors, `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even
         after it has returned just when the grant was lost.
 
-        Work that uses `should_stop`, and returns None after `resign` or `release`, also starts again.
+        Work that is cancelled by `Grant.release`, or that returns None after that call, also starts again.
 
         Any other error of `work` is raised after the release. Raises `WaitTimeout` and `ClientClosed`.
         """
         require_async(self.path, work)
-        require_free_permit(
-            self._client, self.path, OwnContender(self._client, self.path, self._kind, self.name), self._permits
-        )
+        require_free_permit(self._client, self.path, self._permits)
         return await in_foreground(self._client, self.path, partial(self._compete, work))
 
     @takes_work
-    def running(self, work: Callable[[T], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
+    def running(self, work: Callable[[H], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
         """`async with election.running(work): …`: call `run` with `work` in the background, until `work` returns.
 
         The scope begins at once, also without a connection. If `work` raises an error, the error is logged, and this
@@ -277,21 +279,19 @@ class Lockable(Generic[T]):
         require_async(self.path, work)
         return in_background(self._client, self.path, partial(self._compete, work))
 
-    async def __aenter__(self) -> T:
+    async def __aenter__(self) -> H:
         """Acquire the grant for the block. Raises the errors of `acquire`."""
-        entry = await self._acquire(self.timeout)
-        entry.block = entry.claim.block()
-        await entry.block.__aenter__()
-        return entry.held
+        held = await self._acquire(self.timeout)
+        await held._enter_block()
+        return held
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        entry = entry_to_leave([each for each in self._entries if each.block is not None], current_holder(), self.path)
-        assert entry.block is not None
-        return await entry.block.__aexit__(kind, error, trace)
+        in_blocks = [each for each in self._holders if each._block is not None]
+        return await entry_to_leave(in_blocks, current_holder(), self.path)._exit_block(error)
 
-    async def _compete(self, work: Callable[[T], Awaitable[R]], runner: Runner) -> R:
+    async def _compete(self, work: Callable[[H], Awaitable[R]], runner: Runner) -> R:
         while True:
             try:
                 if (result := await runner.call(lambda: self, work)) is not None:
@@ -300,38 +300,45 @@ class Lockable(Generic[T]):
                 if not await runner.pause_after_loss(error):
                     raise
 
-    async def _acquire(self, timeout: float | None) -> _Entry[T]:
+    async def _acquire(self, timeout: float | None) -> H:
+        require_margin(self._client, self.margin)
+        require_free_permit(self._client, self.path, self._permits)
         end = anyio.current_time() + seconds_of(timeout)
         node = OwnContender(self._client, self.path, self._kind, self.name)
-        claim = Claim(self._client, self.path, node, margin=self.margin, permits=self._permits)
+        held, has_place = None, False
         try:
             with asking(timeout, self.path) as until:
-                if await self._win(claim, until):
-                    claim.begin()
-                    entry = _Entry(claim.holder, claim, self._make_held(claim))
-                    self._entries.append(entry)
-                    claim.at_end.callback(self._entries.remove, entry)
-                    return entry
+                has_place = await self._wait_for_own_holders(until)
+                if has_place and await node.wait_for_turn(until=until):
+                    held = self._make_held(self._client, self.path, node, self.margin, self.grace_period)
+                    self._holders.append(held)
+                    held._on_left = partial(self._on_left, held)
+                    held.check()  # the grant may have ended during a pause of this process
+                    return held
             reason = await self._describe_holder(node, max(end, anyio.current_time() + NAMING_TIMEOUT))
             raise WaitTimeout(f"{self.path}: not acquired within {timeout:g} s: {reason}")
         except BaseException:
+            if has_place and held is None:
+                self._free.release()
             with anyio.CancelScope(deadline=end):  # the timeout also applies to the clean-up
-                await claim.leave()
+                await (node.leave() if held is None else held._leave())
             raise
 
-    async def _win(self, claim: Claim, until: float) -> bool:
+    def _on_left(self, held: H) -> None:
+        self._holders.remove(held)
+        self._free.release()
+
+    async def _wait_for_own_holders(self, until: float) -> bool:
+        """Take a place among the holders of this object. Return False if there is none at the time `until`."""
         session = self._client.session
         with session.states.until_closed():
-            if (queued := session.lifetime.starting_release) is not None:
+            if (queued := session.grants.starting_release) is not None:
                 await queued.wait()  # otherwise our new znode would wait behind our own released znode
             with anyio.CancelScope(deadline=until if self._free.value == 0 else inf) as behind_own_holder:
                 await self._free.acquire()
         if behind_own_holder.cancelled_caught:
             await session.require_answer(self.path)
-            return False
-        claim.at_end.callback(self._free.release)
-        with contending_for(claim.lock):
-            return await claim.node.wait_for_turn(until=until)
+        return not behind_own_holder.cancelled_caught
 
     async def _describe_holder(self, ours: OwnContender, deadline: float) -> str:
         """Return the reason for a timeout."""
@@ -339,7 +346,7 @@ class Lockable(Generic[T]):
             holder = await first_contender(self._client, self.path)
             if holder is not None and holder.znode != ours.path:
                 return f"held by {holder.name!r}"
-            if self._entries:
+            if self._holders:
                 return f"{self.name!r} has lost it, but has not released this object yet"
             return "it has no other holder now"
         return "it has another holder, whose name the server did not report in time"

@@ -61,6 +61,7 @@ class Lock(Lockable[Held]):
         name: str | None,
         timeout: float | None,
         margin: float,
+        grace_period: float,
         layout: LockLayout,
     ) -> None:
         require_type("shared", shared, bool)
@@ -68,7 +69,16 @@ class Lock(Lockable[Held]):
         require_optional_seconds(timeout=timeout)
         kind = _kind_of(path, layout, shared=shared, permits=permits)
         super().__init__(
-            client, path, kind, Held, name=name, timeout=timeout, margin=margin, permits=permits, is_shared=shared
+            client,
+            path,
+            kind,
+            Held,
+            name=name,
+            timeout=timeout,
+            margin=margin,
+            grace_period=grace_period,
+            permits=permits,
+            is_shared=shared,
         )
 
     async def holders(self) -> list[Contender]:

@@ -43,17 +43,18 @@ from typing import Any, Final, NamedTuple
 
 import anyio
 
+from coord_client._checks import Check
+from coord_client._grants.blocks import current_blocks
+from coord_client._grants.grant import require_grace_period
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Check, Set
-from coord_client._runtime.blocks import contending_for, current_blocks
+from coord_client._operations.transaction import Set
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import asking
-from coord_client.recipes._common.claim import Claim
 from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender, first_contender
 from coord_client.recipes._common.marks import CLOCK_DATA, JOB_MARK
-from coord_client.recipes.holding import Held
+from coord_client.recipes.holding import Held, require_free_permit
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import BadVersion, ClusterReset, InvalidRecord, NoNode, SessionExpired, WaitTimeout
 from coord_protocol.paths import join, validate_path
@@ -68,7 +69,7 @@ _KIND: Final = EXCLUSIVE["kazoo"]._replace(mark=JOB_MARK)
 
 @scope_function
 async def once_per(
-    client: BaseClient, path: str, interval: float, *, wait: bool, timeout: float | None
+    client: BaseClient, path: str, interval: float, *, wait: bool, timeout: float | None, grace_period: float
 ) -> AsyncIterator[Held | None]:
     """Yield a `Held` if this worker gets the run of the current period, and otherwise None; see the module docstring.
 
@@ -81,21 +82,29 @@ async def once_per(
         raise ValueError(
             f"{path}: the interval must be from {SHORTEST_INTERVAL:g} to {LONGEST_INTERVAL:g} seconds, not {interval}"
         )
-    worker = _Worker(client, path, round(interval * 1000), waits=wait)
-    claim = Claim(client, path, worker.contender)
+    require_grace_period(grace_period)
+    require_free_permit(client, path)
+    worker, run = _Worker(client, path, round(interval * 1000), waits=wait), None
     try:
-        with contending_for(claim.lock), asking(timeout, path, definite=False) as until:
-            is_won = await worker.win(until)
-        if wait and not is_won:
-            raise WaitTimeout(f"{path}: no run in {timeout:g} s")
-        if is_won:
-            claim.begin()
-            async with claim.block():
-                yield Held(claim)
-            return
+        with asking(timeout, path, definite=False) as until:
+            if await worker.win(until):
+                run = Held(client, path, worker.contender, 0.0, grace_period)
     finally:
-        await claim.leave()
-    yield None
+        if run is None:
+            await worker.contender.leave()
+    if run is None:
+        if wait:
+            raise WaitTimeout(f"{path}: no run in {timeout:g} s")
+        yield None
+        return
+    await run._enter_block()
+    try:
+        yield run
+    except BaseException as error:
+        if not await run._exit_block(error):
+            raise
+    else:
+        await run._exit_block(None)
 
 
 class _Schedule(NamedTuple):
@@ -122,12 +131,12 @@ class _Worker:
     @property
     def _is_stopping(self) -> bool:
         """Whether a planned stop has begun. The period is then left to a worker that can finish its run."""
-        return not self._client.session.stop.admits_job(current_blocks())
+        return not self._client.session.grants.admits_job(current_blocks())
 
     async def win(self, until: float) -> bool:
         """Acquire the lock and claim a period. Return False if this call gets no run before the time `until`."""
         if self._waits:
-            with self._client.session.stop.waiting_for_work():
+            with self._client.session.grants.waiting_for_work():
                 return await retry_forever(partial(self._wait_for_period, until))
         lifetime = self._client.session.lifetime
         while True:

@@ -5,7 +5,7 @@
             ...                                 # handle one record
         ...                                     # save the offset; the next owner waits for this function
 
-    async with client.partitions("/orders", range(64)).running(consume):
+    async with client.partitions("/orders", range(64), grace_period=10).running(consume):
         ...                                     # the rest of the program
 
 A worker gets only partitions of its own list, and each partition that any worker lists gets an owner. The shares are as
@@ -35,28 +35,27 @@ import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from typing import Final, Generic, NoReturn, TypeVar
+from typing import Any, Final, Generic, NoReturn, TypeVar
 
 import anyio
 from anyio.abc import TaskGroup
 
+from coord_client._checks import Check
+from coord_client._grants.grant import require_grace_period
+from coord_client._grants.runner import Runner, keep_running, require_async, takes_work
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Check, Create, Op, Set
-from coord_client._runtime.blocks import current_blocks
+from coord_client._operations.transaction import Create, Op, Set
 from coord_client._runtime.concurrency import for_each
-from coord_client._runtime.life_cycle import Phase
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import made_by
 from coord_client._runtime.retry import retry_forever
-from coord_client._runtime.supervision import Runner, keep_running, require_async, takes_work
 from coord_client._session.watches import Watch
 from coord_client.recipes._assignment import assign
 from coord_client.recipes._common.background import in_background, in_foreground
-from coord_client.recipes._common.claim import Claim, require_margin
 from coord_client.recipes._common.contender import EXCLUSIVE, READER, OwnContender
 from coord_client.recipes._common.marks import PARTITION_MARK
 from coord_client.recipes._common.recovery import children_and_watch
-from coord_client.recipes.holding import Held, Lockable
+from coord_client.recipes.holding import Held, Lockable, require_margin
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarge
 from coord_protocol.paths import is_valid_path, join, validate_path
@@ -72,8 +71,8 @@ _parse_list_name = re.compile(rf"([0-9a-f]{{32}}){READER.marker}([0-9]+)").fullm
 class Partition(Held, Generic[Id]):
     """A partition that this worker owns. Its token is higher than the token of each earlier owner of the partition."""
 
-    def __init__(self, partition: Id, claim: Claim) -> None:
-        super().__init__(claim)
+    def __init__(self, partition: Id, *arguments: Any) -> None:
+        super().__init__(*arguments)
         self.id: Id = partition
         """The partition, as it was passed to `Client.partitions`."""
 
@@ -82,8 +81,11 @@ class Partition(Held, Generic[Id]):
 class Partitioner(Generic[Id]):
     """One worker of a group that shares partitions. `Client.partitions` returns it."""
 
-    def __init__(self, *, client: BaseClient, path: str, ids: Iterable[Id], name: str | None, margin: float) -> None:
+    def __init__(
+        self, *, client: BaseClient, path: str, ids: Iterable[Id], name: str | None, margin: float, grace_period: float
+    ) -> None:
         validate_path(path)
+        require_grace_period(grace_period)
         self.path = path
         """Path of the group."""
         self.name = client.name if name is None else name
@@ -92,6 +94,7 @@ class Partitioner(Generic[Id]):
         self._client = client
         self._margin = margin
         self._workers = join(path, "workers")
+        self._grace_period = grace_period
         self._lists = join(path, "lists")
         self._assignment = join(path, "assignment")
 
@@ -100,7 +103,7 @@ class Partitioner(Generic[Id]):
         """Join the group, and call `work` for each partition that this worker gets, until this call is cancelled.
 
         The calls of `work` run at the same time. If a partition moves, or this call is cancelled, `work` gets a planned
-        stop, in which it still owns the partition: see `Held.should_stop`. A loss stops it like the block of a lock.
+        stop, in which it still owns the partition: see `Grant`. A loss stops it like the block of a lock.
 
         If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged, and `work` is
         called again after a pause. So one bad partition does not stop the other partitions.
@@ -151,15 +154,23 @@ class Partitioner(Generic[Id]):
 
     async def _own(self, work: Callable[[Partition[Id]], Awaitable[object]], partition: Id) -> None:
         async def work_and_keep(owned: Partition[Id]) -> None:
-            validity = current_blocks()[-1].validity
-            await keep_running(owned.path, partial(work, owned), lambda: validity.phase is not Phase.HELD, owned.sleep)
+            await keep_running(owned.path, partial(work, owned), owned.should_stop, owned.sleep)
             if not owned.should_stop():
                 log.info("%s: the work has returned, and this worker keeps the partition", owned.path)
             await owned.wait_for_stop()
 
         path = join(self.path, f"owners/{partition}")
         grant = partial(Partition, partition)
-        lock = Lockable(self._client, path, _KIND, grant, name=self.name, timeout=None, margin=self._margin)
+        lock = Lockable(
+            self._client,
+            path,
+            _KIND,
+            grant,
+            name=self.name,
+            timeout=None,
+            margin=self._margin,
+            grace_period=self._grace_period,
+        )
         await lock.run(work_and_keep)
 
     async def _read_assignment(self) -> tuple[dict[str, list[str]], int | None, Watch]:

@@ -31,12 +31,13 @@ computes, or waits for something else, continues. The thread learns of the loss 
     the end of the `with`      raises `LockLost`
     `held.check()`             raises `LockLost`. Call it before each step that must not be done twice
 
-A context variable tells which calls come from the block (`coord_client._runtime.blocks`). So the rule also applies in a
+A context variable tells which calls come from the block (`coord_client._grants.blocks`). So the rule also applies in a
 thread that runs in a copy of the block's context, as with `asyncio.to_thread` or `contextvars.copy_context().run`.
 Other threads that work for the holder have only `held.check()`, and `held.wait_lost()`, which waits for the loss. The
 same is true after `lock.acquire()`, which has no block.
 
-A planned stop is no loss, and calls continue to work. The thread sees it in `held.should_stop()` and `held.sleep()`.
+A planned stop is no loss. The thread sees it in `held.should_stop()`. After the grace period, one blocking call or
+`held.check()` raises `ScopeEnded`. Later calls work again, so that the thread can clean up.
 
 None of these checks stops a request that was sent already, but a fencing token does: `held.fence()` in transactions,
 `held.token` for resources outside of coord. Elections and leases work in the same way.
@@ -63,7 +64,7 @@ import inspect
 from typing import Any
 
 import coord_client
-from coord_client._runtime.validity import ScopeEnded
+from coord_client._grants.grant import ScopeEnded
 from coord_client.sync._facade import ClientFacade, mirrored
 from coord_client.sync._portal import the_portal
 from coord_client.sync._signals import stop_on_signals as stop_on_signals

@@ -6,7 +6,7 @@ from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, S
 from contextlib import AbstractContextManager
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Generic, Literal, NoReturn, Self, overload
+from typing import Any, Generic, Literal, NoReturn, Self, TypeVar, overload
 
 from cattrs import Converter
 
@@ -39,7 +39,6 @@ from coord_client import (
     InvalidRecord,
     LeaseInfo,
     LeaseKey,
-    LeaseLost,
     LockLost,
     NoAuth,
     NoCandidate,
@@ -67,8 +66,8 @@ from coord_client import (
     ZnodeEvent,
 )
 from coord_client._client import V
+from coord_client._grants.grant import ScopeEnded
 from coord_client._operations.transaction import OpResult
-from coord_client._runtime.validity import ScopeEnded
 from coord_client.crdt import Texts
 from coord_client.reads import Answer, ReadConsistency
 from coord_client.recipes._common.contender import Layout
@@ -111,6 +110,7 @@ __all__ = [
     "Election",
     "EventType",
     "ExtensionUnavailable",
+    "Grant",
     "Held",
     "HistoryCompacted",
     "InvalidRecord",
@@ -119,7 +119,6 @@ __all__ = [
     "Lease",
     "LeaseInfo",
     "LeaseKey",
-    "LeaseLost",
     "Leases",
     "Lock",
     "LockLost",
@@ -169,7 +168,6 @@ def connect(
     session_timeout: float = ...,
     connect_timeout: float | None = None,
     retry_timeout: float | None = None,
-    grace_period: float = ...,
     wait: bool = True,
     read_only: bool = False,
     prefer_near: bool = True,
@@ -206,8 +204,6 @@ def connect(
     - `connect_timeout`: time to wait for the first connection. With 0, the servers get one second. The default is
       `session_timeout`, and up to 30 s more while a name server is slow.
     - `retry_timeout`: time for which an operation waits for a connection. The default is `session_timeout`.
-    - `grace_period`: time that a job, or the function of a lock, leadership or partition, gets to end in a planned
-      stop. After that time, it is stopped as after a loss. Closing the client is a planned stop of `run` and `running`.
 
     Special cases:
 
@@ -263,13 +259,15 @@ class Client(_BaseClient):
     leases: Leases
     crdt: Crdts
 
-    def lease(self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"") -> AbstractContextManager[Lease]:
+    def lease(
+        self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"", grace_period: float = 0.0
+    ) -> AbstractContextManager[Lease]:
         """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see
         `coord_client._operations.leases`.
 
         `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
         list of leases. Raises `NoAuth` unless the client may create children of the root, a child of the root, or the
-        root of a subtree with a quota."""
+        root of a subtree with a quota. `lock` explains `grace_period`."""
 
     def lock(
         self,
@@ -280,6 +278,7 @@ class Client(_BaseClient):
         name: str | None = None,
         timeout: float | None = None,
         margin: float = 0.0,
+        grace_period: float = 0.0,
         layout: LockLayout = "kazoo",
     ) -> Lock:
         """Return a lock: `with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
@@ -292,6 +291,8 @@ class Client(_BaseClient):
           limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
+        - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
+          `Grant.should_stop` needs this time to end by itself.
         - `layout`: the names of the znodes; see below.
 
         coord's clients exclude each other in all layouts. The layout decides which other library can use the same path:
@@ -309,15 +310,18 @@ class Client(_BaseClient):
         name: str | None = None,
         timeout: float | None = None,
         margin: float = 0.0,
+        grace_period: float = 0.0,
         layout: Layout = "kazoo",
     ) -> Election:
         """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`.
 
-        `path` is the election's znode. `lock` explains `name`, `timeout` and `margin`. With the `layout` "kazoo",
-        kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can take part."""
+        `path` is the election's znode. `lock` explains `name`, `timeout`, `margin` and `grace_period`.
+
+        With the `layout` "kazoo", kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can
+        take part."""
 
     def once_per(
-        self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None
+        self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None, grace_period: float = ...
     ) -> AbstractContextManager[Held | None]:
         """Run a job on one worker per `interval` seconds: `with client.once_per(path, 60) as run: if run: …`.
 
@@ -325,10 +329,14 @@ class Client(_BaseClient):
         workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
 
         With `wait`, raises `WaitTimeout` if this worker gets no period in `timeout` seconds. Raises `OperationTimeout`
-        if no server answers by then; a period is skipped if this worker was just claiming it."""
+        if no server answers by then; a period is skipped if this worker was just claiming it.
+
+        `grace_period`: seconds that a running job gets to finish in a planned stop."""
 
     @overload
-    def queue(self, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...) -> Queue[bytes]: ...
+    def queue(
+        self, path: str, *, max_attempts: int | None = ..., retry_delay: float = ..., grace_period: float = ...
+    ) -> Queue[bytes]: ...
     @overload
     def queue(
         self,
@@ -338,6 +346,7 @@ class Client(_BaseClient):
         converter: Converter | None = ...,
         max_attempts: int | None = ...,
         retry_delay: float = ...,
+        grace_period: float = ...,
     ) -> Queue[V]: ...
     @overload
     def queue(
@@ -348,15 +357,16 @@ class Client(_BaseClient):
         converter: Converter | None = ...,
         max_attempts: int | None = ...,
         retry_delay: float = ...,
+        grace_period: float = ...,
     ) -> Queue[Any]: ...
     def partitions(
-        self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0
+        self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0, grace_period: float = 0.0
     ) -> Partitioner[Id]:
         """Return a worker that shares partitions: `client.partitions(path, range(64)).run(work)`; see
         `coord_client.recipes.partitioner`.
 
         All workers pass the same `path`, where the recipe keeps its znodes. `ids` are the partitions that this worker
-        can own: numbers, or names that are valid for znodes. `lock` explains `name` and `margin`."""
+        can own: numbers, or names that are valid for znodes. `lock` explains `name`, `margin` and `grace_period`."""
 
     @overload
     def counter(self, path: str, *, default: int = ..., ttl: float | None = ...) -> Counter[int]: ...
@@ -487,81 +497,82 @@ class Election(_Lockable[Leadership]):
         Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
         a short time may be skipped. Continues through connection loss and session expiry."""
 
-class Held:
-    """A lock, permit or leadership that this client holds.
+class Grant:
+    """Something that this client holds: a lock, a permit, a leadership, a partition, a lease or an item.
+
+    A loss cancels the work under the grant at once. A *planned stop* sets the flag `should_stop`, and cancels the work
+    after the `grace_period` of its recipe. The grant then stays valid for the work's clean-up, for up to 5 s.
 
     Any thread may call `check`, `should_stop`, `remaining` and `fence`."""
 
-    path: str
-    name: str
-    znode: str
     token: int
 
     def fence(self) -> Check:
-        """Return a check to put first in a transaction, which then fails if we no longer hold the lock.
+        """Return an operation for a transaction, which then raises `LockLost` if we no longer hold the grant.
 
-        The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode.
-
-        The writes of recipes accept the check as their argument `fence`, and raise `LockLost` if it fails."""
+        The writes of recipes accept it as their argument `fence`."""
 
     def release(self) -> None:
-        """Release the lock without waiting.
+        """Give up the grant, without waiting.
 
-        For the lock's block, this is a planned stop: see `should_stop`. The block's exit deletes our znode. After
-        `acquire`, a background task deletes the znode."""
+        This is a planned stop of the grant's `with` block, which then ends without an error. The end of that block
+        frees the grant. After `acquire`, the grant is freed at once."""
 
-    @property
-    def deadline(self) -> float:
-        """Time until which the lock is known to be held, on the clock of `anyio.current_time()`.
+    def should_stop(self) -> bool:
+        """Return whether the work should end, because a planned stop has begun, or because the grant has ended.
 
-        Each answered ping extends the deadline. The lock ends earlier if another client deletes our znode."""
+        Work that needs time to finish a step or to save its state also needs a `grace_period`."""
 
-    def remaining(self) -> float:
-        """Seconds until the deadline, or the end of a grace period; 0 if the lock was lost or was released."""
+    def check(self) -> None:
+        """Raise `LockLost` if the grant is lost or released. During a planned stop, we still hold the grant."""
 
     @property
     def lost(self) -> str | None:
-        """Reason why the lock is lost or released; None while we hold the lock, also during a planned stop."""
+        """Reason why the grant is lost or released; None while we hold the grant, also during a planned stop."""
 
-    def check(self) -> None:
-        """Raise `LockLost` if the lock is lost or released. During a planned stop, we still hold the lock."""
+    @property
+    def deadline(self) -> float:
+        """Time until which the grant is known to be held, on the clock of `anyio.current_time()`.
 
-    def should_stop(self) -> bool:
-        """Return whether the work should end, because a planned stop has begun, or because the lock is lost.
+        Each answered ping or keep-alive extends the deadline. The grant ends earlier if another client revokes it."""
 
-        Work that has called this method or `wait_for_stop` handles a planned stop itself, and is not interrupted. So
-        `while not held.should_stop(): …` finishes each step that it has begun, and can then save its state. Make the
-        first call before the first step.
+    def remaining(self) -> float:
+        """Return the seconds until the deadline, or until the end of a clean-up; 0 if the grant has ended."""
 
-        A planned stop interrupts other work. A task is cancelled. In a thread, `sleep` raises `ScopeEnded`, and so does
-        a call that waits for longer than a second or two.
+    def sleep(self, seconds: float) -> None:
+        """Sleep for `seconds`. Use this in place of `time.sleep` and `asyncio.sleep`.
 
-        In both cases, the lock is held until the work has ended, or is lost at the end of the client's `grace_period`.
-        A loss stops all work at once."""
+        A planned stop ends one call early. Later calls take their full time, so that a loop that ignores the stop does
+        not spin. Raises `LockLost` if the grant is lost or released."""
 
     def wait_for_stop(self, timeout: float | None = None) -> None:
         """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
 
     def wait_lost(self, timeout: float | None = None) -> str:
-        """Wait until the lock is lost or released, and return the reason.
+        """Wait until the grant is lost or released, and return the reason.
 
-        Use this after `acquire`, and in tasks that are not cancelled with the lock's block. Raises `WaitTimeout` if
-        the lock is still held after `timeout` seconds."""
+        Use this after `acquire`, and in tasks that are not cancelled with the grant's block. Raises `WaitTimeout` if
+        the grant is still held after `timeout` seconds."""
 
-    def sleep(self, seconds: float) -> None:
-        """Sleep for `seconds`, or until the work should stop. Use this in place of `time.sleep` and `asyncio.sleep`.
+class Held(Grant):
+    """A lock, a permit or the run of a periodic job that this client holds."""
 
-        Raises `LockLost` if the lock is lost or released. In a planned stop, the call returns early to work that uses
-        `should_stop`, and interrupts other work."""
+    path: str
+    name: str
+    znode: str
 
-class Item(Generic[V]):
-    """An item that this client holds."""
+    def release(self) -> None: ...
+
+class Item(Grant, Generic[V]):
+    """An item that this client holds. A job that returns counts as finished, and its item is consumed.
+
+    A job that may take longer than its queue's `grace_period` can check `should_stop`, save its progress, and call
+    `release`."""
 
     path: str
     name: str
     data: bytes
     attempt: int
-    token: int
     last_error: str | None
 
     @property
@@ -570,22 +581,7 @@ class Item(Generic[V]):
 
     @property
     def is_over(self) -> bool:
-        """Whether the item was consumed, requeued or given back."""
-
-    def check(self) -> None:
-        """Raise `LockLost` if we no longer hold the item. Use it in code that cancellation does not reach."""
-
-    def should_stop(self) -> bool:
-        """Return whether a planned stop has begun, or we no longer hold the item.
-
-        A planned stop interrupts no job, and waits for the client's `grace_period`. A job that would take longer can
-        save its progress and call `give_back`. A job that returns counts as finished, and its item is consumed."""
-
-    def wait_for_stop(self, timeout: float | None = None) -> None:
-        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
-
-    def fence(self) -> Check:
-        """Return a check that fails if we no longer hold the item; see `Held.fence`."""
+        """Whether the item was consumed, requeued or released."""
 
     def consume(self, *operations: Op, fence: Check | None = None) -> None:
         """Delete the item now, in one transaction with `operations`. Leave the body after this.
@@ -598,56 +594,32 @@ class Item(Generic[V]):
 
         A dead letter returns to the queue from which it came. Raises `LockLost` if we no longer held the item."""
 
-    def give_back(self) -> None:
-        """Return the item to the queue: the body is cancelled, and then the item is free.
+    def release(self) -> None:
+        """Return the item to the queue. The body is cancelled without a grace period, as it need not finish the job.
 
         The take counts like a failed attempt, except in a planned stop. After the end of the body, the call does
         nothing."""
 
 class Leadership(Held):
-    """The leadership of an election: a `Held` that the leader can end with `resign` or `hand_over`.
+    """The leadership of an election: a `Held` that the leader can end with `release` or `hand_over`.
 
     The token is higher than the token of every earlier leader. Refuse requests that carry an older token."""
-
-    def resign(self) -> None:
-        """End the leadership with a planned stop of the body. Then the next candidate leads. See `Held.release`."""
 
     def hand_over(self, name: str) -> None:
         """Hand the leadership to the candidate `name`: the body stops, and then that candidate leads.
 
-        It ends like `resign`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
+        It ends like `release`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
         the successor has left the queue when the body ends, the next candidate leads."""
 
-class Lease:
-    """A lease that this client keeps alive."""
+class Lease(Grant):
+    """A lease that this client keeps alive. Its token is its id."""
 
     key: LeaseKey
     id: int
     name: str
     ttl: float
 
-    @property
-    def deadline(self) -> float:
-        """Time until which the lease is known to be alive, on the clock of `anyio.current_time()`.
-
-        Each confirmed keep-alive extends the deadline."""
-
-    def remaining(self) -> float:
-        """Return the seconds until the deadline; 0 if the lease has ended or its scope was left."""
-
-    @property
-    def lost(self) -> str | None:
-        """Reason why work under the lease must stop; None while the work may continue."""
-
-    def check(self) -> None:
-        """Raise `LeaseLost` if work under the lease must stop."""
-
-    def wait_lost(self, timeout: float | None = None) -> str:
-        """Wait until work under the lease must stop, and return the reason.
-
-        Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body ends
-        normally. Raises `WaitTimeout` if the lease is still held after `timeout` seconds."""
-
+    def release(self) -> None: ...
     def detach(self) -> LeaseKey:
         """Keep the lease at the end of the scope, and return its key.
 
@@ -675,17 +647,15 @@ class Lease:
         make_parents: bool = ...,
         include_stat: Literal[True],
     ) -> tuple[str, Stat]: ...
-    def fence(self) -> Check:
-        """Return a check for a transaction, which then raises `LockLost` if the lease has ended."""
 
 class Leases:
     """The leases and sessions of the cluster. `Client.leases` is this object. `Client.lease` adds a lease."""
 
-    def resume(self, key: LeaseKey) -> AbstractContextManager[Lease]:
+    def resume(self, key: LeaseKey, *, grace_period: float = 0.0) -> AbstractContextManager[Lease]:
         """Take over a lease: `with client.leases.resume(LeaseKey.parse(text)) as lease: …`.
 
         `key` is the `Lease.key` of a lease that was detached, or whose holder has died. Raises `NoLease` if the lease
-        has ended."""
+        has ended. `Client.lock` explains `grace_period`."""
 
     def revoke(self, key: LeaseKey) -> None:
         """End the lease with this `key` now, and delete its znodes.
@@ -731,7 +701,7 @@ class Partitioner(Generic[Id]):
         """Join the group, and call `work` for each partition that this worker gets, until this call is cancelled.
 
         The calls of `work` run at the same time. If a partition moves, or this call is cancelled, `work` gets a planned
-        stop, in which it still owns the partition: see `Held.should_stop`. A loss stops it like the block of a lock.
+        stop, in which it still owns the partition: see `Grant`. A loss stops it like the block of a lock.
 
         If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged, and `work` is
         called again after a pause. So one bad partition does not stop the other partitions.
@@ -750,6 +720,7 @@ class Queue(Generic[V]):
     path: str
     max_attempts: int | None
     retry_delay: float
+    grace_period: float
     producer: Producer[V]
 
     @property
@@ -784,7 +755,7 @@ class Queue(Generic[V]):
         """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
 
         A cancellation is a planned stop: `work` finishes its item, and no further item is taken. If `work` has not
-        ended after the client's `grace_period`, it is cancelled, and the item returns to the queue.
+        ended after the queue's `grace_period`, it is cancelled, and the item returns to the queue.
 
         An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
         expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent all takes."""
@@ -1162,11 +1133,13 @@ class _CrdtSet:
     def elements(self) -> frozenset[str]:
         """Return the elements that this server has. The set is empty if its znode does not exist."""
 
-class _Lockable(Generic[T]):
+H = TypeVar("H", bound=Held)
+
+class _Lockable(Generic[H]):
     """A grant that is held by a `with` block, or from `acquire` to `release`.
 
     When the grant is lost, its block is cancelled, each later write from the block raises, and the `with` statement
-    raises `LockLost`. `coord_client._runtime.blocks` has the exact rule.
+    raises `LockLost`. `coord_client._grants.blocks` has the exact rule.
 
     Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
     through the same client, with any object, gets `RuntimeError`."""
@@ -1175,8 +1148,9 @@ class _Lockable(Generic[T]):
     name: str
     timeout: float | None
     margin: float
+    grace_period: float
 
-    def acquire(self, *, timeout: float | None = None) -> T:
+    def acquire(self, *, timeout: float | None = None) -> H:
         """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
 
         Returns a `Held`. A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
@@ -1187,35 +1161,35 @@ class _Lockable(Generic[T]):
         Raises `WaitTimeout` if another holder has the grant until the timeout, and `OperationTimeout` if no server
         answers. Our znode is then deleted. If the session expires, the wait continues in the next session."""
 
-    def release(self, held: T | None = None) -> None:
+    def release(self, held: H | None = None) -> None:
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
 
         `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
         object. Raises `RuntimeError` if there is nothing to release. But with `held`, the call does nothing if
-        the grant was released before, for example by `held.release()` or `resign()`."""
+        the grant was released before, for example by `held.release()`."""
 
-    def run(self, work: Callable[[T], R]) -> R:
+    def run(self, work: Callable[[H], R]) -> R:
         """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
 
         `work` runs in a task of its own. It is stopped like a `with` block if the grant is lost. A cancellation of this
-        call is a planned stop (see `Held.should_stop`), and is raised when `work` has ended.
+        call is a planned stop (see `Grant`), and is raised when `work` has ended.
 
         The call continues through connection loss and session expiry. It also starts again if `work` raises these
         errors, `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even
         after it has returned just when the grant was lost.
 
-        Work that uses `should_stop`, and returns None after `resign` or `release`, also starts again.
+        Work that is cancelled by `Grant.release`, or that returns None after that call, also starts again.
 
         Any other error of `work` is raised after the release. Raises `WaitTimeout` and `ClientClosed`."""
 
-    def running(self, work: Callable[[T], object]) -> AbstractContextManager[None]:
+    def running(self, work: Callable[[H], object]) -> AbstractContextManager[None]:
         """`with election.running(work): …`: call `run` with `work` in the background, until `work` returns.
 
         The scope begins at once, also without a connection. If `work` raises an error, the error is logged, and this
         client competes again after a pause. The end of the scope is a planned stop: it waits for `work`, and releases
         the grant."""
 
-    def __enter__(self) -> T:
+    def __enter__(self) -> H:
         """Acquire the grant for the block. Raises the errors of `acquire`."""
 
     def __exit__(

@@ -28,12 +28,14 @@ from enum import Enum
 from types import GenericAlias
 from typing import Any, Final, Self
 
+import anyio.lowlevel
+
+from coord_client._grants.blocks import entry_to_leave
+from coord_client._grants.grant import Grant
+from coord_client._grants.runner import has_work
 from coord_client._operations.base_client import BaseClient
-from coord_client._runtime.blocks import entry_to_leave
 from coord_client._runtime.callbacks import CallbackArgument
 from coord_client._runtime.misuse import mark_used, refuse_construction
-from coord_client._runtime.supervision import has_work
-from coord_client.recipes.election import Leadership
 from coord_client.recipes.holding import Held, Lockable
 from coord_client.sync._portal import Call, Portal, current_caller
 from coord_client.sync._scope import Scope
@@ -192,9 +194,11 @@ def _make(kind: type) -> type[Facade]:
             members |= _SPECIAL[name]
         elif isinstance(member, property):
             members[name] = property(_forwarding_read(name), doc=for_threads(member.__doc__))
+        elif member is Grant.check:
+            members[name] = _checking(member)
         elif member is Lockable.acquire:
             members[name] = _acquiring(member)
-        elif member in (Lockable.release, Held.release, Leadership.resign):
+        elif member is Lockable.release or (name == "release" and issubclass(kind, Grant)):
             members[name] = _releasing(name, member)
         elif callable(member) and (not name.startswith("_") or name in _FORWARDED):
             members[name] = _forwarding(name, member)
@@ -222,6 +226,20 @@ def _forwarding(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
         return self if result is self._target else to_facade(result, self._portal)
 
     return forward
+
+
+def _checking(function: Callable[..., Any]) -> Callable[..., Any]:
+    """A thread that only computes calls `check` between its steps. So that call also delivers a cancellation."""
+
+    async def check_and_yield(grant: Grant) -> None:
+        grant.check()
+        await anyio.lowlevel.checkpoint()
+
+    @_looks_like(function)
+    def check(self: Facade) -> None:
+        self._portal.call(check_and_yield, self._target)
+
+    return check
 
 
 def _acquiring(function: Callable[..., Any]) -> Callable[..., Any]:

@@ -26,7 +26,7 @@ import multiprocessing
 import os
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -34,12 +34,11 @@ from typing import Any, Final, Protocol
 
 import anyio
 
-from coord_client._runtime.blocks import Block, act_for_thread, current_blocks, forget_blocks
-from coord_client._runtime.client_stop import ClientStop
+from coord_client._grants.blocks import act_for_thread, current_blocks
+from coord_client._grants.grant import Grant, ScopeEnded
+from coord_client._grants.registry import Grants
 from coord_client._runtime.event_loop import Event
 from coord_client._runtime.platform import call_in_forked_children
-from coord_client._runtime.timeouts import REPLY_TIMEOUT
-from coord_client._runtime.validity import ScopeEnded
 from coord_client.sync._loop import AsyncioLoop, Loop
 from coord_client.sync._threads import ThreadLatch
 
@@ -67,8 +66,8 @@ class OpenScope(Protocol):
 
     is_client: bool
     """Whether this is the scope of `connect`."""
-    client_stop: ClientStop | None
-    """Planned stop of the client; None for other scopes, and during the entry."""
+    grants: Grants | None
+    """The grants of the client; None for other scopes, and during the entry."""
     left: Event
     """Set to make the scope run its exit."""
     closed: Event
@@ -111,7 +110,6 @@ class Call:
         "cancel_scope",
         "ended",
         "error",
-        "freed",
         "is_begun",
         "is_cancelled",
         "is_done",
@@ -125,10 +123,8 @@ class Call:
         self.caller = current_caller()
         self.blocks = tuple(block for block in current_blocks() if block not in portal.inherited)
         """Blocks of grants around the call."""
-        self.freed: Sequence[Block] = ()
-        """Inherited blocks from which the call has freed the thread, by taking their lock."""
         self.ended: ScopeEnded | None = None
-        """Error for the thread, if the call is cancelled because the grant of one of these blocks has ended."""
+        """Error for the thread, if the call is cancelled for the grant of one of these blocks."""
         self.leaves = leaves
         """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
         self._start = start
@@ -160,14 +156,11 @@ class Call:
         if self._undo is not None:
             self._undo(result)
 
-    def finish_task(self, result: object) -> None:
-        """Like `finish`, in the task that has acted for the thread."""
-        self.freed = [block for block in self.blocks if block not in current_blocks()]
-        self.finish(result)
-
     def fail(self, error: BaseException) -> None:
         """Wake the thread with an error. A cancellation is reported as the end of the scope that caused it."""
         self.error = self._cancellation() if isinstance(error, anyio.get_cancelled_exc_class()) else error
+        if isinstance(self.error, ScopeEnded) and self.error.grant in self._portal.blocks:
+            self._portal.blocks[self.error.grant] = True
         self.is_done = True
         self._done.release()
 
@@ -181,17 +174,22 @@ class Call:
             self.fail(self._cancellation())
 
     def cancel_if_block_ended(self) -> None:
-        """Cancel the call if the grant of a thread's block around it has ended, unless the call closes a client."""
-        for block in self.blocks:
-            if block in self._portal.blocks and block.ended is not None:
-                if self.leaves is None or not self.leaves.is_client:
-                    self.cancel_for(block)
-                return
+        """Cancel the call if the grant of a thread's block around it demands that.
 
-    def cancel_for(self, block: Block) -> None:
-        """Cancel the call, so that it raises the `ScopeEnded` of `block`."""
-        self.ended = block.validity.new_scope_ended()
-        self.cancel()
+        After a loss, each call is cancelled, unless it closes a client. A planned stop cancels the thread only once, so
+        that its clean-up can make calls.
+        """
+        for grant in self.blocks:
+            if grant not in self._portal.blocks:
+                continue
+            if grant.lost is not None:
+                is_due = self.leaves is None or not self.leaves.is_client
+            else:
+                is_due = grant._life.is_cancelled and self.leaves is None and not self._portal.blocks[grant]
+            if is_due:
+                self.ended = grant._cancellation()
+                self.cancel()
+                return
 
     def interrupt(self) -> None:
         """Cancel the call after an exception in its thread. The call still begins, because it may release a grant."""
@@ -217,7 +215,7 @@ class Call:
             if self.is_cancelled:
                 self.cancel_scope.cancel()
             try:
-                self.finish_task(await awaitable)
+                self.finish(await awaitable)
             except BaseException as error:
                 self.fail(error)
 
@@ -228,14 +226,14 @@ class Call:
 class Portal:
     """Runs the calls of threads in an event loop, see the module's docstring."""
 
-    def __init__(self, loop: Loop, inherited: Collection[Block] = ()) -> None:
+    def __init__(self, loop: Loop, inherited: Collection[Grant] = ()) -> None:
         self.loop = loop
         self.inherited = inherited
         """Blocks that were open in the parent process at the fork. Their grants belong to the parent."""
         self.scopes: dict[OpenScope, None] = {}
         """All open scopes, in the order of entry."""
-        self.blocks: set[Block] = set()
-        """Blocks of grants that threads have entered and not left yet."""
+        self.blocks: dict[Grant, bool] = {}
+        """The grants in whose blocks threads run, each with whether its thread has got a `ScopeEnded`."""
         self._process = os.getpid()
         self._is_stopped = False
         self._calls: dict[Call, None] = {}
@@ -270,8 +268,6 @@ class Portal:
                 if self._is_stopped:
                     self.check()
                 raise call.error
-            if call.freed:
-                forget_blocks(call.freed)
             return call.result
         finally:
             self._calls.pop(call, None)
@@ -315,55 +311,44 @@ class Portal:
     # In the loop.
 
     @contextmanager
-    def following(self, block: Block) -> Iterator[None]:
+    def following(self, grant: Grant) -> Iterator[None]:
         """Within the `with` statement, cancel the calls from a thread's block as its grant demands."""
-        self.blocks.add(block)
+
+        def on_transition() -> None:
+            if grant.lost is not None or grant._life.is_cancelled:
+                # In a task, so that a call whose reply has arrived together with the event still returns its result.
+                self.loop.spawn(self._cancel_calls, grant)
+
+        self.blocks[grant] = False
         try:
-            # In a task, so that a call whose reply has arrived together with the event still returns its result.
-            with block.validity.observing(lambda: self.loop.spawn(self._stop_calls, block)):
+            with grant._observing(on_transition):
                 yield
         finally:
-            self.blocks.remove(block)
+            del self.blocks[grant]
 
-    async def _stop_calls(self, block: Block) -> None:
-        """Cancel the running calls from a block whose grant has ended. Later calls check their blocks themselves.
-
-        In a planned stop, cancel only calls that wait for other clients, until the thread has got one `ScopeEnded`.
-        Other requests may save the thread's last step. They end much sooner than such waits.
-        """
-        for call in (waiting := self._running_calls(block)):
-            call.cancel_if_block_ended()
-        while self._is_interrupted(block):
-            await anyio.sleep(REPLY_TIMEOUT)
-            overdue, waiting = waiting, self._running_calls(block)
-            if self._is_interrupted(block):
-                for call in waiting:
-                    if call in overdue and call.leaves is None:
-                        call.cancel_for(block)
-
-    def _is_interrupted(self, block: Block) -> bool:
-        return block in self.blocks and block.validity.interrupts_work and not block.validity.has_raised_stop
-
-    def _running_calls(self, block: Block) -> list[Call]:
-        return [call for call in self._calls.copy() if call.is_begun and not call.is_done and block in call.blocks]
+    async def _cancel_calls(self, grant: Grant) -> None:
+        """Cancel the running calls from the block of `grant`. Later calls check their blocks themselves."""
+        for call in self._calls.copy():
+            if call.is_begun and not call.is_done and grant in call.blocks:
+                call.cancel_if_block_ended()
 
     # Exit.
 
     def finish_runners(self) -> None:
         """At the interpreter's exit, give the functions of `running` a planned stop, in which they can make calls."""
-        stops = [scope.client_stop for scope in self.scopes.copy() if scope.client_stop and scope.client_stop.runners]
+        clients = [scope.grants for scope in self.scopes.copy() if scope.grants and scope.grants.runners]
         finished = ThreadLatch()
 
         async def finish() -> None:
-            for stop in stops:
-                stop.begin()
-            for stop in stops:
-                await stop.finish()
+            for grants in clients:
+                grants.stop()
+            for grants in clients:
+                await grants.finish()
             finished.release()
 
-        if stops:
+        if clients:
             self.loop.post(lambda: self.loop.spawn(finish))
-            finished.acquire(max(stop.longest_time for stop in stops))
+            finished.acquire(max(grants.longest_stop for grants in clients))
 
     def stop(self) -> None:
         """Refuse all calls, at the interpreter's exit."""

@@ -1,7 +1,7 @@
 """Async context managers for threads: a task in the portal keeps the context open until the thread leaves it.
 
 A thread cannot be cancelled, but its blocking calls can. When a thread enters the scope of a grant, the grant's block
-is added to the thread's context variables (`coord_client._runtime.blocks`). After the end of the grant, all blocking
+is added to the thread's context variables (`coord_client._grants.blocks`). After the end of the grant, all blocking
 calls from that context raise `ScopeEnded` at once, until the scope is left. The exit swallows `ScopeEnded`, as it would
 swallow a cancellation. Until the exit, the context manager stays open: a lock's znode is not deleted while its block
 still runs.
@@ -14,10 +14,10 @@ from typing import Any
 
 import anyio
 
-from coord_client._runtime.blocks import Block, act_for_thread, current_blocks, forget_blocks
-from coord_client._runtime.client_stop import ClientStop
+from coord_client._grants.blocks import act_for_thread, current_blocks, enter_block, leave_block
+from coord_client._grants.grant import Grant, ScopeEnded
+from coord_client._grants.registry import Grants
 from coord_client._runtime.event_loop import Event, new_event
-from coord_client._runtime.validity import ScopeEnded
 from coord_client.sync._portal import Call, Interrupted, Portal, current_caller
 
 
@@ -34,16 +34,16 @@ class Scope:
 
     def __init__(self, portal: Portal, manager: AbstractAsyncContextManager[Any], *, is_client: bool = False) -> None:
         self.is_client = is_client
-        self.client_stop: ClientStop | None = None
-        self.holder: object = current_caller()
+        self.grants: Grants | None = None
+        self._holder: object = current_caller()
         """Thread that enters the scope."""
         self.guard: object = None
         """Weak reference whose callback calls `abandon`, until the thread has left the scope."""
         self._portal = portal
         self._cancel_scope: anyio.CancelScope | None = None
         self._manager = manager
-        self._block: Block | None = None
-        """Block for the thread's context; None if the manager holds no grant."""
+        self._grant: Grant | None = None
+        """Grant whose block the thread enters; None if the manager holds no grant."""
         self._error: BaseException | None = None
         """Exception of the body with which the thread leaves the context, if any."""
         self._leaving: Call | None = None
@@ -55,8 +55,8 @@ class Scope:
     def enter(self) -> Any:
         """Enter the context and return its value. After an exception, the caller must call `abandon`."""
         value = self._portal.submit(Call(self._portal, self._start))
-        if self._block is not None:
-            self._block.__enter__()
+        if self._grant is not None:
+            enter_block(self._grant, self)
         return value
 
     def abandon(self) -> None:
@@ -64,8 +64,8 @@ class Scope:
 
         The context sees an error, so that it does not consume an item whose body has not run.
         """
-        if self._block is not None:
-            forget_blocks([self._block])
+        if self._grant is not None:
+            leave_block(self._grant, self)
         self._portal.post(self._on_abandoned)
 
     def leave(self, error: BaseException | None) -> bool:
@@ -84,15 +84,15 @@ class Scope:
             self.guard = None
 
     def _request_exit(self, error: BaseException | None) -> bool:
-        if self._block is not None:
-            self._block.__exit__()
+        if self._grant is not None:
+            leave_block(self._grant, self)
         if not self._portal.is_usable:
             return False
         if self._portal.loop.is_current():
             self._error = error
             self._portal.loop.post(self.left.set)
             return False
-        is_ours = isinstance(error, ScopeEnded) and self._block is not None and error.validity is self._block.validity
+        is_ours = isinstance(error, ScopeEnded) and error.grant is self._grant
         leaving = Call(self._portal, lambda call: self._leave(call, None if is_ours else error), leaves=self)
         is_swallowed: bool = self._portal.submit(leaving)
         return is_ours or is_swallowed
@@ -133,14 +133,11 @@ class Scope:
             except BaseException as error:
                 entering.fail(error)
             else:
-                added = [block for block in current_blocks() if block not in entering.blocks]
-                if added:
-                    (block,) = added
-                    self._block = Block(block.validity, block.lock)
+                self._grant = next((grant for grant in current_blocks() if grant not in entering.blocks), None)
                 if self.is_client:
-                    self.client_stop = value.session.stop
-                with nullcontext() if self._block is None else self._portal.following(self._block):
-                    entering.finish_task(value)
+                    self.grants = value.session.grants
+                with nullcontext() if self._grant is None else self._portal.following(self._grant):
+                    entering.finish(value)
                     await self._wait_until_left()
                 if self.is_client and self._leaving is not None:
                     act_for_thread(self._leaving.caller, self._leaving.blocks)  # a job may close its own client

@@ -28,7 +28,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
         is_due = is_stopped = True
         signal_main_thread(signal.SIGTERM)
         for each in clients:
-            each.session.stop.dismiss_threads()
+            each.session.grants.dismiss_threads()
 
     def on_signal(number: signal.Signals) -> None:
         nonlocal is_due

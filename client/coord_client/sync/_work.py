@@ -1,7 +1,7 @@
 """Run a plain function of the application in a thread, where the async API expects an async function.
 
 The thread is inside of the grant's block, as if it had entered a `with` (`coord_client.sync._scope`). The grant is not
-released until the function has ended, or has outlasted the grace period of a planned stop.
+released until the function has ended, or has outlasted the clean-up of a planned stop.
 
 A `Runner` keeps its thread for all calls, so that the function can keep a connection in a `threading.local`.
 """
@@ -17,15 +17,15 @@ from typing import Any, NamedTuple
 
 import anyio
 
-from coord_client._runtime.blocks import Block, act_inside_of, current_blocks
+from coord_client._grants.blocks import act_inside_of, enter_block, leave_block
+from coord_client._grants.grant import CLEAN_UP_AFTER_LOSS, Grant, ScopeEnded
+from coord_client._grants.runner import Runner, current_runner
 from coord_client._runtime.event_loop import Event, new_event
-from coord_client._runtime.life_cycle import Phase
 from coord_client._runtime.logs import log
-from coord_client._runtime.supervision import Runner, current_runner
-from coord_client._runtime.validity import CLEAN_UP_TIME, ScopeEnded, ValidityScope
 from coord_client.sync._portal import Portal
 from coord_client.sync._threads import ThreadLatch, thread_starter
 from coord_protocol.arguments import wrong_type
+from coord_protocol.errors import LockLost
 
 
 def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]) -> Callable[[Any], Awaitable[Any]]:
@@ -43,26 +43,25 @@ def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]
         return threads[runner]
 
     async def run(grant: Any) -> Any:
-        runner, held, outcome = current_runner.get(), current_blocks()[-1], Future[Any]()
-        block, validity = Block(held.validity, held.lock), held.validity
+        runner, outcome = current_runner.get(), Future[Any]()
 
         def call() -> None:
             act_inside_of(runner.outer)
+            enter_block(grant, call)  # an abandoned thread stays in the block, so its writes stay refused
             try:
-                with block:
-                    outcome.set_result(_finished(work(to_facade(grant, portal)), grant.path))
+                outcome.set_result(_finished(work(to_facade(grant, portal)), grant.path))
             except BaseException as error:
                 outcome.set_exception(error)
+            finally:
+                leave_block(grant, call)
 
-        with portal.following(block):
-            await _wait_for_thread(thread_of(runner).submit(call), validity)
+        with portal.following(grant):
+            await _wait_for_thread(thread_of(runner).submit(call), grant)
         if not outcome.done():
-            log.error(
-                "%s: its thread still runs after the grace period, and is abandoned in %r", validity.subject, work
-            )
-            raise validity.new_scope_ended()
+            log.error("%r: its thread still runs after the planned stop, and is abandoned in %r", grant, work)
+            raise grant._cancellation()
         if (error := outcome.exception()) is not None:
-            raise _for_event_loop(error, validity)
+            raise _for_event_loop(error, grant)
         return outcome.result()
 
     return run
@@ -76,28 +75,28 @@ def _finished(result: object, path: str) -> object:
     return result
 
 
-def _for_event_loop(error: BaseException, validity: ValidityScope) -> BaseException:
+def _for_event_loop(error: BaseException, grant: Grant) -> BaseException:
     """Return the exception that async work would have raised in place of a thread's `error`."""
-    is_dismissed = isinstance(error, SystemExit) and validity.phase is not Phase.HELD and not validity.is_job
-    if is_dismissed or validity.is_reported_by(error):
-        return validity.new_scope_ended()
+    is_dismissed = isinstance(error, SystemExit) and grant.should_stop() and not grant._is_job
+    if is_dismissed or grant._is_reported_by(error):
+        return grant._cancellation()
     if isinstance(error, Exception):
         return error
     if isinstance(error, ScopeEnded):  # of a grant around the runner
-        replacement: Exception = error.validity.error_class(str(error))
+        replacement: Exception = LockLost(str(error))
     else:  # `SystemExit` would end the event loop
-        replacement = RuntimeError(f"{validity.subject}: the work has raised {error!r}")
+        replacement = RuntimeError(f"{grant!r}: the work has raised {error!r}")
     replacement.__cause__ = error
     return replacement
 
 
-async def _wait_for_thread(ended: Event, validity: ValidityScope) -> None:
+async def _wait_for_thread(ended: Event, grant: Grant) -> None:
     """Wait for `ended`, or until the time for a planned stop is over. Ignore the cancellations by the grant."""
 
     def set_deadline() -> None:
-        scope.deadline = validity.grace_ends_at + CLEAN_UP_TIME
+        scope.deadline = grant._life.clean_up_ends_at + CLEAN_UP_AFTER_LOSS
 
-    with validity.observing(set_deadline):
+    with grant._observing(set_deadline):
         while True:
             with suppress(anyio.get_cancelled_exc_class()), anyio.CancelScope(shield=True) as scope:
                 set_deadline()

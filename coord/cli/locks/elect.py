@@ -15,7 +15,7 @@ from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import CommandEnded, GuardedCommand
 from coord.cli.locks.options import ENDING_SIGNALS, FORWARDED_SIGNALS, LockOptions, command_argument, lock_options
 from coord_client import Client
-from coord_client._runtime.validity import least_margin
+from coord_client._grants.grant import least_margin
 from coord_protocol.errors import ClientClosed, ConnectionLost, LockLost, SessionExpired
 
 MAX_RESTART_DELAY: Final = 60.0  # seconds; the longest delay before a failing command is restarted

@@ -22,7 +22,7 @@ from coord.cli.locks.options import (
     lock_options,
 )
 from coord_client import Client, Held
-from coord_client._runtime.validity import least_margin
+from coord_client._grants.grant import least_margin
 from coord_protocol.errors import LockLost, WaitTimeout
 
 Layout = Literal["kazoo", "curator"]

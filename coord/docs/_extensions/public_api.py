@@ -14,7 +14,7 @@ INTERNAL: Final = {
     "Policy": {"may_contain"},
     "Queue": {"producer"},
     "Record": {"encode", "decode", "decode_from", "field_defaults", "wire_fields"},
-    "ScopeEnded": {"block"},
+    "ScopeEnded": {"grant"},
     "Stat": {"encode"},
 }
 """Members that only coord's own modules use, by the class that defines them."""
@@ -26,7 +26,7 @@ CREATED_BY_COORD: Final = {
     *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
     *("ConfigCache", "Counter", "Election", "Lock", "Partitioner", "Queue"),
-    *("Held", "Item", "Leadership"),
+    *("Grant", "Held", "Item", "Leadership"),
     *("Draft", "Replicated", "Snapshot"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
     *("ClusterHistory", "Partition", "ServerStatus"),

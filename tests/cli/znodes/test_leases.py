@@ -6,7 +6,7 @@ import trio
 
 from coord.testing.local.ports import free_ports
 from coord_client import connect
-from coord_protocol.errors import LeaseLost, SessionExpired
+from coord_protocol.errors import LockLost, SessionExpired
 from tests.cli.commands import Ended, Shell
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
@@ -71,7 +71,7 @@ async def test_holder_loses_revoked_lease(shell: Shell) -> None:
                 assert (await run(shell, "lease", "revoke", hex(lease.id))).code == 1
                 await trio.sleep(600)
 
-        with trio.fail_after(20), pytest.raises(LeaseLost):
+        with trio.fail_after(20), pytest.raises(LockLost):
             await hold()
 
 

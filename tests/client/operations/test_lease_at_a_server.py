@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 from coord_client import Client, Lease, LeaseKey, Set
-from coord_protocol.errors import LeaseLost, NodeExists, NoLease, SessionExpired
+from coord_protocol.errors import LockLost, NodeExists, NoLease, SessionExpired
 from tests.client.relay import relaying
 from tests.client.ways import ClientWorld, in_every_way
 
@@ -25,7 +25,7 @@ async def hold_until_lost(client: Client, ttl: float, lose: Callable[[Lease], Aw
             finally:
                 over_at.append(time.monotonic())
 
-    with anyio.fail_after(20), pytest.raises(LeaseLost):
+    with anyio.fail_after(20), pytest.raises(LockLost):
         await work()
     return over_at[0]
 

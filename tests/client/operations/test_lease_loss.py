@@ -15,7 +15,7 @@ from coord_client import Client, Lease
 from coord_protocol.errors import (
     Code,
     ConnectionLost,
-    LeaseLost,
+    LockLost,
     NodeExists,
     NoLease,
     NotOperator,
@@ -44,7 +44,7 @@ async def hold_until_lost(client: Client, lose: Callable[[Lease], Awaitable[None
             finally:
                 cancelled_at = anyio.current_time()
 
-    with pytest.raises(LeaseLost):
+    with pytest.raises(LockLost):
         await work()
     return cancelled_at
 
@@ -127,7 +127,7 @@ def test_lease_never_has_two_holders_at_once(seed: int) -> None:
                                 await anyio.sleep(rng.random() * 6)
                             finally:
                                 inside.remove(name)
-                    except (LeaseLost, NoLease, NodeExists, SessionExpired, ConnectionLost):
+                    except (LockLost, NoLease, NodeExists, SessionExpired, ConnectionLost):
                         await anyio.sleep(rng.random())
 
         async with server.expiring_in_time(), anyio.create_task_group() as tasks:
@@ -149,7 +149,7 @@ async def test_blocking_body_raises_lease_loss_afterwards() -> None:
     """Code that blocks the event loop cannot be cancelled, but its caller must learn that it ran too long."""
     server = InlineServer()
     async with client_of(server, timeout=60.0) as client:
-        with pytest.raises(LeaseLost, match="could not be confirmed in time"):
+        with pytest.raises(LockLost, match="could not be confirmed in time"):
             async with client.lease(9.0):
                 block(9.0)
 
@@ -163,7 +163,7 @@ async def test_uncancelled_code_can_check_or_wait_for_loss() -> None:
     async def watch_over(lease: Lease) -> None:
         losses.append((await lease.wait_lost(), anyio.current_time()))
         assert lease.remaining() == 0.0
-        with pytest.raises(LeaseLost, match=losses[-1][0]):
+        with pytest.raises(LockLost, match=losses[-1][0]):
             lease.check()
 
     async with client_of(server, timeout=60.0) as client, anyio.create_task_group() as tasks:

@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 import coord
-from coord_client import ACL, Item, LockLost, NoNode, Queue, WaitTimeout, connect
+from coord_client import ACL, Item, LockLost, Queue, WaitTimeout, connect
 from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer
@@ -43,7 +43,7 @@ async def test_other_items_pass_a_bad_item_until_it_moves_to_the_dead_letters(au
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("how", ["run", "take", "give_back", "timeout", "poll"])
+@pytest.mark.parametrize("how", ["run", "take", "release", "timeout", "poll"])
 async def test_broken_worker_among_healthy_workers_makes_no_dead_letters(how: str, autojump_clock: object) -> None:
     """The broken worker fails at once, so it is always free."""
     server, done = InlineServer(), list[bytes]()
@@ -53,9 +53,9 @@ async def test_broken_worker_among_healthy_workers_makes_no_dead_letters(how: st
         done.append(item.value)
 
     async def fail(item: Item[bytes]) -> None:
-        if how != "give_back":
+        if how != "release":
             raise PermissionError("the database has refused the password")
-        item.give_back()
+        item.release()
 
     async def be_broken(queue: Queue[bytes]) -> None:
         while how != "run":
@@ -128,7 +128,7 @@ async def test_dead_letter_that_was_given_back_repeatedly_is_requeued(autojump_c
         await queue.dead_letters.put(b"1")
         for _ in range(2):
             async with queue.dead_letters.take() as item:
-                item.give_back()
+                item.release()
 
         assert await queue.requeue_dead_letters() == 1
         assert await queue.size() == 1
@@ -143,7 +143,7 @@ async def test_failing_consumer_of_the_dead_letters_pauses(autojump_clock: objec
         for _ in range(6):
             async with queue.dead_letters.take() as item:
                 seconds.append(int(anyio.current_time()))
-                item.give_back()
+                item.release()
 
         assert seconds == [0, 0, 0, 1, 1, 4]
         assert queue.dead_letters is queue.dead_letters
@@ -231,7 +231,7 @@ async def test_fence_ends_with_the_block_although_the_item_is_kept(autojump_cloc
                 async with queue.take() as item:
                     raise KeyError("bug")
 
-        with pytest.raises(NoNode):
+        with pytest.raises(LockLost):
             await client.transaction(item.fence())
         with pytest.raises(WaitTimeout):
             await queue.take(timeout=0).__aenter__()
@@ -289,7 +289,7 @@ async def test_item_that_cannot_move_is_kept_and_reported(
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("how", ["give_back", "cancellation"])
+@pytest.mark.parametrize("how", ["release", "cancellation"])
 async def test_item_that_returns_without_an_error_does_not_use_up_its_attempts_at_once(how: str) -> None:
     attempts = []
     async with coord.simulated() as world:
@@ -301,7 +301,7 @@ async def test_item_that_returns_without_an_error_does_not_use_up_its_attempts_a
                 with anyio.CancelScope() as scope:
                     async with queue.take() as item:
                         attempts.append(item.attempt)
-                        (item.give_back if how == "give_back" else scope.cancel)()
+                        (item.release if how == "release" else scope.cancel)()
                         await anyio.sleep_forever()
 
         assert attempts == [1, 2, 3, 4]
@@ -329,7 +329,7 @@ async def test_take_that_ends_before_its_body_is_no_attempt(delay: float, earlie
         await queue.put(b"job")
         for _ in range(earlier_attempts):
             async with queue.take() as item:
-                item.give_back()
+                item.release()
         world.delay(client, delay)
 
         for one_way_trips in range(2):  # the request or the reply is on its way
@@ -350,7 +350,7 @@ async def test_item_without_attempts_does_not_block_takes_with_a_short_timeout(t
         queue = client.queue("/queue", max_attempts=1)
         await queue.put_all([b"bad", b"good"])
         async with queue.take() as item:
-            item.give_back()
+            item.release()
         world.delay(client, 0.095)
 
         for _ in range(3):

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from coord_client import Client, Contender, Create, Leadership, Set
-from coord_protocol.errors import NoCandidate, NoNode, WaitTimeout
+from coord_client import Client, Contender, Create, Leadership, LockLost, Set
+from coord_protocol.errors import NoCandidate, WaitTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
@@ -43,7 +43,7 @@ async def test_resign_ends_leadership_without_error() -> None:
         async with a.election(PATH) as first:
             tasks.start_soon(lead_once, b)
             await anyio.sleep(1.0)
-            first.resign()
+            first.release()
             await anyio.sleep(600)
             raise AssertionError("led on after resigning")
         await anyio.sleep(0.1)
@@ -207,7 +207,7 @@ async def test_fence_refuses_writes_of_old_leader() -> None:
         async with client.election(PATH) as leadership:
             await client.transaction(leadership.fence(), Set("/plan", b"1"))
 
-        with pytest.raises(NoNode):
+        with pytest.raises(LockLost):
             await client.transaction(leadership.fence(), Set("/plan", b"2"))
 
 

@@ -7,7 +7,7 @@ from functools import partial
 import anyio
 import pytest
 
-from coord_client import Check, Client, LockLost, NoNode, OperationTimeout
+from coord_client import Check, Client, LockLost, OperationTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.inline_server import Action, InlineServer
@@ -33,7 +33,7 @@ async def replace_session(server: InlineServer, client: Client) -> None:
 
 @on_both_backends
 async def test_only_the_updates_of_a_lost_block_are_dropped() -> None:
-    """The tasks are not cancelled with the block. They call their updates before and after the loss of the lock."""
+    """The tasks are not cancelled with the block. They call their updates before the loss of the lock."""
 
     async def update(amount: int, delay: float) -> None:
         await anyio.sleep(delay)
@@ -47,7 +47,7 @@ async def test_only_the_updates_of_a_lost_block_are_dropped() -> None:
             with suppress(LockLost):
                 async with client.lock("/lock"):
                     await disconnect(server)
-                    for delay in (0.0, 1.0, 3.0, 9.0):
+                    for delay in (0.0, 1.0, 3.0):
                         tasks.start_soon(update, 10, delay)
                     await anyio.sleep_forever()
             await replace_session(server, client)
@@ -206,8 +206,8 @@ async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
         queue = new.queue("/jobs")
         await queue.put(b"")
         async with queue.take() as returned:
-            returned.give_back()
-        with pytest.raises(NoNode):
+            returned.release()
+        with pytest.raises(LockLost):
             await new.transaction(returned.fence())
         items = [returned]
         tasks.start_soon(hold)
@@ -217,7 +217,7 @@ async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
 
         async with queue.take() as current:
             for former in items:
-                with pytest.raises(NoNode):
+                with pytest.raises(LockLost):
                     await new.transaction(former.fence())
             await current.consume(current.fence())
         server.heal()

@@ -21,7 +21,6 @@ from coord_client.recipes.holding import Lockable
 from coord_protocol.errors import (
     ConnectionLost,
     LockLost,
-    NoNode,
     SessionExpired,
     WaitTimeout,
 )
@@ -344,7 +343,7 @@ async def test_loss_after_acquire_interrupts_nothing(server: InlineServer, case:
         await client.delete(held.znode)
 
         await client.create("/unfenced")
-        with pytest.raises(NoNode):
+        with pytest.raises(LockLost):
             await client.transaction(held.fence(), Create("/fenced"))
         with pytest.raises(LockLost, match="DELETED"):
             held.check()
@@ -449,7 +448,7 @@ async def test_holder_cannot_wait_for_itself(server: InlineServer, case: Case) -
         await assert_refused()
         await first.release()
 
-        assert client.session.lifetime.claims == {}
+        assert client.session.grants.holders == {}
 
 
 @on_both_backends

@@ -9,7 +9,6 @@ from coord.core.state.leases import grace_ms
 from coord_client import Client, Held, Lock, Set
 from coord_protocol.errors import (
     LockLost,
-    NoNode,
 )
 from tests.client.backends import block, on_both_backends
 from tests.client.inline_server import TICK, InlineServer
@@ -125,10 +124,9 @@ async def test_fence_refuses_writes_of_old_holder() -> None:
 
         with pytest.raises(LockLost):
             await hold_until_lost(client, lose)
-        with pytest.raises(NoNode) as refused:
+        with pytest.raises(LockLost):
             await client.transaction(helds[0].fence(), Set("/report", b"stale"))
 
-        assert refused.value.op_index == 0
         assert server.znodes["/report"].data == b"1"
 
 

@@ -9,7 +9,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from coord_client import Create, Set
-from coord_protocol.errors import LockLost, NoCandidate, NoNode, WaitTimeout
+from coord_protocol.errors import LockLost, NoCandidate, WaitTimeout
 from tests.client.contenders import PATH, standing
 from tests.client.ways import SESSION_TIMEOUT, ClientWorld, in_every_way
 from tests.e2e.clusters import TEST_TIMEOUT
@@ -65,7 +65,7 @@ async def test_holder_has_remaining_time_and_is_refused_after_release(world: Cli
         assert held.remaining() == 0
         with pytest.raises(LockLost):
             held.check()
-        with pytest.raises(NoNode):
+        with pytest.raises(LockLost):
             await client.transaction(held.fence(), Set("/report", b"2"))
 
 

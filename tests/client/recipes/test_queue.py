@@ -97,7 +97,7 @@ async def test_give_back_returns_the_item(world: ClientWorld) -> None:
         queue = client.queue(PATH)
         await queue.put_all([b"1", b"2"])
         async with queue.take() as item:
-            item.give_back()
+            item.release()
             await anyio.sleep_forever()
         async with queue.take() as item:
             assert item.value == b"1"
@@ -472,7 +472,7 @@ async def test_waiting_consumer_gets_a_returned_item() -> None:
         tasks.start_soon(wait_later)
         async with client.queue(PATH).take() as item:
             await anyio.sleep(1)
-            item.give_back()
+            item.release()
 
 
 @on_both_backends
@@ -592,7 +592,7 @@ async def test_item_is_returned_when_any_reply_is_lost(server: InlineServer) -> 
     async with client_of(server) as client:
         await client.queue(PATH).put(b"1")
         async with client.queue(PATH).take() as item:
-            item.give_back()
+            item.release()
             await anyio.sleep_forever()
         await anyio.sleep(5.0)
 

@@ -88,7 +88,7 @@ async def test_repeated_return_spares_the_next_holder_of_an_item() -> None:
         await client.queue("/jobs").put(b"")
         async with client.queue("/jobs").take() as item:
             fail_at(server, OpCode.MULTI, Action.CUT_AFTER)
-            item.give_back()
+            item.release()
         async with other.queue("/jobs").take():
             assert not server.is_reachable
             server.is_reachable = True

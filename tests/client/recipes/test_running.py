@@ -87,7 +87,7 @@ async def test_run_starts_again_after_interruptions_and_returns_the_result() -> 
             case 1:
                 raise ExceptionGroup("of a task group", [ConnectionLost()])
             case 2:
-                leadership.resign()
+                leadership.release()
             case 3:
                 server.remove(leadership.znode)
             case 4:

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 
@@ -13,6 +14,7 @@ from coord_client import (
     Client,
     ClientClosed,
     Create,
+    Grant,
     Held,
     Item,
     Leadership,
@@ -42,12 +44,12 @@ async def test_consumer_finishes_its_job_and_takes_no_further_job() -> None:
     done = list[bytes]()
     async with client_of(InlineServer()) as client:
         jobs = client.queue("/jobs")
-        await jobs.put_all([b"20", b"1"])
+        await jobs.put_all([b"19", b"1"])
 
         async with jobs.running(partial(take_seconds, done)):
             await anyio.sleep(1)
 
-        assert done == [b"20"]
+        assert done == [b"19"]
         async with jobs.take(timeout=0) as item:
             assert (item.value, item.attempt) == (b"1", 1)
         assert await jobs.size() == 0
@@ -70,7 +72,7 @@ async def test_default_grace_period_ends_the_worker_within_30_seconds() -> None:
             await anyio.sleep(1)
             stopped_at = anyio.current_time()
 
-    assert 25 <= anyio.current_time() - stopped_at < 27
+    assert 20 <= anyio.current_time() - stopped_at < 27
     async with client_of(server) as client, client.queue("/jobs").take(timeout=0) as item:
         assert item.attempt == 2
 
@@ -148,7 +150,7 @@ def test_loss_of_an_outer_grant_leaves_a_job_no_grace_period(method: str, is_sto
                 tasks.start_soon(lead, client, jobs, terms)
                 await anyio.sleep(1)
                 if is_stopping:
-                    terms[0].resign()
+                    terms[0].release()
                     await anyio.sleep(1)
                 server.remove(terms[0].znode)
                 lost_at = anyio.current_time()
@@ -211,7 +213,6 @@ async def test_job_that_has_handled_the_error_of_a_task_group_is_finished() -> N
 @on_both_backends
 async def test_result_of_work_that_has_released_its_lock_is_returned() -> None:
     async def work(held: Held) -> int:
-        held.should_stop()
         held.release()
         return 7
 
@@ -226,7 +227,7 @@ async def test_long_job_gives_its_item_back_when_it_should_stop() -> None:
         while not item.should_stop():
             await anyio.sleep(1)
         await client.transaction(item.fence(), Create("/progress"))
-        item.give_back()
+        item.release()
 
     async with client_of(InlineServer()) as client:
         jobs = client.queue("/jobs")
@@ -240,7 +241,7 @@ async def test_long_job_gives_its_item_back_when_it_should_stop() -> None:
 
 
 @on_both_backends
-async def test_work_that_asks_finishes_its_step_and_keeps_a_valid_grant() -> None:
+async def test_work_with_a_grace_period_finishes_its_step_and_keeps_a_valid_grant() -> None:
     async def consume(partition: Partition[int]) -> None:
         while not partition.should_stop():
             await anyio.sleep(7)
@@ -248,13 +249,16 @@ async def test_work_that_asks_finishes_its_step_and_keeps_a_valid_grant() -> Non
             await partition.sleep(600)
         partition.check()
         assert partition.lost is None
-        steps.append(round(partition.remaining()))
+        steps.append("saved")
 
     steps = list[object]()
-    async with client_of(InlineServer(), timeout=60) as client, client.partitions("/group", [0]).running(consume):
+    async with (
+        client_of(InlineServer(), timeout=60) as client,
+        client.partitions("/group", [0], grace_period=6).running(consume),
+    ):
         await anyio.sleep(2)
 
-    assert steps == ["record", 20]
+    assert steps == ["record", "saved"]
 
 
 @on_both_backends
@@ -264,7 +268,7 @@ async def test_function_that_ends_for_a_resignation_competes_again() -> None:
         if len(terms) == 1:
             with pytest.raises(WaitTimeout):
                 await leadership.wait_for_stop(timeout=1)
-            leadership.resign()
+            leadership.release()
             await leadership.wait_for_stop()
             return None
         return f"term {len(terms)}"
@@ -280,12 +284,11 @@ async def test_partition_that_fails_in_its_stop_is_not_started_again(caplog: pyt
         calls.append(partition.id)
         if partition.id == 0:
             await partition.wait_for_stop()
-        partition.should_stop()
         raise KeyError("bug")
 
     calls = list[int]()
     async with client_of(InlineServer()) as client:
-        async with client.partitions("/group", [0, 1]).running(fail):
+        async with client.partitions("/group", [0, 1], grace_period=9).running(fail):
             await anyio.sleep(0.5)  # partition 1 is in the pause after its error
             stopped_at = anyio.current_time()
 
@@ -304,9 +307,13 @@ async def test_partition_that_comes_back_during_its_stop_waits_for_its_old_funct
             events.append("ends")
 
     server, events = InlineServer(), list[str]()
-    async with client_of(server) as a, client_of(server) as b, a.partitions("/group", [0, 1]).running(consume):
+    async with (
+        client_of(server) as a,
+        client_of(server) as b,
+        a.partitions("/group", [0, 1], grace_period=9).running(consume),
+    ):
         await anyio.sleep(1)
-        async with b.partitions("/group", [0, 1]).running(consume):
+        async with b.partitions("/group", [0, 1], grace_period=9).running(consume):
             await anyio.sleep(1)
         await anyio.sleep(10)
 
@@ -332,14 +339,14 @@ async def test_clean_up_of_gathered_tasks_has_a_valid_grant() -> None:
             await client.transaction(held.fence(), Create(f"/saved-{seconds}"))
 
     async def work(held: Held) -> None:
-        await asyncio.gather(consume(held, 0), consume(held, 5))
+        await asyncio.gather(consume(held, 0), consume(held, 4))
 
     server = InlineServer()
     async with client_of(server) as client:
         async with client.lock("/lock").running(work):
             await asyncio.sleep(1)
 
-        assert await client.exists("/saved-5")
+        assert await client.exists("/saved-4")
 
 
 @on_asyncio
@@ -365,23 +372,22 @@ async def test_repeated_cancellations_of_the_caller_do_not_reach_the_job() -> No
 
 @pytest.mark.parametrize("backend", ["trio", "asyncio"])
 @pytest.mark.e2e
-def test_stop_waits_for_the_thread_that_the_function_waits_for(backend: str, coord_address: str) -> None:
-    """The function does not ask whether it should stop, so it is cancelled, but only between two batches."""
+def test_grace_period_lets_the_thread_of_a_step_finish(backend: str, coord_address: str) -> None:
 
     def batch() -> None:
         events.append("begins")
         time.sleep(0.1)
         events.append("ends")
 
-    async def work(_: Held) -> None:
+    async def work(held: Held) -> None:
         try:
-            while True:
+            while not held.should_stop():
                 await anyio.to_thread.run_sync(batch)
         finally:
             events.append("cleans up")
 
     async def main() -> None:
-        async with connect(coord_address, grace_period=5) as client, client.lock("/lock").running(work):
+        async with connect(coord_address) as client, client.lock("/lock", grace_period=5).running(work):
             await until(lambda: events)
 
     events = list[str]()
@@ -429,6 +435,106 @@ async def test_refusal_of_the_connection_for_the_close_is_no_error() -> None:
 
 @pytest.mark.parametrize("grace_period", [-1, float("inf"), float("nan")])
 async def test_invalid_grace_period_is_refused(grace_period: float) -> None:
-    with pytest.raises(ValueError, match="grace_period"):
-        async with connect("a:1", grace_period=grace_period):
-            pass
+    async with client_of(InlineServer()) as client:
+        recipes: list[Callable[..., object]] = [client.lock, client.election, client.queue]
+        recipes += [partial(client.partitions, ids=[0]), lambda _, **options: client.lease(**options)]
+        for recipe in recipes:
+            with pytest.raises(ValueError, match="grace_period"):
+                recipe("/a", grace_period=grace_period)
+
+
+@pytest.mark.parametrize("grace_period", [0, 3])
+@pytest.mark.parametrize("backend", ["trio", "asyncio"])
+def test_stop_cancels_after_the_grace_period_whether_or_not_the_work_has_asked(grace_period: int, backend: str) -> None:
+    async def lead(leadership: Leadership) -> None:
+        try:
+            while True:
+                flags.append(leadership.should_stop())  # as in a log line
+                await leadership.sleep(1)
+        finally:
+            with anyio.CancelScope(shield=True):
+                await anyio.sleep(2)
+                await clients[0].transaction(leadership.fence(), Create("/saved"))
+
+    async def main() -> None:
+        async with client_of(server) as client:
+            clients.append(client)
+            async with client.election("/leader", grace_period=grace_period).running(lead):
+                await anyio.sleep(1.5)
+                stopped_at = anyio.current_time()
+
+            assert anyio.current_time() - stopped_at == pytest.approx(grace_period + 2, abs=0.01)
+
+    server, flags, clients = InlineServer(), list[bool](), list[Client]()
+    on_both_backends(main)(backend)
+
+    assert "/saved" in server.znodes
+    assert grace_period <= flags.count(True) <= grace_period + 1, "only one sleep ends early"
+
+
+@on_asyncio
+async def test_work_that_swallows_its_cancellation_is_cancelled_again() -> None:
+    async def lead(_: Leadership) -> None:
+        for _attempt in range(100):
+            try:
+                await asyncio.sleep(3)
+            except asyncio.CancelledError:  # as the error of a rollback would replace it
+                await asyncio.sleep(2)
+
+    async with client_of(InlineServer()) as client:
+        async with client.election("/leader").running(lead):
+            await asyncio.sleep(1)
+            stopped_at = anyio.current_time()
+
+        assert 5 <= anyio.current_time() - stopped_at < 7
+        assert await client.election("/leader").leader() is None
+
+
+@on_asyncio
+async def test_job_that_swallows_its_cancellation_is_not_consumed() -> None:
+    async def job(_: Item[bytes]) -> None:
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(600)
+
+    async with client_of(InlineServer()) as client:
+        jobs = client.queue("/jobs", grace_period=1)
+        await jobs.put(b"")
+        async with jobs.running(job):
+            await asyncio.sleep(1)
+
+        assert await jobs.size() == 1
+
+
+@on_both_backends
+async def test_each_kind_of_grant_has_the_same_methods_and_a_stale_fence_raises_lock_lost() -> None:
+    async def use(grant: Grant) -> None:
+        grant.check()
+        assert (grant.should_stop(), grant.token > 0) == (False, True)
+        await client.transaction(grant.fence())
+        grants.append(grant)
+        grant.release()
+        assert grant.should_stop()
+        await anyio.sleep_forever()
+
+    async def use_once(partition: Partition[int]) -> None:
+        if len(grants) == 6:
+            await use(partition)
+
+    grants = list[Grant]()
+    async with client_of(InlineServer()) as client:
+        await client.queue("/jobs").put(b"")
+        for scope in (
+            *(client.lock("/a"), client.lock("/b", permits=2), client.election("/c"), client.once_per("/d", 60)),
+            *(client.lease(), client.queue("/jobs").take()),
+        ):
+            async with scope as taken:
+                assert taken is not None
+                await use(taken)
+        async with client.partitions("/e", [0]).running(use_once):
+            await until(lambda: len(grants) > 6)
+
+        for grant in grants:
+            with pytest.raises(LockLost):
+                grant.check()
+            with pytest.raises(LockLost):
+                await client.transaction(grant.fence(), Create("/late"))

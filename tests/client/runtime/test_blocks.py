@@ -12,7 +12,7 @@ from coord_client import ClientClosed, LockLost, OperationTimeout
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
-from tests.client.grants import GRANTS, LOST
+from tests.client.grants import GRANTS
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 from tests.client.records import Total, add
@@ -26,12 +26,12 @@ async def test_no_client_writes_from_the_block_of_any_lost_grant() -> None:
         await other.queue("/queue").put(b"")
         for grant in GRANTS:
             async with client_of(server) as client:
-                with pytest.raises(LOST, match="could not be confirmed"):  # noqa: PT012
+                with pytest.raises(LockLost, match="could not be confirmed"):  # noqa: PT012
                     async with grant(client):
                         block(10.0)
                         with anyio.CancelScope(shield=True):
                             for writer in (client, other):
-                                with suppress(anyio.get_cancelled_exc_class(), *LOST):
+                                with suppress(anyio.get_cancelled_exc_class(), LockLost):
                                     await writer.create("/late")
 
                 await other.create("/late")
@@ -58,7 +58,7 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
         ]
         async with client.queue("/queue").take() as item:
             with anyio.CancelScope(shield=True):
-                item.give_back()
+                item.release()
                 with suppress(anyio.get_cancelled_exc_class()):
                     await anyio.sleep(1.0)
                 zxid = server.zxid
@@ -71,44 +71,28 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
 
 
 @on_both_backends
-async def test_task_of_a_lost_block_cannot_write_after_the_block() -> None:
-    async def write(path: str) -> None:
-        await anyio.sleep(1.0)
+async def test_loss_refuses_the_writes_of_a_task_only_until_the_block_has_ended() -> None:
+    """asyncio passes the context of one request on to the later requests of its connection."""
+
+    async def write(path: str, delay: float) -> None:
+        await anyio.sleep(delay)
         with suppress(LockLost):
-            await client.create(path)
-
-    server = InlineServer()
-    async with client_of(server) as client, anyio.create_task_group() as tasks:
-        async with client.lock("/lock"):
-            tasks.start_soon(write, "/of-released")
-        with suppress(LockLost):
-            async with client.lock("/lock") as held:
-                tasks.start_soon(write, "/of-lost")
-                client.session.start_soon(write, "/of-client")
-                await client.delete(held.znode)
-        tasks.start_soon(write, "/later")
-        await anyio.sleep(2.0)
-
-    assert {"/of-released", "/of-lost", "/of-client", "/later"} - set(server.znodes) == {"/of-lost"}
-
-
-@on_both_backends
-async def test_task_of_a_lost_block_can_write_when_it_holds_the_same_lock() -> None:
-    async def take_over() -> None:
-        await anyio.sleep(1.0)
-        with pytest.raises(LockLost):
-            await client.lock("/other").acquire()
-        async with client.lock("/lock"):
-            await client.create("/of-successor")
+            async with client.lock("/other"):
+                await client.create(path)
 
     server = InlineServer()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
         with suppress(LockLost):
             async with client.lock("/lock") as held:
-                tasks.start_soon(take_over)
-                await client.delete(held.znode)
+                tasks.start_soon(write, "/during", 0.1)
+                tasks.start_soon(write, "/after", 2)
+                with anyio.CancelScope(shield=True), suppress(anyio.get_cancelled_exc_class()):
+                    server.remove(held.znode)
+                    await anyio.sleep(0.05)
+                with anyio.CancelScope(shield=True):
+                    await anyio.sleep(0.2)
 
-    assert "/of-successor" in server.znodes
+    assert {"/during", "/after"} & set(server.znodes) == {"/after"}
 
 
 @on_both_backends
@@ -220,10 +204,10 @@ async def test_task_group_whose_writes_are_refused_ends_like_a_cancelled_block()
 
     async with client_of(InlineServer()) as client:
         async with client.election("/election") as leadership:
-            await write(leadership.resign)
+            await write(leadership.release)
         with pytest.raises(ExceptionGroup):
             async with client.election("/election") as leadership:
-                await write(leadership.resign, lose_another_lock)
+                await write(leadership.release, lose_another_lock)
         with pytest.raises(LockLost):
             async with client.lock("/lock"):
                 await write(lambda: block(10.0))

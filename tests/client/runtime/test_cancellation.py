@@ -11,7 +11,7 @@ import trio.testing
 
 from coord_client import LockLost, sync
 from tests.client.backends import block, on_asyncio
-from tests.client.grants import GRANTS, LOST
+from tests.client.grants import GRANTS
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 from tests.waiting import wait_until
@@ -49,7 +49,7 @@ async def test_clean_up_of_any_grant_runs_until_the_deadline(caplog: pytest.LogC
         async with client_of(server) as client:
             await client.queue("/queue").put(b"")
             deadline, cancelled_at = client.session.deadline, []
-            with pytest.raises(LOST):  # noqa: PT012
+            with pytest.raises(LockLost):  # noqa: PT012
                 async with grant(client):
                     server.is_silent = True
                     for _ in range(2):

@@ -7,7 +7,6 @@ import pytest
 from coord.core.state.leases import grace_ms
 from coord_client import SessionState
 from coord_client._connecting import open_client
-from coord_client._runtime.validity import ValidityScope
 from coord_protocol.address import Address
 from coord_protocol.errors import (
     AuthFailed,
@@ -221,17 +220,6 @@ async def test_expired_session_is_reported_and_replaced() -> None:
 async def expect_expiry(operation, *arguments) -> None:  # type: ignore[no-untyped-def]
     with pytest.raises(SessionExpired):
         await operation(*arguments)
-
-
-@on_both_backends
-async def test_validity_scope_of_older_session_ends_at_once() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        validity = ValidityScope("/lock", client.session.deadline)
-        with client.session.lifetime.guarding(validity, client.session_id):
-            assert validity.lost is None
-        with client.session.lifetime.guarding(validity, client.session_id - 1):
-            assert validity.lost == "the session has expired"
 
 
 @on_both_backends

@@ -90,6 +90,12 @@ class Stub:
         previous = self._values.setdefault(name, value)
         if previous is not value and not _are_alike(previous, value):
             return self.import_value(f"{module.rpartition('.')[2]}_{name}", module, original)
+        if isinstance(value, TypeVar) and isinstance(bound := value.__bound__, type) and _facade.is_of_api(bound):
+            declaration = f'{name} = TypeVar("{name}", bound={bound.__name__})'  # the stub has its own class
+            if declaration not in self._bodies:
+                self.import_value("TypeVar", "typing", "TypeVar")
+                self._bodies.append(declaration)
+            return name
         alias = "" if name == original else f" as {name}"
         line = f"import {module}" if original is None else f"from {module} import {original}{alias}"
         self._imports.setdefault(name, line)
@@ -109,7 +115,7 @@ class Stub:
                 self._declare_later(exported, name)
             elif name not in ("connect", "stop_on_signals"):
                 self.import_value(name, "coord_client", name)
-        self.import_value("ScopeEnded", "coord_client._runtime.validity", "ScopeEnded")
+        self.import_value("ScopeEnded", "coord_client._grants.grant", "ScopeEnded")
         self._add(self._connect())
         self._add(self._stop_on_signals())
         while self._to_write:

@@ -157,7 +157,7 @@ def test_lost_lock_blocks_client_calls_of_its_thread(client: Client) -> None:
     log: list[str] = []
 
     def send_late(held: Held) -> None:
-        with pytest.raises(NoNode):
+        with pytest.raises(LockLost):
             client.transaction(held.fence(), Set("/", b"late"))
         log.append("refused")
 

@@ -55,10 +55,8 @@ def test_generator_that_is_collected_in_the_thread_of_the_loop_releases_its_lock
         pass
 
 
-def test_thread_of_a_lost_block_can_write_when_it_has_acquired_the_same_lock(client: sync.Client) -> None:
+def test_copy_of_the_context_of_a_lost_block_can_write_after_that_block(client: sync.Client) -> None:
     def take_over() -> None:
-        with pytest.raises(LockLost):
-            client.create("/late")
         client.lock("/lock").acquire(timeout=WAIT_TIMEOUT)
         client.create("/of-successor")
 

@@ -101,7 +101,7 @@ def test_interrupted_acquire_or_release_holds_nothing(kind: str, client: sync.Cl
 def test_interrupted_resignation_holds_nothing(client: sync.Client) -> None:
     election = client.election("/grant")
 
-    try_each_point(lambda: election.acquire().resign(), lambda: has_no_ephemerals(client), spared="release")
+    try_each_point(lambda: election.acquire().release(), lambda: has_no_ephemerals(client), spared="release")
 
 
 def enter_and_leave(scope: AbstractContextManager[object]) -> None:

@@ -136,8 +136,8 @@ def test_thread_that_outlasts_the_grace_period_is_abandoned(
         may_end.wait(WAIT_TIMEOUT)
 
     began, may_end = threading.Event(), threading.Event()
-    with connect(coord_address, grace_period=0.1) as client:
-        jobs = client.queue("/jobs")
+    with connect(coord_address) as client:
+        jobs = client.queue("/jobs", grace_period=0.1)
         jobs.put(b"")
         with jobs.running(hang):
             began.wait()
@@ -159,8 +159,8 @@ def test_job_that_closes_its_client_waits_for_the_other_jobs(coord_address: str)
         else:
             item.wait_for_stop()
 
-    client = connect(coord_address, grace_period=600)
-    jobs = client.queue("/jobs")
+    client = connect(coord_address)
+    jobs = client.queue("/jobs", grace_period=600)
     jobs.put_all([b"close", b"other"])
     with jobs.running(work), jobs.running(work):
         assert closed.wait(WAIT_TIMEOUT)

@@ -194,7 +194,7 @@ async def election(program: Program) -> None:
             if others and program.world.rng.random() < 0.5:
                 with suppress(NoCandidate, LockLost):  # the candidate has left
                     await leadership.hand_over(others[-1])
-            leadership.resign()
+            leadership.release()
 
     await program.repeat(step)
 

@@ -101,12 +101,12 @@ async def mail(program: Program) -> None:
     async def deliver(item: Item[bytes]) -> None:
         program.disturb()
         if rng.random() < 0.1:
-            item.give_back()
+            item.release()
         else:
             with suppress(*EXPECTED):
                 await item.consume(Create("/data/mail/", item.value, sequence=True))
                 return
-            item.give_back()
+            item.release()
 
     async with queue.running(deliver):
         await program.repeat(put)

@@ -13,7 +13,6 @@ from coord.testing.sim.hosts import Host
 from coord_client import Client
 from coord_protocol.errors import (
     ConnectionLost,
-    LeaseLost,
     LockLost,
     NotReadOnly,
     SessionExpired,
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-EXPECTED: Final = (ConnectionLost, SessionExpired, LockLost, LeaseLost, WaitTimeout, NotReadOnly)
+EXPECTED: Final = (ConnectionLost, SessionExpired, LockLost, WaitTimeout, NotReadOnly)
 """Errors that faults explain. Any other one ends the run."""
 
 CANCELLED_SHARE: Final = 0.15

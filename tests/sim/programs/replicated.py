@@ -19,7 +19,8 @@ import trio
 from coord.testing.sim.hosts import Host
 from coord.testing.sim.violation import Violation
 from coord_client import Client, Draft, Replicated, Snapshot
-from coord_client._operations.transaction import Check, Create, Delete
+from coord_client._checks import Check
+from coord_client._operations.transaction import Create, Delete
 from coord_protocol.errors import CoordError, InvalidRecord, LockLost, NodeExists, NoNode, NotEmpty
 from tests.sim.checks.serializability import (
     FORWARD,

@@ -13,8 +13,9 @@ from typing import Final, Literal
 import trio
 
 from coord.testing.sim.violation import Violation
+from coord_client._checks import Check
 from coord_client._operations.changes import ChangeStream
-from coord_client._operations.transaction import Check, Create, Delete, Op, Set
+from coord_client._operations.transaction import Create, Delete, Op, Set
 from coord_protocol.errors import BadVersion, HistoryCompacted, NodeExists, NoLease, NoNode, NotEmpty
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from tests.sim.checks.change_sets import WatchModel

@@ -7,9 +7,9 @@ from typing import TypeVar
 
 import anyio
 
+from coord_client._grants.runner import Runner, keep_running
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import checked_scope
-from coord_client._runtime.supervision import Runner, keep_running
 from coord_protocol.errors import ClientClosed
 
 T = TypeVar("T")
@@ -46,9 +46,9 @@ async def running(client: BaseClient, work: Callable[[], Awaitable[None]]) -> As
 async def in_foreground(client: BaseClient, path: str, loop: Callable[[Runner], Awaitable[T]]) -> T:
     """Carry out a recipe's method `run`. If the whole client stops, raise `ClientClosed` once it is closed."""
     client.session.require_own_loop()
-    if (result := await Runner(path, client.session.stop).supervise(loop)) is not None:
+    if (result := await Runner(path, client.session.grants).supervise(loop)) is not None:
         return result.value
-    with client.session.states.until_closed(), client.session.stop.waiting_for_work():
+    with client.session.states.until_closed(), client.session.grants.waiting_for_work():
         await anyio.sleep_forever()
     raise AssertionError("only an exception ends the wait")
 
@@ -69,7 +69,7 @@ def in_background(
     async def scope() -> AsyncIterator[None]:
         if client.session.is_closed:
             raise ClientClosed(definite=True)
-        runner = Runner(path, client.session.stop)
+        runner = Runner(path, client.session.grants)
         client.session.start_soon(run, runner)
         try:
             yield

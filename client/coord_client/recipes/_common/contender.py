@@ -17,9 +17,10 @@ from typing import Final, Literal, NamedTuple
 
 import anyio
 
+from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, commit_below
-from coord_client._operations.transaction import Check, Create, Delete, Set
+from coord_client._operations.transaction import Create, Delete, Set
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._session.connection import NO_SESSION
 from coord_client._session.request import ANSWER_OFFSET, Request

@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
+from coord_client._grants.blocks import cleaning_up
 from coord_client._operations.base_client import BaseClient
-from coord_client._runtime.blocks import cleaning_up
 from coord_client._runtime.retry import TEMPORARY, retry_forever
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Watch

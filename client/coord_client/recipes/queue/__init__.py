@@ -17,7 +17,7 @@ before our session can have expired, or when another client deletes our claim. W
 they are in the same transaction as the deletion of the item: `await item.consume(Set(…), …)`.
 
 Attempts: each take counts as an attempt, also if its consumer dies. Only a take that ends before its body, or that is
-given back in a planned stop, does not count. After a failed attempt, the item is not due for a growing delay, and other
+released in a planned stop, does not count. After a failed attempt, the item is not due for a growing delay, and other
 items are taken meanwhile. After the last attempt, the item moves to the dead letters, with its last error.
 
 Failing consumers: if different items fail in a row, the cause may be the consumer. So a `Queue` object then pauses
@@ -25,7 +25,6 @@ before its next take, and healthy consumers get the items. It pauses only briefl
 
     _queue      the class `Queue`
     _claims     the requests that claim an item, and the wait for an item
-    _item       the class `Item`
-    _grant      the states of a claim, and its settlement
+    _item       the class `Item`: the states of a claim, and its settlement
     _retries    decides what follows a failure
 """

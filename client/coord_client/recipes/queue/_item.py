@@ -1,38 +1,93 @@
 """An item of a queue that this client holds."""
 
+from collections.abc import Sequence
+from enum import Enum, auto
 from functools import cached_property, partial
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
-from coord_client._operations.transaction import Check, Op, fencing
+from coord_client._checks import Check, Fence
+from coord_client._grants.grant import Grant, least_margin
+from coord_client._grants.life_cycle import Phase
+from coord_client._grants.registry import SESSION_EXPIRED
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Op, commit, fencing
 from coord_client._runtime.callbacks import call_application
+from coord_client._session.watches import WatchEvent
 from coord_client.recipes._codec import Codec
-from coord_client.recipes.queue._grant import ItemGrant
+from coord_client.recipes.queue._claims import ItemClaim, settlement
+from coord_client.recipes.queue._retries import Verdict
+from coord_protocol.errors import CoordError, LockLost, NoNode, SessionExpired
 from coord_protocol.paths import parent_of, split
 from coord_protocol.queues import Settlement
 
 V = TypeVar("V")
 
+_CLAIM_DELETED: Final = "the item or our claim was deleted"
 
-class Item(Generic[V]):
-    """An item that this client holds."""
 
-    def __init__(self, grant: ItemGrant, codec: Codec[V]) -> None:
-        claim = grant.claim
+class ItemState(Enum):
+    """How far a held item is settled."""
+
+    TAKEN = auto()
+    """The body has not begun."""
+
+    HELD = auto()
+
+    SETTLING = auto()
+    """A call waits for the transaction that ends the claim."""
+
+    IN_DOUBT = auto()
+    """That call has ended without an outcome. The transaction may still be applied."""
+
+    SETTLED = auto()
+    """The item has left its directory."""
+
+    GIVEN_BACK = auto()
+    """The body is cancelled, and its end returns the item to the queue as after a failed attempt."""
+
+    HANDED_OVER = auto()
+    """The item is given back in a planned stop. The attempt does not count, as the item has not failed."""
+
+
+class Item(Grant, Generic[V]):
+    """An item that this client holds. A job that returns counts as finished, and its item is consumed.
+
+    A job that may take longer than its queue's `grace_period` can check `should_stop`, save its progress, and call
+    `release`.
+    """
+
+    _is_job = True
+
+    def __init__(self, client: BaseClient, claim: ItemClaim, codec: Codec[V], grace_period: float) -> None:
+        """Begin the grant for a claim. The caller must remove it from the session's grants."""
         assert claim.data is not None, "an unreadable item is not given to the application"
-        self.path: str = parent_of(claim.path)
+        session, path = client.session, parent_of(claim.path)
+        super().__init__(
+            f"<{path}, attempt {claim.attempt}>",
+            claim.token,
+            Fence(claim.path),
+            deadline=session.deadline,
+            margin=least_margin(session.timeout),
+            grace_period=grace_period,
+        )
+        self.path: str = path
         """Path of the item's znode."""
-        self.name: str = split(self.path)[1]
+        self.name: str = split(path)[1]
         """Znode name `item-<priority>-<number>`; the name stays the same if the item is returned and taken again."""
         self.data: bytes = claim.data
         """Data of the item, as it is stored."""
         self.attempt: int = claim.attempt
         """Number of times that the item was taken, including this time. A dead letter counts from 1 again."""
-        self.token: int = claim.token
-        """Fencing token: the zxid at which we took the item. It is higher than every earlier holder's token."""
         self.last_error: str | None = claim.error or None
         """Type and message of the error that has ended the latest failed attempt; None if no attempt had an error."""
-        self._grant = grant
+        self._client = client
+        self._claim = claim
         self._codec = codec
+        self._state = ItemState.TAKEN
+        session.grants.add(self)
+        if claim.session_id != session.session_id:
+            self._lose(SESSION_EXPIRED)
+        claim.watch.add_callback(self._on_claim_changed)
 
     @property
     def value(self) -> V:
@@ -45,32 +100,8 @@ class Item(Generic[V]):
 
     @property
     def is_over(self) -> bool:
-        """Whether the item was consumed, requeued or given back."""
-        return self._grant.is_over
-
-    def check(self) -> None:
-        """Raise `LockLost` if we no longer hold the item. Use it in code that cancellation does not reach."""
-        if (reason := self._grant.validity.ended) is not None:
-            raise self._grant.loss_error(reason)
-
-    def should_stop(self) -> bool:
-        """Return whether a planned stop has begun, or we no longer hold the item.
-
-        A planned stop interrupts no job, and waits for the client's `grace_period`. A job that would take longer can
-        save its progress and call `give_back`. A job that returns counts as finished, and its item is consumed.
-        """
-        return self._grant.validity.should_stop()
-
-    async def wait_for_stop(self, timeout: float | None = None) -> None:
-        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
-        await self._grant.validity.wait_for_stop(timeout)
-
-    def __repr__(self) -> str:
-        return f"<{self.path}, attempt {self.attempt}>"
-
-    def fence(self) -> Check:
-        """Return a check that fails if we no longer hold the item; see `Held.fence`."""
-        return Check(self._grant.claim.path)
+        """Whether the item was consumed, requeued or released."""
+        return self._state in (ItemState.SETTLED, ItemState.GIVEN_BACK, ItemState.HANDED_OVER)
 
     async def consume(self, *operations: Op, fence: Check | None = None) -> None:
         """Delete the item now, in one transaction with `operations`. Leave the body after this.
@@ -78,19 +109,65 @@ class Item(Generic[V]):
         If one of `operations` fails, raises its error, with `op_index` counted within `operations`; we still hold the
         item then. Raises `LockLost` if we no longer held the item. `fence`: the fence of another grant.
         """
-        await self._grant.settle(Settlement.CONSUME, [*operations, *fencing(fence)])
+        await self._settle(Settlement.CONSUME, [*operations, *fencing(fence)])
 
     async def requeue(self) -> None:
         """Move the item to the end of its queue, with all its attempts again. Leave the body after this.
 
         A dead letter returns to the queue from which it came. Raises `LockLost` if we no longer held the item.
         """
-        await self._grant.settle(Settlement.TO_ITEMS, [])
+        await self._settle(Settlement.TO_ITEMS, [])
 
-    def give_back(self) -> None:
-        """Return the item to the queue: the body is cancelled, and then the item is free.
+    def release(self) -> None:
+        """Return the item to the queue. The body is cancelled without a grace period, as it need not finish the job.
 
         The take counts like a failed attempt, except in a planned stop. After the end of the body, the call does
         nothing.
         """
-        self._grant.give_back()
+        self._client.session.require_own_loop()
+        if self._phase is not Phase.RELEASED:
+            if self._state is not ItemState.SETTLED:
+                self._state = ItemState.HANDED_OVER if self._phase is Phase.STOPPING else ItemState.GIVEN_BACK
+            self._finish()
+
+    async def _settle(self, how: Settlement, operations: Sequence[Op]) -> None:
+        """Remove the item from its directory, in one transaction with `operations`: see `consume`."""
+        if self.is_over:
+            raise RuntimeError(f"{self.path} was already consumed or released")
+        if self._loss is not None:
+            raise self._error(self._loss)
+        # The settlement comes first, so that it makes room in a full quota. It deletes the claim, so a check of the
+        # item's own fence would fail. A check that succeeds takes its place, so that `op_index` stays correct.
+        own, directory = self._claim.path, Check(parent_of(self.path))
+        operations = [directory if isinstance(each, Check) and each.path == own else each for each in operations]
+        client, before, self._state = self._client, self._state, ItemState.SETTLING
+        try:
+            await commit(client.session, client.default_acl, operations, first=[settlement(own, Verdict(how))])
+        except CoordError as error:
+            if error.definite and self._state is ItemState.SETTLING:
+                self._state = before
+            is_gone = isinstance(error, NoNode) and error.op_index is None  # only the settlement has no index
+            if is_gone:
+                self._lose(_CLAIM_DELETED)
+            if is_gone or isinstance(error, SessionExpired):
+                raise self._error(self._loss or str(error)) from error
+            raise
+        else:
+            self._state = ItemState.SETTLED
+        finally:
+            if self._state is ItemState.SETTLING:
+                self._state = ItemState.IN_DOUBT
+            if self._state is not ItemState.SETTLED and self._claim.watch.has_fired:
+                self._lose(_CLAIM_DELETED)
+
+    def _on_claim_changed(self, event: WatchEvent) -> None:
+        if self._state in (ItemState.TAKEN, ItemState.HELD):
+            self._lose(f"another client changed its znode: {event.type.name}")
+        elif self._state is ItemState.IN_DOUBT:
+            self._lose(_CLAIM_DELETED)
+
+    def _error(self, reason: str) -> LockLost:
+        is_definite = self._state not in (ItemState.SETTLING, ItemState.IN_DOUBT)
+        error = super()._error(reason if is_definite else f"{reason}; it may have been consumed by us")
+        error.definite = is_definite
+        return error

@@ -11,21 +11,22 @@ from typing import Final, Generic, NoReturn, TypeVar
 import anyio
 import anyio.lowlevel
 
+from coord_client._checks import Check
+from coord_client._grants.blocks import block_of, current_blocks, ended_block
+from coord_client._grants.grant import require_grace_period
+from coord_client._grants.runner import Runner, is_own_cancellation, require_async, takes_work
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Check, commit, fencing
-from coord_client._runtime.blocks import current_blocks, ended_block, guarded
+from coord_client._operations.transaction import commit, fencing
 from coord_client._runtime.event_loop import is_cancelled_by_asyncio
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY, retry_forever
-from coord_client._runtime.supervision import Runner, is_own_cancellation, require_async, takes_work
 from coord_client._runtime.timeouts import asking
 from coord_client.recipes._codec import Codec
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.queue._claims import Claims, ItemClaim
-from coord_client.recipes.queue._grant import ItemGrant, ItemState
-from coord_client.recipes.queue._item import Item
+from coord_client.recipes.queue._item import Item, ItemState
 from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer, milliseconds
 from coord_client.recipes.queue._retries import ConsumerHealth, RetryPolicy, Verdict
 from coord_protocol.arguments import require_type
@@ -46,9 +47,17 @@ class Queue(Generic[V]):
     """A queue with at-least-once delivery, which `Client.queue` returns. Several tasks may share the object."""
 
     def __init__(
-        self, *, client: BaseClient, path: str, codec: Codec[V], max_attempts: int | None, retry_delay: float
+        self,
+        *,
+        client: BaseClient,
+        path: str,
+        codec: Codec[V],
+        max_attempts: int | None,
+        retry_delay: float,
+        grace_period: float,
     ) -> None:
         validate_path(path)
+        require_grace_period(grace_period)
         require_type("max_attempts", max_attempts, int, optional=True)
         if max_attempts is not None and max_attempts < 1:
             raise ValueError(f"{path}: max_attempts must be at least 1, or None, not {max_attempts}")
@@ -58,6 +67,8 @@ class Queue(Generic[V]):
         """Number of attempts after which an item moves to `dead_letters`; None: no limit."""
         self.retry_delay = retry_delay
         """Seconds between the second and the third attempt of an item."""
+        self.grace_period = grace_period
+        """Seconds after the start of a planned stop at which a job is cancelled."""
         self._client = client
         self._codec: Codec[V] = codec
         self.producer: Producer[V] = Producer(client, join(path, ITEMS), codec)
@@ -70,7 +81,12 @@ class Queue(Generic[V]):
     def dead_letters(self) -> Queue[V]:
         """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
         dead = Queue(
-            client=self._client, path=self.path, codec=self._codec, max_attempts=None, retry_delay=self.retry_delay
+            client=self._client,
+            path=self.path,
+            codec=self._codec,
+            max_attempts=None,
+            retry_delay=self.retry_delay,
+            grace_period=self.grace_period,
         )
         dead._claims = Claims(self._client, join(self.path, DEAD), self._policy.first_delay_ms)
         dead.producer = Producer(self._client, dead._claims.directory, self._codec)
@@ -129,7 +145,7 @@ class Queue(Generic[V]):
         """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
 
         A cancellation is a planned stop: `work` finishes its item, and no further item is taken. If `work` has not
-        ended after the client's `grace_period`, it is cancelled, and the item returns to the queue.
+        ended after the queue's `grace_period`, it is cancelled, and the item returns to the queue.
 
         An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
         expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent all takes.
@@ -160,36 +176,42 @@ class Queue(Generic[V]):
         After its timeout, the call waits up to one more second for the server's last answer.
         """
         claim = await self._next_claim(timeout)
-        session, grant = self._client.session, ItemGrant(self._client, claim)
-        item = Item(grant, self._codec)
-        validity, verdict = grant.validity, Verdict(Settlement.UNDO)
+        item, failure = Item(self._client, claim, self._codec, self.grace_period), None
+        grants = self._client.session.grants
         try:
             await anyio.lowlevel.checkpoint_if_cancelled()  # a cancellation before the body costs no attempt
-            with session.stop.following(validity):
-                with session.lifetime.guarding(validity, claim.session_id), guarded(validity):
-                    verdict = self._policy.verdict(item.attempt, "")
-                    try:
-                        yield item
-                    except Exception as error:
-                        if validity.ended is None and not item.is_over:
-                            verdict = self._on_failure(claim, error)
-                        raise
-                if grant.state is ItemState.GIVEN_BACK:
-                    verdict = self._on_failure(claim, None)
-                elif grant.state is ItemState.HANDED_OVER:
-                    verdict = Verdict(Settlement.UNDO)
-                elif session.stop.are_all_tasks_cancelled and is_cancelled_by_asyncio():
-                    raise anyio.get_cancelled_exc_class()  # the body has swallowed it, and so is not finished
-                elif not item.is_over:
-                    await item.consume()
+            async with block_of(item):
+                item._state = ItemState.HELD
+                try:
+                    yield item
+                except Exception as error:
+                    failure = error if item.lost is None else None
+                    raise
+            if not item.is_over and grants.are_all_tasks_cancelled and is_cancelled_by_asyncio():
+                raise anyio.get_cancelled_exc_class()  # the body has swallowed it, and so is not finished
+            if not item.is_over and item._life.is_cancelled and item.lost is None:
+                log.warning(
+                    "%s: cancelled after the grace period, so the job is repeated; raise grace_period", item.path
+                )
+            elif not item.is_over:
+                await item.consume()
         finally:
-            verdict = verdict._replace(is_lost=validity.lost is not None)
-            validity.release()
+            is_lost = item._loss is not None or item._life.is_cancelled
+            grants.remove(item)
             claim.watch.cancel()
-            if grant.state is ItemState.SETTLED:
+            if item._state is ItemState.SETTLED:
                 self._health.on_success()
             else:
+                verdict = self._verdict(claim, item._state, failure)._replace(is_lost=is_lost)
                 await clean_up(self._client, partial(self._return, claim, verdict))
+
+    def _verdict(self, claim: ItemClaim, state: ItemState, failure: Exception | None) -> Verdict:
+        """Decide what follows a body that has not consumed its item. `failure`: the error that it has raised."""
+        if state in (ItemState.TAKEN, ItemState.HANDED_OVER):
+            return Verdict(Settlement.UNDO)
+        if state is ItemState.GIVEN_BACK or failure is not None:
+            return self._on_failure(claim, failure)
+        return self._policy.verdict(claim.attempt, "")  # a cancellation or a loss says nothing about this consumer
 
     async def _consume(self, work: Callable[[Item[V]], Awaitable[object]], runner: Runner) -> NoReturn:
         taken: list[Item[V]] = []
@@ -218,10 +240,10 @@ class Queue(Generic[V]):
 
     async def _next_claim(self, timeout: float | None) -> ItemClaim:
         """Claim an item that this client can read, and that has an attempt left. Raises `WaitTimeout` and `NoAuth`."""
-        with asking(timeout, self.path) as until, self._client.session.stop.waiting_for_work():
+        with asking(timeout, self.path) as until, self._client.session.grants.waiting_for_work():
             find = partial(retry_forever, partial(self._claim_after_pause, until))
             while claim := await (self._claim_now() if timeout == 0 else find()):
-                if not self._client.session.stop.admits_job(current_blocks()):
+                if not self._client.session.grants.admits_job(current_blocks()):
                     claim.watch.cancel()
                     await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.UNDO)))
                     with self._client.session.states.until_closed():

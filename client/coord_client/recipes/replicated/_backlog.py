@@ -16,7 +16,7 @@ from math import inf
 from random import Random
 from typing import Final
 
-from coord_client._runtime.blocks import lost_grant
+from coord_client._grants.blocks import ended_among, refusal_by
 from coord_client.recipes.replicated._batch import Batch, Update
 from coord_client.recipes.replicated._draft import Attempt, View
 from coord_client.recipes.replicated._moment import Moment
@@ -59,8 +59,8 @@ class Backlog:
         attempt = update.attempt_in(batch.view)
         if not update.needs_commit(attempt):
             batch.readers.append(update)
-        elif lost := next((block for block in update.blocks if block.ended is not None), None):
-            self.fail([update], lost_grant(lost))
+        elif lost := ended_among(update.blocks):
+            self.fail([update], refusal_by(lost))
         else:
             batch.add_writer(update, attempt)
         return inf

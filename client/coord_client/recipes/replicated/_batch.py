@@ -12,10 +12,11 @@ from functools import partial
 from math import inf
 from typing import Final, NamedTuple
 
+from coord_client._checks import Check
+from coord_client._grants.grant import Grant
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, ensuring
-from coord_client._operations.transaction import Check, Create, Delete, Extension, Op, Set
-from coord_client._runtime.blocks import Block
+from coord_client._operations.transaction import Create, Delete, Extension, Op, Set
 from coord_client._runtime.event_loop import Event
 from coord_client.recipes.replicated._draft import Attempt, View
 from coord_client.recipes.replicated._keys import escape
@@ -38,7 +39,7 @@ class Update:
     run: Callable[[View], Attempt]
     fence: tuple[Check, ...]
 
-    blocks: tuple[Block, ...]
+    blocks: tuple[Grant, ...]
     """The `with` blocks of the locks and leases that the caller holds."""
 
     called_at: float

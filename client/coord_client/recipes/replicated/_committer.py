@@ -13,9 +13,9 @@ from typing import Final
 
 import anyio
 
+from coord_client._grants.blocks import on_behalf_of
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import commit
-from coord_client._runtime.blocks import on_behalf_of
 from coord_client._runtime.event_loop import current_clock, new_event
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE
@@ -30,7 +30,6 @@ from coord_protocol.errors import (
     ClusterReset,
     ConnectionLost,
     CoordError,
-    LeaseLost,
     LockLost,
     SessionExpired,
 )
@@ -162,7 +161,7 @@ class Committer:
             # A fence or a lost block refuses the whole transaction, although its error is not definite. An error
             # that is no `CoordError` comes from an argument that cannot be encoded.
             is_unknown = isinstance(error, CoordError) and not error.definite
-            batch.mark(is_sent=is_unknown and not isinstance(error, LockLost | LeaseLost))
+            batch.mark(is_sent=is_unknown and not isinstance(error, LockLost))
             raise
 
     async def _on_conflict(self, batch: Batch, read: Request) -> None:

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 import anyio
 
+from coord_client._checks import Check
+from coord_client._grants.blocks import current_blocks, on_behalf_of
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Check, fencing
-from coord_client._runtime.blocks import current_blocks, on_behalf_of
+from coord_client._operations.transaction import fencing
 from coord_client._runtime.callbacks import call_application
 from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.misuse import made_by, scope_function

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
+from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, commit_below
-from coord_client._operations.transaction import Check, Create, Delete, Extension, Op, commit
+from coord_client._operations.transaction import Create, Delete, Extension, Op, commit
 from coord_client.recipes.replicated._batch import checks_of
 from coord_client.recipes.replicated._keys import escape
 from coord_protocol.errors import BadVersion, NodeExists, SessionExpired

@@ -1,7 +1,7 @@
 """Functions of the application that the client runs under a grant: it starts, restarts and stops them.
 
 Each call of `run` or `running` has a `Runner`, with a task of its own. No cancellation of the caller reaches that task.
-The runner turns the cancellation into a planned stop (`coord_client._runtime.life_cycle`), and the caller waits.
+The runner turns the cancellation into a planned stop of its grant, and the caller waits.
 """
 
 from __future__ import annotations
@@ -16,17 +16,16 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 import anyio
 
-from coord_client._runtime.blocks import act_inside_of, current_blocks, ended_block
-from coord_client._runtime.client_stop import ClientStop
+from coord_client._grants.blocks import act_inside_of, current_blocks, ended_among, ended_block
+from coord_client._grants.grant import Grant
+from coord_client._grants.registry import Grants
 from coord_client._runtime.event_loop import is_cancelled_by_asyncio, new_event, withdraw_cancellation_by_asyncio
-from coord_client._runtime.life_cycle import Phase
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
-from coord_client._runtime.validity import ValidityScope
 from coord_protocol.errors import ClientClosed, LockLost
 
 F = TypeVar("F", bound=Callable[..., Any])
-G = TypeVar("G")
+G = TypeVar("G", bound=Grant)
 T = TypeVar("T")
 
 FIRST_PAUSE: Final = 1.0
@@ -80,34 +79,34 @@ class Runner:
     The recipe provides a *loop*: a function that gets the runner, and uses `call` for one grant after the other.
     """
 
-    def __init__(self, path: str, client_stop: ClientStop) -> None:
+    def __init__(self, path: str, grants: Grants) -> None:
         self.path = path
         self.is_stopping = False
-        self.validity: ValidityScope | None = None
+        self.grant: Grant | None = None
         """Grant under which the function runs now; None between two calls."""
         self.ended = new_event()
         self.at_end = ExitStack()
         """Callbacks for the end of the loop."""
         self.outer = current_blocks()
         """Blocks of grants around the caller."""
-        self._client_stop = client_stop
+        self._grants = grants
         self._scope = anyio.CancelScope(shield=True)
         """Scope of the loop. A stop cancels it only while no function runs."""
 
     def stop(self) -> None:
         """Begin a planned stop. The loop ends when its function has ended."""
         self.is_stopping = True
-        if self.validity is None:
+        if self.grant is None:
             self._scope.cancel()
             return
-        self.validity.stop(self._client_stop.grace_period)
+        self.grant._stop()
         self._lose_with_outer_grant()
 
     async def stop_and_wait(self) -> None:
         """Call `stop`, and wait for the end of the loop. A cancellation of the caller is raised only after that."""
         self.stop()
         cancelled = None
-        while self in self._client_stop.runners:
+        while self in self._grants.runners:
             try:
                 with anyio.CancelScope(shield=True):
                     await self.ended.wait()
@@ -118,24 +117,23 @@ class Runner:
 
     def _lose_with_outer_grant(self) -> None:
         """Leave a stop no grace period if a grant around the caller has ended."""
-        for block in self.outer:
-            if self.is_stopping and self.validity is not None and not self.validity.ended and block.ended:
-                self.validity.end(f"the grant around it has ended: {block.validity.subject}: {block.ended}")
+        if self.is_stopping and self.grant is not None and not self.grant.lost and (outer := ended_among(self.outer)):
+            self.grant._lose(f"the grant around it has ended: {outer!r}: {outer.lost}")
 
     async def run(self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
         """Run `loop` in the current task, which must be new. Return its result, or None after a stop."""
         act_inside_of(self.outer)
         current_runner.set(self)
-        self._client_stop.runners[self] = None
+        self._grants.runners[self] = None
         try:
             with self._scope, self.at_end:
-                for block in self.outer:
-                    self.at_end.enter_context(block.validity.observing(self._lose_with_outer_grant))
-                if not self.is_stopping and not self._client_stop.is_finished:
+                for outer in self.outer:
+                    self.at_end.enter_context(outer._observing(self._lose_with_outer_grant))
+                if not self.is_stopping and not self._grants.is_finished:
                     return Result(await loop(self))
             return None
         finally:
-            del self._client_stop.runners[self]
+            del self._grants.runners[self]
             self.ended.set()
 
     async def supervise(self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
@@ -166,7 +164,10 @@ class Runner:
     async def call(
         self, new_block: Callable[[], AbstractAsyncContextManager[G]], work: Callable[[G], Awaitable[T]]
     ) -> Result[T] | None:
-        """Enter the block of a grant, and call `work`. Return its result, or None if it was stopped."""
+        """Enter the block of a grant, and call `work`. Return its result, or None if it was stopped.
+
+        Work that returns None after this runner or `Grant.release` has begun a stop counts as stopped.
+        """
         if self.is_stopping:
             await anyio.sleep_forever()  # the loop is cancelled
         withdraw_cancellation_by_asyncio()  # before Python 3.13, a failed `TaskGroup` of earlier work leaves one behind
@@ -175,13 +176,12 @@ class Runner:
             async with new_block() as grant:
                 if self.is_stopping:  # the grant has come together with the cancellation
                     await anyio.sleep_forever()
-                validity = self.validity = current_blocks()[-1].validity
-                value = await validity.respecting_shields(work(grant))
-                has_obeyed_stop = value is None and validity.handles_stop and validity.phase is not Phase.HELD
-                result = None if has_obeyed_stop else Result(value)
+                self.grant = grant
+                value = await work(grant)
+                result = None if value is None and grant._cancels_work else Result(value)
         finally:
-            self.validity = None
-            if self.is_stopping or (result is None and self._client_stop.reaches(self.outer)):
+            self.grant = None
+            if self.is_stopping or (result is None and self._grants.reaches(self.outer)):
                 self.stop()
         return result
 

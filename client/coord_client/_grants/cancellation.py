@@ -13,21 +13,15 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import types
-from collections.abc import Awaitable, Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import Context, copy_context
 from enum import IntEnum, auto
 from math import inf
-from typing import Any, Final, Protocol, TypeVar, cast
-
-import anyio
-
-T = TypeVar("T")
+from typing import Any, Final, cast
 
 REPEAT_PAUSE: Final = 0.01  # seconds between two cancellations; each may end only one `finally` clause
 OVERDUE_AFTER: Final = 0.1  # seconds from REPEATING to OVERDUE, and between two cancellations of an overdue block
-NEVER: Final = 1e9  # seconds: 31 years
 
 IsInside = Callable[[Context], bool]
 """Returns whether a task with these context variables belongs to the block."""
@@ -38,7 +32,7 @@ class Stage(IntEnum):
 
     RUNNING = auto()
 
-    INTERRUPTED = auto()
+    STOPPED = auto()
     """A planned stop has cancelled the task once. The grant is still valid."""
 
     CANCELLED = auto()
@@ -51,80 +45,49 @@ class Stage(IntEnum):
     """The tasks that the block has started are cancelled too, as `asyncio.TaskGroup` passes on one cancellation."""
 
 
-class Grant(Protocol):
-    """The part of `ValidityScope` that this module uses."""
-
-    @property
-    def interrupts_work(self) -> bool: ...
-
-    def on_deadline(self) -> None: ...
-
-    def end_of_clean_up(self) -> float: ...
-
-    def report_overdue(self) -> None: ...
-
-
 class AsyncioScope:
-    """Cancel scope for the block of `grant` in the current task; see the module's docstring."""
+    """Cancel scope for the block of a grant in the current task; see the module's docstring.
 
-    def __init__(self, grant: Grant, is_inside: IsInside) -> None:
+    `end_of_clean_up` returns the time from which a cancellation is repeated. `on_overdue` reports a block that goes on.
+    """
+
+    def __init__(
+        self, is_inside: IsInside, end_of_clean_up: Callable[[], float], on_overdue: Callable[[], None]
+    ) -> None:
         self.stage = Stage.RUNNING
         self._task = cast("asyncio.Task[object]", asyncio.current_task())
         self._loop = self._task.get_loop()
-        self._grant = grant
+        self._end_of_clean_up = end_of_clean_up
+        self._on_overdue = on_overdue
         self._is_inside = is_inside
         self._earlier_cancellations = self._task.cancelling()
         self._own_cancellations = 0
-        self._deadline = 0.0
         self._timer: asyncio.Handle | None = None
-        self._is_shielded = False
-        """Whether the task waits behind a shield of anyio. Only `respecting_shields` can tell."""
         self._survivors: set[asyncio.Task[Any]] | None = None
         """None until the block has ended."""
         self._factory: _TaskFactory | None = None
         self._at_end = ExitStack()
 
-    @property
-    def deadline(self) -> float:
-        """Time at which the grant's `on_deadline` is called."""
-        return self._deadline
-
-    @deadline.setter
-    def deadline(self, deadline: float) -> None:
-        self._deadline = deadline
+    def call_at(self, time: float, callback: Callable[[float], None]) -> None:
+        """Replace the grant's timer, which passes its `time` to `callback`. After `cancel`, there is no such timer."""
         if self.stage < Stage.CANCELLED:
-            self._replace_timer(self._loop.call_at(deadline, self._grant.on_deadline))
+            self._replace_timer(self._loop.call_at(time, callback, time) if time != inf else None)
 
     # A planned stop.
 
-    def interrupt(self) -> None:
-        """Cancel the task once, if the grant asks for that."""
-        if self.stage is Stage.RUNNING and self._grant.interrupts_work:
-            self._loop.call_soon(self._interrupt_now)  # not at once, for the reason that `cancel` gives
+    def cancel_once(self) -> None:
+        """Cancel the task once. Later calls do nothing."""
+        if self.stage is Stage.RUNNING:
+            self.stage = Stage.STOPPED
+            self._loop.call_soon(self._cancel_once)  # not at once, for the reason that `cancel` gives
 
-    def _interrupt_now(self) -> None:
-        is_running = self.stage is Stage.RUNNING and self._survivors is None
-        if is_running and not self._is_shielded and self._grant.interrupts_work:
-            self.stage = Stage.INTERRUPTED
+    def _cancel_once(self) -> None:
+        if self.stage is Stage.STOPPED and self._survivors is None:
             self._own_cancellations += self._task.cancel()
 
-    async def respecting_shields(self, work: Awaitable[T]) -> T:
-        """Await `work`, and delay an interruption while it waits behind a shield of anyio without a deadline.
-
-        `anyio.to_thread.run_sync` waits for its thread behind such a shield, which `Task.cancel` would pass.
-        """
-
-        def before_wait() -> None:
-            self._is_shielded = anyio.current_effective_deadline() == inf  # a shield hides the deadline below
-            self.interrupt()
-
-        with anyio.move_on_after(NEVER):
-            return await _calling_before_each_wait(work, before_wait)
-        raise AssertionError("the deadline never comes")
-
-    async def wait_for_interrupted_tasks(self) -> None:
-        """Wait for the tasks that the interruption has reached, so that their clean-up has a valid grant too."""
-        while self.stage is Stage.INTERRUPTED and (tasks := self._cancelled_tasks()):
+    async def wait_for_cancelled_tasks(self) -> None:
+        """Wait for the tasks that `cancel_once` has reached, so that their clean-up has a valid grant too."""
+        while self.stage is Stage.STOPPED and (tasks := self._cancelled_tasks()):
             await asyncio.wait(tasks)
 
     # The end of the grant.
@@ -144,18 +107,18 @@ class AsyncioScope:
     def _cancel_first(self) -> None:
         self._own_cancellations += self._task.cancel()
         repeats = round(OVERDUE_AFTER / REPEAT_PAUSE)
-        self._replace_timer(self._loop.call_at(self._grant.end_of_clean_up(), self._cancel_again, repeats))
+        self._replace_timer(self._loop.call_at(self._end_of_clean_up(), self._cancel_again, repeats))
 
     def _cancel_again(self, repeats: int) -> None:
         self.stage = Stage.REPEATING if repeats else Stage.OVERDUE
         if not self._cancel_remaining():
             if self._survivors is None:  # the block is still open, and another task may run its code
-                self._grant.report_overdue()
+                self._on_overdue()
             self._at_end.close()
         elif self.stage is Stage.REPEATING:
             self._replace_timer(self._loop.call_later(REPEAT_PAUSE, self._cancel_again, repeats - 1))
         else:
-            self._grant.report_overdue()
+            self._on_overdue()
             if self._survivors is None:
                 for task in self._started_tasks():
                     task.cancel()
@@ -204,24 +167,6 @@ class AsyncioScope:
             self._task.uncancel()
         is_only_ours = self._own_cancellations > 0 and self._task.cancelling() <= self._earlier_cancellations
         return is_only_ours and isinstance(error, asyncio.CancelledError) and asyncio.current_task() is self._task
-
-
-@types.coroutine
-def _calling_before_each_wait(work: Awaitable[T], callback: Callable[[], None]) -> Generator[Any, Any, T]:
-    """Await `work`, and call `callback` in the same task whenever `work` is about to wait."""
-    steps = work.__await__()
-    resume: Callable[[Any], Any] = steps.send
-    value: Any = None
-    while True:
-        try:
-            awaited = resume(value)
-        except StopIteration as end:
-            return cast("T", end.value)
-        callback()
-        try:
-            resume, value = steps.send, (yield awaited)
-        except BaseException as error:
-            resume, value = steps.throw, error
 
 
 class _TaskFactory:

@@ -4,9 +4,11 @@
       │         │
       └─────────┴───────► LOST          another client may get the grant, so the work must stop at once
 
-A *planned stop*, as in a deployment, leads to STOPPING. The grant stays valid there, so that the work can finish a step
-and save its state. A grace period bounds that time. Kafka's consumers distinguish revoked from lost partitions in the
-same way (KIP-429). A grant that is released without a planned stop skips STOPPING.
+A *planned stop*, as in a deployment, leads to STOPPING. The grant stays valid there: during the grace period, in which
+the work can finish a step and save its state, and during the clean-up after the work's cancellation.
+Kafka's consumers distinguish revoked from lost partitions in the same way (KIP-429).
+
+A grant that is released without a planned stop skips STOPPING.
 """
 
 from dataclasses import dataclass
@@ -15,9 +17,13 @@ from math import inf
 from typing import Final
 
 _WAS_RELEASED: Final = "it was released"
-_GRACE_IS_OVER: Final = (
-    "the work has not ended within the grace period, and may be repeated; "
-    "end the work when should_stop() is true, or raise the grace_period of connect"
+CLEAN_UP_TIME: Final = 5.0
+"""Seconds for which a grant stays valid after a planned stop has cancelled its work. Then it counts as lost, and the
+work is cancelled again."""
+
+_CLEAN_UP_IS_OVER: Final = (
+    f"the work has not ended within {CLEAN_UP_TIME:g} s after its cancellation, and may be repeated; "
+    "let cancellations pass, or end the work when should_stop() is true, and give it a longer grace_period"
 )
 
 
@@ -34,8 +40,9 @@ class Phase(Enum):
 class LifeCycle:
     """Decides the phase of one grant. A time that has passed counts as a loss, even if no timer has reported it.
 
-    >>> life = LifeCycle(confirmed_until=10, unconfirmed="no answer")
-    >>> life.stop(grace_ends_at=8)
+    >>> life = LifeCycle(confirmed_until=20, unconfirmed="no answer")
+    >>> life.stop(grace_ends_at=3)
+    >>> life.cancel(now=3)
     >>> life.phase(now=7).name, life.phase(now=8).name
     ('STOPPING', 'LOST')
     """
@@ -45,14 +52,21 @@ class LifeCycle:
     unconfirmed: str
     """Reason for that loss."""
     grace_ends_at: float = inf
-    """Time at which a planned stop becomes a loss; inf without a planned stop."""
+    """Time from which a planned stop may cancel the work; inf without a planned stop."""
+    clean_up_ends_at: float = inf
+    """Time at which a planned stop becomes a loss; inf until that stop has cancelled the work."""
     _end: tuple[Phase, str] | None = None
     """Final phase and its reason, if they are recorded."""
 
     @property
     def lost_at(self) -> float:
         """Time at which the grant is lost if nothing else happens."""
-        return min(self.confirmed_until, self.grace_ends_at)
+        return min(self.confirmed_until, self.clean_up_ends_at)
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether a planned stop has cancelled the work."""
+        return self.clean_up_ends_at != inf
 
     def phase(self, now: float) -> Phase:
         if end := self._end_at(now):
@@ -74,6 +88,10 @@ class LifeCycle:
         """Begin a planned stop. A further call can only shorten the grace period."""
         self.grace_ends_at = min(self.grace_ends_at, grace_ends_at)
 
+    def cancel(self, now: float) -> None:
+        """Record that a planned stop cancels the work, whose clean-up begins."""
+        self.clean_up_ends_at = now + CLEAN_UP_TIME
+
     def release(self, now: float) -> None:
         self._end = self._end_at(now) or (Phase.RELEASED, _WAS_RELEASED)
 
@@ -84,11 +102,11 @@ class LifeCycle:
         """
         self._end = self._end_at(now) or (Phase.LOST, reason)
 
-    def time_out(self) -> None:
-        """Record that `lost_at` has come. asyncio may run a timer shortly before its time."""
-        self._end = self._end_at(self.lost_at)
+    def advance(self, now: float) -> None:
+        """Record a loss whose time has come."""
+        self._end = self._end_at(now)
 
     def _end_at(self, now: float) -> tuple[Phase, str] | None:
         if self._end is None and now >= self.lost_at:
-            return Phase.LOST, _GRACE_IS_OVER if self.grace_ends_at < self.confirmed_until else self.unconfirmed
+            return Phase.LOST, _CLEAN_UP_IS_OVER if self.clean_up_ends_at < self.confirmed_until else self.unconfirmed
         return self._end

@@ -1,0 +1,203 @@
+"""The `with` block of a grant, such as a lock or a lease, and what stops it when the grant is lost.
+
+The rule has two parts. When a grant is lost, its block is cancelled: by a cancel scope on trio, repeatedly on asyncio
+(`coord_client._grants.cancellation`), and at each blocking call of a client in a thread. Until the block has ended,
+each write through a client from that block raises, also in tasks and threads that have inherited the block's context
+variables. Then the `with` statement raises `LockLost`.
+
+Cancellation alone would not be enough: code can shield or swallow a cancellation, and asyncio does not cancel the tasks
+and threads that a block has started. So a context variable lists the blocks around the running code, and `Session.call`
+reads that variable for each write. The blocks are checked once more whenever the write leaves a connection's
+queue. A write that has left that queue is stopped only by a fence. A background task that writes for a caller follows
+the rule through `on_behalf_of`.
+
+A call that begins after the end of the block is not refused. Copies of a context also reach unrelated work: asyncio
+passes the context of one request on to the later requests of its connection.
+
+In a planned stop, the grant is still valid, so the block may write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import Context, ContextVar
+from typing import Final, NoReturn, Protocol, TypeVar
+
+import anyio
+import anyio.lowlevel
+
+from coord_client._grants.grant import Grant, ScopeEnded
+from coord_client._runtime.event_loop import current_task, is_cancelled_by_asyncio
+from coord_client._runtime.platform import call_in_forked_children
+from coord_protocol.errors import LockLost
+
+LONGEST_CLEAN_UP: Final = 1.0  # seconds that a caller waits for a clean-up; then it continues in the background
+SHORTEST_CLEAN_UP: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
+
+_blocks: ContextVar[tuple[Grant, ...]] = ContextVar("coord_client._grants.blocks", default=())
+"""The grants of the blocks in which the running code has begun, the outermost first. Some blocks may have ended."""
+
+_thread: ContextVar[object] = ContextVar("coord_client.thread", default=None)
+"""Identity of the thread for which the running task makes a call of `coord_client.sync`. Within `on_behalf_of`, the
+task itself. None in other tasks."""
+
+T = TypeVar("T")
+
+
+def enter_block(grant: Grant, entry: object) -> None:
+    """Put the current context, and its later copies, inside of the grant's block, until `leave_block(grant, entry)`."""
+    grant._entries.add(entry)
+    _blocks.set((*current_blocks(), grant))
+
+
+def leave_block(grant: Grant, entry: object) -> None:
+    """Undo `enter_block`, from any context. Blocks may be left in any order."""
+    if entry in grant._entries:
+        grant._lost_in_block = grant.lost
+        grant._entries.discard(entry)
+    _blocks.set(tuple(each for each in _blocks.get() if each is not grant))
+
+
+@asynccontextmanager
+async def block_of(grant: Grant) -> AsyncIterator[None]:
+    """Run a block under a grant, by the rule of this module. The exit swallows the cancellation, or `ScopeEnded`.
+
+    It also swallows an exception group that only reports the end of this grant. An `asyncio.TaskGroup` raises such
+    a group if its tasks try to write before the cancellation has reached them.
+
+    Raises `LockLost` if the grant has ended already, as it may have after a pause of this process.
+    """
+
+    def is_inside(context: Context) -> bool:
+        return grant in context.get(_blocks, ()) and context.get(_thread) is None
+
+    grant.check()
+    enter_block(grant, is_inside)
+    try:
+        with grant._cancelling(is_inside):
+            try:
+                yield
+            finally:
+                await grant._wait_for_cancelled_tasks()
+    except ScopeEnded as error:
+        if error.grant is not grant:
+            raise
+    except BaseExceptionGroup as group:
+        # Before Python 3.13, `split` refuses a bound method.
+        _, others = group.split(lambda error: grant._is_reported_by(error))  # noqa: PLW0108
+        if others is not None:
+            raise
+    finally:
+        leave_block(grant, is_inside)
+
+
+def current_blocks() -> tuple[Grant, ...]:
+    """Return the grants of the open blocks around the running code, the outermost first."""
+    grants = _blocks.get()
+    return grants and tuple([grant for grant in grants if grant._entries])
+
+
+def ended_among(blocks: Sequence[Grant]) -> Grant | None:
+    """Return a grant that has ended inside of its block, among an earlier result of `current_blocks`; or None."""
+    for grant in blocks:
+        if (grant.lost if grant._entries else grant._lost_in_block) is not None:
+            return grant
+    return None
+
+
+def ended_block() -> Grant | None:
+    """Return the ended grant of a block around the running code, or None if the code may write."""
+    return ended_among(current_blocks())
+
+
+async def refuse_write(grant: Grant) -> NoReturn:
+    """Raise a pending cancellation, or else the error of the grant."""
+    await anyio.lowlevel.checkpoint()
+    raise refusal_by(grant)
+
+
+def refusal_by(grant: Grant) -> LockLost:
+    """Return the error for a write from the block of an ended grant."""
+    error = grant._error(f"{grant.lost}; writes from its `with` block are refused")
+    error.definite = False  # the caller's operation may have sent other requests
+    return error
+
+
+@contextmanager
+def outside_of_blocks() -> Iterator[None]:
+    """Exempt the client's own work from the rule: its clean-up, and the background tasks that it starts."""
+    blocks, thread = _blocks.set(()), _thread.set(None)
+    try:
+        yield
+    finally:
+        _blocks.reset(blocks)
+        _thread.reset(thread)
+
+
+async def on_behalf_of(blocks: tuple[Grant, ...], work: Callable[[], Awaitable[T]]) -> T:
+    """Run `work` in a background task of the client, and refuse its writes when a grant of `blocks` has ended."""
+    with outside_of_blocks():  # its exit restores both variables
+        act_for_thread(current_task(), blocks)
+        return await work()
+
+
+@contextmanager
+def cleaning_up() -> Iterator[None]:
+    """Run a clean-up, also if the caller is cancelled or has lost a grant. Give up when the caller's time is over.
+
+    The caller must continue an unfinished clean-up in the background. It does so in a `finally` clause, because no
+    shield stops a cancellation by asyncio.
+    """
+    seconds = 0.0 if is_cancelled_by_asyncio() else anyio.current_effective_deadline() - anyio.current_time()
+    with outside_of_blocks(), anyio.move_on_after(min(max(seconds, SHORTEST_CLEAN_UP), LONGEST_CLEAN_UP), shield=True):
+        yield
+
+
+def act_for_thread(thread: object, blocks: tuple[Grant, ...]) -> None:
+    """Let the current task make a call for a thread, which is inside of `blocks`."""
+    _thread.set(thread)
+    _blocks.set(blocks)
+
+
+def act_inside_of(blocks: tuple[Grant, ...]) -> None:
+    """Let the current task be inside of `blocks`, as a holder of its own."""
+    act_for_thread(None, blocks)
+
+
+def current_holder() -> object:
+    """Return the identity of the current task, or of the thread for which the task acts."""
+    return _thread.get() or current_task()
+
+
+class Entered(Protocol):
+    """One entry into an object that several tasks or threads share."""
+
+    _holder: object
+    """Task or thread that has made the entry."""
+
+
+E = TypeVar("E", bound=Entered)
+
+
+def entry_to_leave(entries: Sequence[E], holder: object, subject: str) -> E:
+    """Return the latest entry of `holder`, or else the only entry. Raises `RuntimeError`."""
+    for entry in reversed(entries):
+        if entry._holder is holder:
+            return entry
+    if len(entries) == 1:
+        return entries[0]
+    if not entries:
+        raise RuntimeError(f"{subject} has no matching `acquire`: pair `acquire` with `release`, or use `with`")
+    raise RuntimeError(
+        f"{subject} is held by {len(entries)} other tasks or threads, so it is unclear which of them is meant; "
+        "pass the result of `acquire` to `release`, or use one object for each holder"
+    )
+
+
+def _after_fork_in_child() -> None:
+    """The grants belong to the parent process. A child process would never see that they are renewed."""
+    _blocks.set(())
+
+
+call_in_forked_children(_after_fork_in_child)

@@ -1,0 +1,182 @@
+"""All grants and runners of one client, and the planned stop of that client: after a signal, and before it is closed.
+
+The stop begins everywhere at the same time, so that the grace periods overlap:
+
+    what                                    the stop of the client
+    the function of `run` or `running`      sets the flag, and cancels the function after its grace period
+    a `with` block, or `acquire`            sets the flag. `stop_on_signals` cancels its own block, and so these blocks
+    anything in work with a grace period    leaves it to that work, which may need other grants to finish
+    a wait for a job                        gives it no job, unless another job waits
+
+The stop cancels no `with` block by itself, because the code after that block would take its work for finished.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from math import inf
+from typing import Final, Protocol
+
+import anyio
+
+from coord_client._grants.blocks import current_blocks
+from coord_client._grants.grant import Grant
+from coord_client._grants.life_cycle import CLEAN_UP_TIME, Phase
+from coord_client._runtime.event_loop import Event
+
+SESSION_EXPIRED: Final = "the session has expired"
+
+RELEASE_TIME: Final = 2.0
+"""Seconds after a clean-up for the release of its grant."""
+
+
+class Stoppable(Protocol):
+    """The part of a `Runner` that the stop uses."""
+
+    outer: tuple[Grant, ...]
+    grant: Grant | None
+    ended: Event
+
+    def stop(self) -> None: ...
+
+
+class Grants:
+    """The grants and runners of one client; see the module's docstring."""
+
+    def __init__(self) -> None:
+        self.held: dict[Grant, tuple[Grant, ...]] = {}
+        """The grants, each with the blocks in which it was taken."""
+        self.runners: dict[Stoppable, None] = {}
+        """Runners whose loops have begun and not ended."""
+        self.holders: Counter[tuple[str, object]] = Counter()
+        """Number of held locks, by the lock's path and by the task or thread that has taken them."""
+        self.starting_release: Event | None = None
+        """Event of the latest release in the background, until that release has queued its request."""
+        self.is_finished = False
+        """Whether the client is about to be closed, so that no runner may begin."""
+        self.top_task: asyncio.Task[None] | None = None
+        """The client's top-level task; None on trio."""
+        self._is_stopping = False
+        self._is_dismissing = False
+        self._waits: dict[anyio.CancelScope, tuple[Grant, ...]] = {}
+
+    def add(self, grant: Grant) -> None:
+        """Follow a grant that the current task has just got."""
+        blocks = self.held[grant] = current_blocks()
+        for outer in blocks if grant._grace_period else ():
+            if not outer.should_stop():
+                outer._inner.append(grant)
+        if self.reaches(blocks):
+            grant._stop(cancels_work=False)
+
+    def remove(self, grant: Grant) -> None:
+        """End a grant on purpose, unless it is lost already."""
+        grant._finish()
+        for outer in self.held.pop(grant):
+            if grant in outer._inner:
+                outer._inner.remove(grant)
+                outer._on_transition()
+
+    # The session.
+
+    @property
+    def needs_session(self) -> bool:
+        """Whether a grant is held that ends with the session."""
+        return any(not grant._is_lease for grant in self.held)
+
+    def on_confirmed(self, deadline: float) -> None:
+        """Extend the grants that end with the session."""
+        for grant in self.held:
+            if not grant._is_lease:
+                grant._extend(deadline)
+
+    def on_session_ended(self, reason: str) -> None:
+        """Report the loss of the grants that end with the session."""
+        for grant in self.held:
+            if not grant._is_lease:
+                grant._lose(reason)
+
+    def lease_deadlines(self) -> list[float]:
+        """Return the deadlines of the leases. They outlast the session, but need a connection in time."""
+        return [grant.deadline for grant in self.held if grant._is_lease]
+
+    def next_loss(self) -> float:
+        """Return the time at which the first grant is lost, unless a server confirms it."""
+        return min((grant._life.confirmed_until for grant in self.held), default=inf)
+
+    # The planned stop.
+
+    @property
+    def longest_stop(self) -> float:
+        """Seconds that a stop may take from now on: the longest grace period, the clean-up, and the release."""
+        return max((grant._grace_period for grant in self.held), default=0) + CLEAN_UP_TIME + RELEASE_TIME
+
+    @property
+    def are_all_tasks_cancelled(self) -> bool:
+        """Whether asyncio has cancelled all tasks, as `asyncio.run` does at its end. No runner can prevent that."""
+        return self.top_task is not None and self.top_task.cancelling() > 0
+
+    def reaches(self, blocks: Sequence[Grant]) -> bool:
+        """Return whether the stop has begun, and applies to code inside of `blocks`."""
+        return self._is_stopping and not any(each._grace_period and each.lost is None for each in blocks)
+
+    def admits_job(self, blocks: Sequence[Grant]) -> bool:
+        """Return whether code inside of `blocks` may begin a job. During a stop, only another job may do that."""
+        if any(each._is_job and each.lost is None for each in blocks):
+            return True
+        return not self._is_stopping and not any(each._phase is Phase.STOPPING for each in blocks)
+
+    def stop(self) -> None:
+        """Begin the stop."""
+        self._is_stopping = True
+        for runner in self.runners:
+            if self.reaches(runner.outer):
+                runner.stop()
+        for grant, blocks in self.held.items():
+            if self.reaches(blocks):
+                grant._stop(cancels_work=False)
+
+    def runners_around(self, blocks: Sequence[Grant]) -> list[Stoppable]:
+        """Return the runners in whose functions the code inside of `blocks` runs."""
+        return [runner for runner in self.runners if runner.grant in blocks]
+
+    async def finish(self, callers: Sequence[Stoppable] = ()) -> None:
+        """Call `stop`, and wait for the runners, except for the `callers`, whose functions wait for this call."""
+        self.stop()
+
+        def is_awaited(runner: Stoppable) -> bool:
+            # The runner of a partitioner has no grant. It waits for the runners of its partitions, and so for a caller.
+            return not callers or (runner.grant is not None and runner not in callers)
+
+        with anyio.move_on_after(self.longest_stop):
+            while runner := next(filter(is_awaited, self.runners), None):
+                if self.reaches(runner.outer):  # it may be younger than the stop
+                    runner.stop()
+                await runner.ended.wait()
+        self.is_finished = True
+        for runner in self.runners:
+            runner.stop()
+
+    def dismiss_threads(self) -> None:
+        """End the present and later waits of `waiting_for_work`, so that the program can join their threads."""
+        self._is_dismissing = True
+        for scope, blocks in self._waits.items():
+            if not self.admits_job(blocks):
+                scope.cancel()
+
+    @contextmanager
+    def waiting_for_work(self) -> Iterator[None]:
+        """Run a wait of `run` or `take`. After `dismiss_threads`, raise `SystemExit`, which ends a thread silently."""
+        if self._is_dismissing and not self.admits_job(current_blocks()):
+            raise SystemExit
+        with anyio.CancelScope() as scope:
+            self._waits[scope] = current_blocks()
+            try:
+                yield
+            finally:
+                del self._waits[scope]
+        if scope.cancelled_caught:
+            raise SystemExit
