@@ -275,6 +275,8 @@ def _releasing(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
 
 def _forwarding_read(name: str) -> Callable[[Facade], Any]:
     def read(self: Facade) -> Any:
+        if self._portal.loop.is_current():  # in a callback, such as the function of an update
+            return to_facade(getattr(self._target, name), self._portal)
         return to_facade(self._portal.call(getattr, self._target, name), self._portal)
 
     return read

@@ -295,6 +295,22 @@ def test_blocking_call_in_portal_callback_raises_error(server: str, client: Clie
     assert "event loop's thread" in refusals[0]
 
 
+def test_update_and_condition_can_read_properties_but_cannot_call_the_client(client: Client) -> None:
+    jobs = client.queue("/jobs", int)
+    jobs.put(2)
+
+    with (
+        client.config("/price", int, default=3) as price,
+        client.replicated("/totals", int) as totals,
+        jobs.take() as item,
+    ):
+        totals.update(lambda draft: draft.setdefault("a", item.value * price.value))
+
+        assert totals.wait(lambda now: now["a"] > price.value, timeout=WAIT_TIMEOUT)["a"] == 6
+        with pytest.raises(RuntimeError, match="event loop's thread"):
+            totals.update(lambda _: jobs.size())
+
+
 def test_coroutine_of_another_loop_can_call_the_client(client: Client) -> None:
     async def story() -> bytes:
         return client.get("/").data
