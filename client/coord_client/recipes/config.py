@@ -265,7 +265,8 @@ class ConfigCache(Generic[T]):
             return ConfigState(call_application(self._parse, data), stat, None, is_live=True)
         except Exception as error:  # `parse` may raise anything for invalid data
             kind = type(error).__name__  # the error's text may quote the data, which may be secret
-            log.warning("%s: ignored version %d, which cannot be parsed: %s", self.path, stat.version, kind)
+            message = "%s: ignored version %d, which cannot be parsed: %s; `config.refused.error` has the reason"
+            log.warning(message, self.path, stat.version, kind)
             return self._state._replace(refused=RejectedData(data, stat, error), is_live=True)
 
     def _mark_stale(self) -> None:

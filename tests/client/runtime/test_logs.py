@@ -64,7 +64,9 @@ async def test_configuration_logs_unparsable_version_without_its_data(caplog: py
         async with client.config("/limit", parse=int, default=7) as config:
             assert config.value == 7
 
-    assert lines_of(caplog) == ["WARNING /limit: ignored version 0, which cannot be parsed: ValueError"]
+    assert lines_of(caplog) == [
+        "WARNING /limit: ignored version 0, which cannot be parsed: ValueError; `config.refused.error` has the reason"
+    ]
 
 
 def stderr_of(script: str, *arguments: str) -> str:
