@@ -30,7 +30,9 @@ _WEB_FONTS = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would 
 
 
 @click.command(name="top")
-@click.option("--once", is_flag=True, help="Print one frame with all rows, and exit.")
+@click.option(
+    "--once", is_flag=True, help="Print one frame with all rows, and exit. Each member of a group also gets a row."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print the holders and the recent losses as JSON, and exit.")
 @click.option(
     "--svg", type=click.Path(dir_okay=False, writable=True, path_type=Path),

@@ -271,7 +271,9 @@ class ClusterView:
     def holds_since(self, holding: Holding, holder: QueuedZnode) -> int | None:
         """Return the time in ms at which `holder` became a holder; None if it is unknown."""
         since, detail = self.held_since.get(holder.znode), self.details.get(holder.znode)
-        return detail.created_ms if since is None and detail and holding.kind not in WITH_QUEUE else since
+        if detail is None or holding.kind in WITH_QUEUE:
+            return since
+        return max(since or 0, detail.created_ms)  # either time may belong to an earlier znode with the same path
 
     def past_holders(self, path: str) -> list[Tenure]:
         """Return the tenures of the timeline of `path`, and then the older losses. The timeline has a limit."""

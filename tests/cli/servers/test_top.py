@@ -59,6 +59,19 @@ async def test_json_has_the_filtered_list_with_names_and_times(coord_address: st
     assert holder["held_since"] == holder["created"] is not None
 
 
+async def test_znode_that_is_created_again_is_held_since_its_new_creation(coord_address: str) -> None:
+    async with connect(coord_address) as former, connect(coord_address) as client:
+        await client.delete(await former.create("/online", ephemeral=True))
+        await trio.sleep(0.05)
+        await client.create("/online", ephemeral=True)
+        arguments = ["top", "--json", "--filter", "/online", "--servers", coord_address]
+        result = await trio.to_thread.run_sync(CliRunner().invoke, main, arguments)
+
+    (holding,) = json.loads(result.stdout)["holdings"]
+    (holder,) = holding["holders"]
+    assert holder["held_since"] == holder["created"] is not None
+
+
 @pytest.mark.e2e
 async def test_top_lists_the_owners_of_partitions(coord_address: str) -> None:
     owned: list[Partition[int]] = []
