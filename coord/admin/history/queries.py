@@ -70,8 +70,8 @@ class ClusterHistory:
         znode, such as the znode of a lease. Contenders that have only waited are left out. Each tenure has its real
         beginning and end, also if they are outside of the period.
 
-        `recursive`: also return the holders of everything below `path`. Use it for a queue, for partitions, and for a
-        periodic job. This reads all znodes of the subtree.
+        `recursive`: also return the holders of everything below `path`. A queue, partitions, a periodic job, and the
+        registered records of a replicated state need it. This reads all znodes of the subtree.
 
         If `is_filtered` is set in the result, a contender may be listed although it waited for a hidden holder.
         """

@@ -97,7 +97,7 @@ def history(
     Exits with 1 if the znode neither exists nor is in the history.
     """
 
-    async def read(client: Client) -> tuple[_Query, _Report]:
+    async def read(client: Client) -> tuple[_Query, _Report, bool]:
         period = await resolve(client, path, "--since", since), await resolve(client, path, "--until", until)
         query = _Query(path, *period, recursive, most)
         if _is_later(query.since, query.until):  # the result would look like a period without changes
@@ -106,9 +106,10 @@ def history(
         report = await (_read_all if lists_all else _read_digest)(client, query)
         if not (report.changes or report.holders or report.summaries or report.is_filtered):
             await _require_known(client, path)
-        return query, report
+        is_complete = recursive or report.holders or report.summaries  # a recipe's children are its inner znodes
+        return query, report, not is_complete and await _has_had_children(client, path, report.changes)
 
-    query, report = cluster.run(read, is_list=True)
+    query, report, omits_children = cluster.run(read, is_list=True)
     if as_json:
         click.echo(json.dumps(_document(query, report)))
         return
@@ -124,6 +125,8 @@ def history(
             click.echo(printable(line))
     if not any(report):
         click.echo(printable(f"{path}: no changes{'' if recursive else '; --recursive looks below it'}"), err=True)
+    elif omits_children:
+        click.echo(printable(f"{path}: the changes of its children are not listed; --recursive lists them"), err=True)
 
 
 def _is_later(first: int | datetime | None, second: int | datetime | None) -> bool:
@@ -140,6 +143,14 @@ async def _require_known(client: Client, path: str) -> None:
         if not ever.items and not ever.is_filtered:
             reach = f", nor in the history since {format_time(ever.gap.time)}" if ever.gap else ""
             raise NoNode(path, summary=f"no such znode{reach}")
+
+
+async def _has_had_children(client: Client, path: str, changes: Sequence[PastChange]) -> bool:
+    """Return whether a znode has or had children, according to its present `Stat` or to one of its `changes`."""
+    stats = [change.old.stat for change in changes if change.old]
+    with suppress(NoAuth):
+        stats += filter(None, [await client.exists(path)])
+    return any(stat.cversion for stat in stats)
 
 
 async def _read_all(client: Client, query: _Query) -> _Report:

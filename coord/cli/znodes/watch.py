@@ -139,11 +139,15 @@ async def _follow(
 
 
 async def _report_states(client: Client) -> None:
-    """Print a message on stderr when the session loses its server."""
+    """Print a message on stderr when the session loses its server, and when it has a server again."""
+    was_interrupted = False
     with client.states() as states:
         async for state in states:
             if state is not SessionState.CONNECTED:
+                was_interrupted = True
                 click.echo(f"{state.value}: looking for a server", err=True)
+            elif was_interrupted:
+                click.echo(f"{state.value}: the watch continues", err=True)
 
 
 async def _print_event(event: _Event, *, as_json: bool) -> None:

@@ -101,6 +101,18 @@ def test_subtree_shows_holders_and_the_changes_of_other_znodes(shell: Shell, cli
     assert (versions["holders"], versions["changes"][-1]["reason"]) == ([], "released")
 
 
+def test_hint_at_recursive_is_for_znodes_with_present_or_past_children(shell: Shell, client: Client) -> None:
+    for path in "/has/a", "/had/a", "/deleted/a", "/plain":
+        client.create(path, make_parents=True)
+    client.transaction(Delete("/had/a"), Delete("/deleted/a"), Delete("/deleted"))
+    with client.lock("/lock"):
+        pass
+
+    paths = ["/has", "/had", "/deleted", "/plain", "/lock"]
+    assert [path for path in paths if "--recursive" in shell.ask("history", path).stderr] == paths[:3]
+    assert shell.ask("history", "/has", "--recursive").stderr == ""
+
+
 def test_routine_hides_neither_a_changed_value_nor_a_loss(shell: Shell, client: Client) -> None:
     client.create("/app/lock", make_parents=True)
     client.create("/app/timeout", b"30")

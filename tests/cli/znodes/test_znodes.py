@@ -296,6 +296,7 @@ async def test_watch_continues_after_reconnect(tmp_path: Path) -> None:
             event = await trio.to_thread.run_sync(process.stdout.readline)
             assert event.split()[1:3] == [b"CREATED", b"/w"]
             assert process.wait(TEST_TIMEOUT) == 0
+            assert b"connected: the watch continues\n" in process.stderr.readlines()
 
 
 def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
