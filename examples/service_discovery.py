@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import anyio
 from anyio.abc import SocketAttribute, SocketStream
 
-from coord_client import ConnectionLost, connect, stop_on_signals
+from coord_client import ConnectionLost, NodeExists, connect, stop_on_signals
 
 GREETERS = "/services/greeter"
 
@@ -40,7 +40,8 @@ async def serve(servers: str, name: str) -> None:
 
         async def answer(caller: SocketStream) -> None:
             async with caller:
-                with suppress(anyio.BrokenResourceError, ConnectionLost):
+                # NodeExists: a newer server has registered this name, and its record must stay.
+                with suppress(anyio.BrokenResourceError, ConnectionLost, NodeExists):
                     await caller.send(f"hello from {name}".encode())
                     own.calls += 1
                     await greeters.set(name, own)

@@ -203,7 +203,8 @@ class Client(BaseClient):
 
         - `max_attempts`: number of attempts after which an item moves to `Queue.dead_letters`; None: no limit.
         - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
-          are 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow alike, up to 30 times.
+          are 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow in the same way, up to 30
+          times `retry_delay`.
         - `grace_period`: seconds that a running job gets to finish in a planned stop. Then the job is cancelled, and
           its item returns to the queue.
         """
@@ -269,11 +270,14 @@ class Client(BaseClient):
         `kind` is the type of the value; `replicated` explains `kind` and `converter`. For a format other than JSON,
         pass `parse` instead: a function that converts the znode's data, and raises any exception for invalid data.
 
-        `default` is the value while the znode is missing, or has had no valid data yet. Without a default, the entry
-        raises `NoNode` or the error of the conversion. It raises `NoAuth` if the client may not read the znode.
+        `default` is the value while the znode is missing, or has had no valid data yet. Without a default,
+        `async with` raises `NoNode` or the error of the conversion. It raises `NoAuth` if the client may not read the
+        znode.
 
-        The scope begins when the value includes all earlier writes. The exception is a client with `wait=False` that
-        reaches no server in 2 s. The scope then begins with the `default`, if there is one, and `is_live` is False.
+        The scope begins when the value includes all earlier writes.
+
+        With `wait=False` and a `default`, the scope begins after at most 2 s. If no server has answered, the value is
+        the default, and `is_live` is False. Such a client waits for a connection only in the first 2 s after `connect`.
         """
         return config(self, path, parser_for(path, kind, parse, converter), default)
 

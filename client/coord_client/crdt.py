@@ -122,7 +122,7 @@ def _require_whole(name: str, number: object) -> None:
 class CrdtCounter:
     """A whole number that clients add to at any server, also without a quorum. `Crdts.counter` returns it.
 
-    Two additions may return the same value, so do not use it for ids or limits. `coord_client.recipes.Counter` is the
+    Two additions may return the same value, so do not use it for ids or limits. `Client.counter` is the
     ordinary counter: it needs no policy, and puts all additions in one order.
     """
 
@@ -253,7 +253,7 @@ class Crdts:
     def counter(self, path: str) -> CrdtCounter:
         """Return the counter at `path`, in a subtree with `kind=crdt type=counter`.
 
-        The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`.
+        The ordinary counter, which needs no policy and gives unique values, is `Client.counter`.
         """
         return CrdtCounter(self._additions, self._session, self._session.chroot.to_server(path), self._acl)
 

@@ -1,7 +1,7 @@
 """The errors of the client, as one tree. An error has a class only if an application would catch it.
 
     CoordError
-    ├── ApiError(definite)              the server refused the request; a `Code` tells the rare reasons apart
+    ├── ApiError(definite)              the server refused the request; its `Code` names the reason
     │   ├── NoNode  NodeExists  BadVersion  NotEmpty
     │   ├── NoAuth                      an ACL forbids the request, or it requires operator rights
     │   ├── AuthFailed                  the server refused the credentials, or requires a login

@@ -13,7 +13,7 @@ own; it may be the parent of others.
 
 A CRDT policy cannot be deleted or replaced at once, because any member may have accepted writes that are not merged
 yet. A client first adds `writes=off` to the policy. The cluster allows the change when all members have merged their
-writes (`coord_client._operations.policies`).
+writes (`coord.admin.policies`).
 """
 
 from enum import StrEnum
@@ -137,7 +137,7 @@ def type_mismatch(expected: DataType | None, actual: DataType | None) -> str:
     """
     needed = f"kind=crdt type={expected or '…'}"
     if actual is None:
-        recipe = "; the ordinary counter is `coord_client.recipes.Counter`" if expected is DataType.COUNTER else ""
+        recipe = "; the ordinary counter is `client.counter(path)`" if expected is DataType.COUNTER else ""
         remedy = f"set {needed} with `coord policy set` or `Admin.set_policy` of coord.admin, outside of chain subtrees"
         return f"not in a CRDT subtree: {remedy}{recipe}"
     if expected in (None, actual):

@@ -12,6 +12,7 @@ from __future__ import annotations
 from coord.admin.requests import call_extension
 from coord.core.proofs import HASH_BYTES, Batch, LogHead, is_extension, is_included
 from coord_client import Client
+from coord_protocol.arguments import require_type
 from coord_protocol.errors import ClusterReset, ProtocolError
 from coord_protocol.extensions import LogProof, ProveRequest
 from coord_protocol.requests import OpCode
@@ -22,6 +23,10 @@ async def prove(client: Client, old: LogHead | None, zxid: int) -> LogHead:
 
     If `old` is None or `zxid` is 0, that part of the proof is left out. Raises `ClusterReset`, `ProofUnavailable`.
     """
+    require_type("head", old, LogHead, optional=True)
+    require_type("zxid", zxid, int)
+    if zxid < 0:
+        raise ValueError(f"zxid is {zxid}; pass the `Stat.mzxid` of a write, or 0")
     await client.sync()  # otherwise the server may not have the write or the old head yet
     body = ProveRequest(old.size if old else 0, zxid).encode()
     proof = LogProof.decode(await call_extension(client.session, OpCode.PROVE, body))

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from coord_client import Create, connect
+from coord.admin import Admin
+from coord_client import OPEN_ACL_UNSAFE, Create, connect
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
@@ -17,6 +18,9 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "data must be bytes, not dict: use json.dumps(data).encode()": lambda client: client.put("/a", {}),
     "data must be bytes, not list: use json.dumps(data).encode()": lambda client: client.create("/a", []),
     "data must be bytes, not int": lambda client: client.transaction(Create("/a", 7)),  # type: ignore[arg-type]
+    "ephemeral must be bool, not tuple": lambda client: client.transaction(Create("/a", b"", OPEN_ACL_UNSAFE)),  # type: ignore[arg-type]
+    "head must be LogHead, not str": lambda client: Admin(client).prove("1:1:00"),  # type: ignore[arg-type]
+    "zxid must be int, not str": lambda client: Admin(client).prove(zxid="1"),  # type: ignore[arg-type]
     "path must be str, not PosixPath": lambda client: client.get(Path("/a")),
     "path must be str, not bytes": lambda client: client.create(b"/a", sequence=True),
     "version must be int, not NoneType": lambda client: client.delete("/a", None),
@@ -87,3 +91,16 @@ async def test_recipes_name_a_wrong_timeout() -> None:
         for call in calls:
             with pytest.raises(TypeError, match="timeout must be a number of seconds"):
                 await call(client)
+
+
+@pytest.mark.parametrize("values", ["hello", b"hello", {"to": "ann"}], ids=repr)
+async def test_put_all_refuses_a_single_value(values: Any) -> None:
+    async with client_of(InlineServer()) as client:
+        with pytest.raises(TypeError, match="/a: put_all takes several values"):
+            await client.queue("/a", Any).put_all(values)
+
+
+async def test_proof_of_a_negative_zxid_is_refused() -> None:
+    async with client_of(InlineServer()) as client:
+        with pytest.raises(ValueError, match="zxid is -1"):
+            await Admin(client).prove(zxid=-1)

@@ -120,7 +120,7 @@ async def test_objects_refuse_other_subtrees(client: Client) -> None:
             for other in set(DataType) - {type_}:
                 with pytest.raises(ExtensionError, match=f"has type={other}, .* needs .* type={type_}"):
                     await call(client, f"/{other}/a")
-    with pytest.raises(ExtensionError, match=r"the ordinary counter is `coord_client\.recipes\.Counter`"):
+    with pytest.raises(ExtensionError, match=r"the ordinary counter is `client\.counter\(path\)`"):
         await client.crdt.counter("/plain").add()
     for element in ("", "a/b"):
         with pytest.raises(ValueError, match="an element is the name of a znode"):

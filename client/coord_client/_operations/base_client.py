@@ -5,8 +5,6 @@
 
 from __future__ import annotations
 
-import os
-import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from typing import Literal, TypeVar, overload
@@ -28,6 +26,7 @@ from coord_client._operations.transaction import (
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.streams import Stream
 from coord_client._session.lineage import FIRST_POSITION
+from coord_client._session.options import default_name
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
@@ -81,7 +80,7 @@ class BaseClient:
         self.session = session
         """Internal: the connection and the state that the recipes share. It may change in any release."""
         name = session.options.name
-        self.name: str = f"{socket.gethostname()}:{os.getpid()}" if name is None else name
+        self.name: str = default_name() if name is None else name
         """Name that other clients see as the holder of this client's locks; by default `host:pid`."""
         self.default_acl = default_acl
         """ACL of each znode that this client or one of its recipes creates without an explicit ACL."""
@@ -468,9 +467,11 @@ class BaseClient:
         The watch delivers one `ChangeSet` for each transaction, with the data and the `Stat` of each change. It misses
         nothing, also across lost connections and expired sessions. `coord_client._operations.changes` has the details.
 
-        `after` is the beginning: a `ChangeStream.position` or a zxid. "now" begins after all writes that are
-        acknowledged so far. Raises `HistoryCompacted` if the server lacks the changes after it, and `ClusterReset` for
-        a position of another cluster, or from before a restore.
+        The watch begins with the first change after `after`, which is a `ChangeStream.position` or a zxid. With "now",
+        it begins after all writes that are acknowledged so far. Raises `HistoryCompacted` if the server lacks these
+        changes, and `ClusterReset` for a position of another cluster, or from before a restore.
+
+        In a CRDT subtree, the watch shows a write only when the log has merged it. A read may show that write earlier.
 
         Raises `ExtensionUnavailable` on ZooKeeper. `get_and_watch` and `Client.config` work there.
         """

@@ -214,6 +214,11 @@ class ChangeStream(Stream[ChangeSet]):
                 await retry_forever(self._fetch)
         raise StopAsyncIteration
 
+    async def _has_item(self) -> bool:
+        if not self._reader.unread and not self._reader.is_watching:
+            await retry_forever(self._fetch)
+        return bool(self._reader.unread) and not self._is_closed
+
     async def _fetch(self) -> None:
         """Fetch the next page unless the stream is closed, without retries."""
         if not self._is_closed:

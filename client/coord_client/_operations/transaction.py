@@ -113,6 +113,8 @@ class Create(NamedTuple):
 
     def _request(self, path: str, acl: tuple[ACL, ...]) -> Operation:
         """Return the request; `path` is the path on the server, and `acl` is the znode's ACL."""
+        require_type("ephemeral", self.ephemeral, bool)  # kazoo has the ACL in this place
+        require_type("sequence", self.sequence, bool)
         mode = create_mode(ephemeral=self.ephemeral, sequence=self.sequence)
         return OpCode.CREATE, CreateRequest(path, self.data, acl, mode)
 

@@ -152,8 +152,11 @@ class Mailbox(Stream[T]):
     async def next(self, timeout: float | None = None) -> T:
         """Like `Stream.next`. A `timeout` of 0 does not wait for an item."""
         if timeout == 0 and not self._items and not self._is_closed:
-            raise await self._timeout_error(0)
+            return await self._after_timeout(0)
         return await super().next(timeout)
+
+    async def _has_item(self) -> bool:
+        return bool(self._items)
 
     def __aiter__(self) -> Self:
         if self._is_left:

@@ -26,24 +26,33 @@ class Stream(Generic[T]):
     async def next(self, timeout: float | None = None) -> T:
         """Wait for the next item, and return it.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the items come from the cluster and no
-        server answers then. The stream stays usable, and loses no item. A stream that reads its items from the server
-        needs a timeout that is longer than these reads; with 0, they get one second.
+        Raises `WaitTimeout` after `timeout` seconds. If the items come from the cluster, the call first sends a sync,
+        also with a timeout of 0, and raises `OperationTimeout` if no server answers it. The stream stays usable, and
+        loses no item. A stream that reads its items from the server needs a timeout that is longer than these reads;
+        with 0, they get one second.
 
         Raises `RuntimeError` if the stream has ended.
         """
         try:
             with within(timeout):
                 return await self.__anext__()
+            return await self._after_timeout(timeout or 0)
         except StopAsyncIteration:
             raise RuntimeError("this stream has ended with its `with` block or its client; open it again") from None
-        raise await self._timeout_error(timeout or 0)
 
-    async def _timeout_error(self, timeout: float) -> WaitTimeout:
+    async def _after_timeout(self, timeout: float) -> T:
+        """Ask the server one last time, and return an item that has arrived meanwhile. Raises the timeout's error."""
         problem = f"the stream has delivered no item in {timeout:g} s"
         if self._require_answer is not None:
             await self._require_answer(problem)
-        return WaitTimeout(problem)
+            with within(0):
+                if await self._has_item():
+                    return await self.__anext__()
+        raise WaitTimeout(problem)
+
+    async def _has_item(self) -> bool:
+        """Return whether the next step is known to have an item, without waiting for other clients."""
+        return False
 
     def __aiter__(self) -> Self:
         return self

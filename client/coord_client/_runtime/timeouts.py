@@ -25,7 +25,7 @@ REPLY_TIMEOUT: Final = 1.0
 servers to elect a new leader."""
 
 RequireAnswer = Callable[[str], Awaitable[None]]
-"""Type of `Session.require_answer`, the last question of a wait that has no request of its own to send."""
+"""Type of `Session.require_answer`. A wait that sends no requests calls it at its timeout, to detect an outage."""
 
 
 def seconds_of(timeout: float | None, name: str = "timeout") -> float:

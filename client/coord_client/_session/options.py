@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import socket
 from dataclasses import dataclass
 from typing import Final
 
@@ -11,6 +13,11 @@ from coord_protocol.frames import MAX_FRAME_BYTES
 
 DEFAULT_SESSION_TIMEOUT: Final = 10.0  # seconds
 DEFAULT_DRIFT: Final = 0.05  # real clocks differ far less
+
+
+def default_name() -> str:
+    """Return `host:pid` of this process."""
+    return f"{socket.gethostname()}:{os.getpid()}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,7 +9,7 @@ take the session. A client probes only the servers that rank before its current 
 
 A *move* is a reconnect that loses no request and no grant. The client holds back its new requests, and waits for the
 replies to the requests that it has sent. It moves only if its session and all its grants have far more time left than a
-move takes. As in each reconnect, the state is SUSPENDED for a moment, and plain watches report a gap.
+move takes. As in each reconnect, the state is SUSPENDED for a moment.
 """
 
 from __future__ import annotations

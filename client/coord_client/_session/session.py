@@ -144,6 +144,8 @@ class Session:
         """Connection on which requests are sent; None without a connection, and once the client is being closed."""
         self.connections = 0
         """Number of connections so far."""
+        self.started_at = anyio.current_time()
+        """Time at which the client began to connect."""
         self.is_closed = False
         """True if the client is being closed, or is closed."""
         self.tasks = anyio.create_task_group()

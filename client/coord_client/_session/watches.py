@@ -72,8 +72,10 @@ class Watch:
     async def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers then. The watch stays
-        set in both cases. Raises `RuntimeError` if `cancel` is called before the event.
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers a sync then, also with
+        a timeout of 0. The watch stays set in both cases.
+
+        Raises `RuntimeError` if `cancel` is called before the event.
         """
         is_over = self._event is not None or self._failure is not None or self._is_cancelled
         try:
@@ -82,7 +84,8 @@ class Watch:
         except WaitTimeout as error:
             if self._require_answer is not None:
                 await self._require_answer(str(error))
-            raise
+            if self._event is None:  # the event may have arrived before the answer
+                raise
         if self._failure is not None:
             raise self._failure
         if self._event is None:
@@ -210,7 +213,7 @@ class Watches:
 
 
 def end_early(watch: Watch, zxid: int) -> None:
-    """Cancel a watch, and wake its task as at the end of the watch's connection. `zxid` may be a change."""
+    """Cancel a watch, and wake its task with an event of the type NONE. The znode may have changed at `zxid`."""
     watch.cancel()
     watch._fire(WatchEvent(EventType.NONE, "", zxid))
 

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import json
 import reprlib
+from collections import Counter, abc, deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import fields, is_dataclass
 from datetime import datetime, time, timedelta
 from decimal import Decimal
 from functools import cache
-from typing import Any, Final, Generic, TypeVar
+from inspect import isabstract
+from math import isfinite
+from types import GenericAlias
+from typing import Any, Final, Generic, TypeVar, cast, get_args, get_origin
 from uuid import UUID
 
 import cattrs
+from cattrs.cols import list_structure_factory, mapping_structure_factory
 from cattrs.preconf.json import make_converter
 
 from coord_protocol.arguments import require_type
@@ -20,8 +25,12 @@ from coord_protocol.errors import InvalidRecord
 
 V = TypeVar("V")
 
+_Hook = Callable[[Any, Any], Any]
+
 _ENCODER: Final = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
+_MAPPINGS: Final = (dict, Mapping, abc.MutableMapping)
+_ARRAYS: Final = (list, tuple, set, frozenset, deque, abc.Sequence, abc.MutableSequence, abc.Set, abc.MutableSet)
 _UNSUPPORTED: Final = "use bytes, a dataclass, an attrs class or a pydantic model, or pass a `converter` with hooks"
 _UNREADABLE: Final = "run a release that knows its values, or correct, overwrite or delete the znode"
 _UNWRITABLE: Final = "give each field a value of its annotated type"
@@ -84,7 +93,17 @@ def _default_converter() -> cattrs.Converter:
         converter.register_structure_hook(textual, _from_string)
     converter.register_unstructure_hook(timedelta, timedelta.total_seconds)
     converter.register_structure_hook(timedelta, lambda plain, _: timedelta(seconds=plain))
-    converter.register_structure_hook_factory(_has_fields, _only_from_objects)
+    # cattrs itself would read any iterable as a collection, and a list or a string as an object with all its defaults.
+    converter.register_structure_hook_factory(
+        _has_fields, lambda kind: _only_from(dict, converter.gen_structure_attrs_fromdict(kind))
+    )
+    converter.register_structure_hook_factory(
+        lambda kind: _origin_of(kind) in _MAPPINGS,
+        lambda kind: _only_from(dict, mapping_structure_factory(kind, converter)),
+    )
+    converter.register_structure_hook_factory(
+        lambda kind: _origin_of(kind) in _ARRAYS, lambda kind: _only_from(list, _array_hook(kind, converter))
+    )
     # pydantic is not imported, because the client does not depend on it.
     converter.register_unstructure_hook_func(
         _is_model, lambda model: model.model_dump(mode="json", by_alias=True, round_trip=True, warnings=False)
@@ -97,16 +116,36 @@ def _has_fields(kind: Any) -> bool:
     return is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")
 
 
-def _only_from_objects(kind: Any, converter: cattrs.Converter) -> Callable[[Any, Any], Any]:
-    """Return the hook for a class. cattrs itself would read a list or a string as an object with all its defaults."""
-    structure = converter.gen_structure_attrs_fromdict(kind)
+def _origin_of(kind: Any) -> Any:
+    return get_origin(kind) or kind
 
-    def structure_object(plain: Any, _: Any) -> Any:
-        if not isinstance(plain, dict):
-            raise ValueError(f"{reprlib.repr(plain)} is not a JSON object")
+
+def _only_from(shape: type, structure: _Hook) -> _Hook:
+    """Return a hook that calls `structure` only for a JSON value of the class `shape`, which is `dict` or `list`."""
+
+    def checked(plain: Any, kind: Any) -> Any:
+        if not isinstance(plain, shape):
+            raise ValueError(f"{reprlib.repr(plain)} is not a JSON {'object' if shape is dict else 'array'}")
         return structure(plain, kind)
 
-    return structure_object
+    return checked
+
+
+def _array_hook(kind: Any, converter: cattrs.Converter) -> _Hook:
+    """Return the hook that converts a list to `kind`, which is one of `_ARRAYS`."""
+    origin, parts = _origin_of(kind), get_args(kind)
+    if origin is tuple and parts and ... not in parts:
+
+        def structure_tuple(plain: list[Any], _: Any) -> tuple[Any, ...]:
+            if len(plain) != len(parts):
+                raise ValueError(f"{reprlib.repr(plain)} does not have {len(parts)} elements")
+            return tuple(map(converter.structure, plain, parts))
+
+        return structure_tuple
+    as_list = GenericAlias(list, parts[:1] or (Any,))
+    structure = list_structure_factory(cast("type", as_list), converter)
+    concrete = type(cattrs.structure([], origin[Any])) if isabstract(origin) else origin  # as cattrs would choose it
+    return lambda plain, _: concrete(structure(plain, as_list))
 
 
 def _is_model(kind: Any) -> bool:
@@ -123,7 +162,8 @@ def _from_string(plain: Any, kind: type) -> Any:
 def _convert_without_loss(plain: Any, kind: type) -> Any:
     """Convert to an int, a float, a string or a subclass such as bool. cattrs itself would read 5.7 as the int 5."""
     value = kind(plain)
-    if plain not in (value, str(value)):  # the keys of a JSON object are always strings
+    is_same = plain in (value, str(value))  # the keys of a JSON object are always strings
+    if not is_same or (isinstance(value, float) and not isfinite(value)):
         raise ValueError(f"{reprlib.repr(plain)} is not a valid {kind.__name__}")
     return value
 
@@ -131,9 +171,13 @@ def _convert_without_loss(plain: Any, kind: type) -> Any:
 def _loss(value: object, copy: object) -> str:
     """Describe what the decoded `copy` of a value has lost, with the remedy. Return "" if it has lost nothing."""
     # Times are equal if they are the same instant. But a day after 9:00 in Berlin is not always 24 hours later.
-    if (zones := set(_named_zones(value))) and (lost := zones - set(_named_zones(copy))):
-        remedy = "store the time in UTC, and the name of its zone in another field"
-        return f"a time in the zone {min(lost)} would be read again with a fixed offset; {remedy}"
+    times = Counter(_times_in(value))
+    if any(zone for zone, _ in times):
+        copied = Counter(_times_in(copy))
+        # A time that the copy merely lacks was in a cache of its object.
+        if copied - times and (lost := [zone for zone, _ in times - copied if zone]):
+            remedy = "store the time in UTC, and the name of its zone in another field"
+            return f"a time in the zone {min(lost)} would be read again with a fixed offset; {remedy}"
     if value == copy:
         return ""
     if type(value).__eq__ is object.__eq__:
@@ -141,19 +185,20 @@ def _loss(value: object, copy: object) -> str:
     return f"{_difference(value, copy)}; {_UNWRITABLE}, and use no secret or private fields"
 
 
-def _named_zones(value: object) -> Iterator[str]:
-    """Yield the time zone of each time in a value, unless that zone has only one offset."""
+def _times_in(value: object) -> Iterator[tuple[str, datetime | time]]:
+    """Yield the zone and the local time of each time in a value. The zone is "" unless its offset changes."""
     seen, parts = set(), [value]
     for part in parts:
-        if type(part) in _SCALARS or id(part) in seen:
-            continue
-        seen.add(id(part))
         if isinstance(part, datetime | time):
-            if part.tzinfo is not None and part.tzinfo.utcoffset(None) is None:
-                yield str(part.tzinfo)
-        else:
+            is_named = part.tzinfo is not None and part.tzinfo.utcoffset(None) is None
+            yield str(part.tzinfo) if is_named else "", part.replace(tzinfo=None)
+        elif type(part) not in _SCALARS and id(part) not in seen:
+            seen.add(id(part))
             parts += part if isinstance(part, Collection) and not isinstance(part, str) else ()
-            parts += _fields_of(part).values()
+            if named := _fields_of(part):
+                parts += named.values()
+            elif type(part).__eq__ is not object.__eq__:  # an object without `__eq__` may lead to the whole program
+                parts.append(object.__getstate__(part))  # its `__dict__` and `__slots__`
 
 
 def _difference(old: Any, new: Any, place: str = "$") -> str:

@@ -23,6 +23,7 @@ A configuration uses one-shot watches, so it also works with ZooKeeper's servers
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
@@ -52,7 +53,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 START_TIMEOUT: Final = 2.0
-"""Seconds for which a client with `wait=False` waits for a connection before a configuration begins with its default.
+"""Seconds after which a configuration of a client with `wait=False` begins with its default. The wait for a connection
+counts from `connect`, so several configurations wait only once. A read on a connection counts from its own start.
 That is enough for a handshake across continents, and for the election of a leader."""
 
 CHECK_INTERVAL: Final = 10.0
@@ -129,9 +131,13 @@ class ConfigCache(Generic[T]):
 
     @property
     def is_live(self) -> bool:
-        """Whether the znode was read on the current connection, so that `value` follows its changes."""
-        self._client.session.require_own_loop()
-        return self._state.is_live
+        """Whether the znode was read on the current connection, so that `value` follows its changes.
+
+        This is also False after a pause of the process that the session may not have survived.
+        """
+        session = self._client.session
+        session.require_own_loop()
+        return self._state.is_live and not session.is_closed and anyio.current_time() < session.deadline
 
     @property
     def since(self) -> float:
@@ -174,13 +180,14 @@ class ConfigCache(Generic[T]):
 
     async def _start(self) -> None:
         """Read the first value, or keep the default if the application may start without a server."""
-        if self._default is ... or self._client.session.options.waits_at_start:
+        session = self._client.session
+        if self._default is ... or session.options.waits_at_start:
             await self._read()
         else:
-            try:
-                await self._read(START_TIMEOUT)
-            except TEMPORARY as error:
-                log.warning("%s: using the default until a server answers: %s", self.path, error)
+            with anyio.move_on_after(START_TIMEOUT), suppress(*TEMPORARY):
+                await self._read(max(0, session.started_at + START_TIMEOUT - anyio.current_time()))
+            if self._transport is None:
+                log.warning("%s: using the default until a server answers: %s", self.path, session.last_error)
         value, _, refused, _ = self._state
         if refused is not None and (value is ... or refused.stat is None):
             raise refused.error
@@ -285,12 +292,16 @@ def parser_for(
     path: str, kind: object, parse: Callable[[bytes], Any] | None, converter: Converter | None
 ) -> Callable[[bytes], Any]:
     """Return the function that converts the data, for the arguments of `Client.config`. Raises `TypeError`."""
+    if inspect.isroutine(kind) or isinstance(kind, partial):
+        raise TypeError(f"{path}: the second argument is the type of the value; pass a function as `parse=`")
     if parse is None:
         return partial(codec_for(path, kind, converter).decode, path)
     if kind is not bytes or converter is not None:
         raise TypeError(f"{path}: `parse` replaces the type and the converter; pass only one of them")
     if not callable(parse):
         raise wrong_type("parse", parse, "a function that takes bytes")
+    if inspect.iscoroutinefunction(parse) or inspect.iscoroutinefunction(type(parse).__call__):
+        raise TypeError(f"{path}: `parse` must be a plain function, without `async`")
     return parse
 
 

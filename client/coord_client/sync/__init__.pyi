@@ -253,8 +253,8 @@ class ChangeStream(Stream[ChangeSet]):
 class Client(_BaseClient):
     """All operations of one session. `connect` creates a client, which is unusable after the end of that scope.
 
-    `lease`, `leases` and `crdt` are coord's extensions. Their calls raise `ExtensionUnavailable` if the server is a
-    ZooKeeper."""
+    Leases, CRDTs and all recipes except `config` need coord's servers. They raise `ExtensionUnavailable` if the server
+    is a ZooKeeper."""
 
     leases: Leases
     crdt: Crdts
@@ -431,7 +431,9 @@ class ConfigCache(Generic[T]):
 
     @property
     def is_live(self) -> bool:
-        """Whether the znode was read on the current connection, so that `value` follows its changes."""
+        """Whether the znode was read on the current connection, so that `value` follows its changes.
+
+        This is also False after a pause of the process that the session may not have survived."""
 
     @property
     def since(self) -> float:
@@ -469,7 +471,7 @@ class Crdts:
     def counter(self, path: str) -> _CrdtCounter:
         """Return the counter at `path`, in a subtree with `kind=crdt type=counter`.
 
-        The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`."""
+        The ordinary counter, which needs no policy and gives unique values, is `Client.counter`."""
 
     def max_register(self, path: str) -> _CrdtMaxRegister:
         """Return the max-register at `path`, in a subtree with `kind=crdt type=max`."""
@@ -819,7 +821,8 @@ class Replicated(Generic[V]):
     def is_live(self) -> bool:
         """Whether the replica gets each change as soon as its server has that change.
 
-        This is False without a connection, and until the replica has all changes that it has missed."""
+        This is False without a connection, after a pause of the process that the session may not have survived, and
+        until the replica has all changes that it has missed."""
 
     def sync(self, *, timeout: float | None = None) -> None:
         """Wait until the replica shows all writes that were committed before this call, by any client.
@@ -831,8 +834,8 @@ class Replicated(Generic[V]):
 
         Each snapshot has all writes that were committed before this call. The call continues through lost connections.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live or no server
-        answers then."""
+        After `timeout` seconds, the call syncs and checks the condition one last time. It then raises `WaitTimeout`, or
+        `OperationTimeout` if no server answers. Raises `NoAuth` if the client may no longer read the records."""
 
     def changes(self) -> AbstractContextManager[Stream[Keys]]:
         """`with replica.changes() as changes: for keys in changes: …`
@@ -865,13 +868,16 @@ class Replicated(Generic[V]):
         """`with servers.register(name, Server(…)): …`: keep `value` as the record of `key` during the block.
 
         The record is an ephemeral znode. If the process dies, the servers delete the record when its session expires.
-        A living process creates a deleted record again, with the latest value that this replica has written to `key`.
-        The block is never cancelled, because a registration excludes no other process.
+        A running process creates a deleted record again, with the latest value that this replica has written to `key`.
+        It logs a warning if that is refused. The block is never cancelled, because a registration excludes no other
+        process. After a normal exit with a connection, this replica no longer has the record.
 
         The call replaces another process's registration of `key`, which is usually from before a restart. Raises
         `NodeExists` if `key` has an ordinary record, and `ValueError` if this replica has registered `key` already.
 
-        With a `fence` (see `Held.fence`), the record is created only while that grant holds."""
+        While another process has replaced this registration, an update that writes `key` raises `NodeExists`.
+
+        With a `fence` (see `Held.fence`), the record is created only while that grant holds, also by an update."""
 
 class Stream(Generic[T]):
     """Items that arrive over time, for one reader: `for item in stream: …`. A cancelled step loses no item."""
@@ -879,9 +885,10 @@ class Stream(Generic[T]):
     def next(self, timeout: float | None = None) -> T:
         """Wait for the next item, and return it.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the items come from the cluster and no
-        server answers then. The stream stays usable, and loses no item. A stream that reads its items from the server
-        needs a timeout that is longer than these reads; with 0, they get one second.
+        Raises `WaitTimeout` after `timeout` seconds. If the items come from the cluster, the call first sends a sync,
+        also with a timeout of 0, and raises `OperationTimeout` if no server answers it. The stream stays usable, and
+        loses no item. A stream that reads its items from the server needs a timeout that is longer than these reads;
+        with 0, they get one second.
 
         Raises `RuntimeError` if the stream has ended."""
 
@@ -894,8 +901,10 @@ class Watch:
     def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers then. The watch stays
-        set in both cases. Raises `RuntimeError` if `cancel` is called before the event."""
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers a sync then, also with
+        a timeout of 0. The watch stays set in both cases.
+
+        Raises `RuntimeError` if `cancel` is called before the event."""
 
     @property
     def has_fired(self) -> bool:
@@ -1075,16 +1084,18 @@ class _BaseClient:
         The watch delivers one `ChangeSet` for each transaction, with the data and the `Stat` of each change. It misses
         nothing, also across lost connections and expired sessions. `coord_client._operations.changes` has the details.
 
-        `after` is the beginning: a `ChangeStream.position` or a zxid. "now" begins after all writes that are
-        acknowledged so far. Raises `HistoryCompacted` if the server lacks the changes after it, and `ClusterReset` for
-        a position of another cluster, or from before a restore.
+        The watch begins with the first change after `after`, which is a `ChangeStream.position` or a zxid. With "now",
+        it begins after all writes that are acknowledged so far. Raises `HistoryCompacted` if the server lacks these
+        changes, and `ClusterReset` for a position of another cluster, or from before a restore.
+
+        In a CRDT subtree, the watch shows a write only when the log has merged it. A read may show that write earlier.
 
         Raises `ExtensionUnavailable` on ZooKeeper. `get_and_watch` and `Client.config` work there."""
 
 class _CrdtCounter:
     """A whole number that clients add to at any server, also without a quorum. `Crdts.counter` returns it.
 
-    Two additions may return the same value, so do not use it for ids or limits. `coord_client.recipes.Counter` is the
+    Two additions may return the same value, so do not use it for ids or limits. `Client.counter` is the
     ordinary counter: it needs no policy, and puts all additions in one order."""
 
     def add(self, amount: int = 1) -> int:

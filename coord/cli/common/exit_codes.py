@@ -60,7 +60,7 @@ Results are on stdout, messages on stderr."""
 _KINDS: Final[dict[ExitCode, tuple[type[CoordError] | Code, ...]]] = {
     ExitCode.NO: (
         *(errors.NoNode, errors.NodeExists, errors.BadVersion, errors.NotEmpty, Code.NO_CHILDREN_FOR_EPHEMERALS),
-        *(errors.QuotaExceeded, errors.NoLease, errors.ChangeRefused),
+        *(errors.QuotaExceeded, errors.NoLease, errors.ChangeRefused, errors.WaitTimeout),
         *(errors.ClusterReset, errors.HistoryCompacted, errors.ProofUnavailable),
     ),
     ExitCode.LOST: (errors.LockLost,),
@@ -93,6 +93,8 @@ def exit_code_of(error: CoordError) -> ExitCode:
 
     >>> exit_code_of(errors.NoNode("/a")), exit_code_of(CoordError("?"))
     (<ExitCode.NO: 1>, <ExitCode.CANNOT: 5>)
+    >>> exit_code_of(errors.WaitTimeout("?")), exit_code_of(errors.OperationTimeout("?"))
+    (<ExitCode.NO: 1>, <ExitCode.UNREACHABLE: 3>)
     """
     own = {error.code, *type(error).__mro__}
     return next((code for code, kinds in _KINDS.items() if own.intersection(kinds)), ExitCode.CANNOT)

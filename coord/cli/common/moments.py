@@ -86,7 +86,10 @@ async def resolve(client: Client, path: str, option: str, moment: TypedMoment | 
 
 
 async def _zxid_or_time(client: Client, option: str, moment: TypedMoment) -> int | datetime:
-    """The present is the cluster's time, because the clock of this machine may differ from the printed times."""
+    """Return the zxid or the time for an option's value.
+
+    A relative time counts from the cluster's clock, because this machine's clock may differ from the printed times.
+    """
     if isinstance(moment, int):
         click.echo(f"note: {option} is zxid {moment}", err=True)
         return moment

@@ -1,8 +1,6 @@
 """Common parts of `coord lock`, `elect` and `once`: the options, and the session that holds the lock."""
 
-import os
 import signal
-import socket
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
@@ -18,6 +16,7 @@ from coord.cli.common.znode_paths import path_variable
 from coord.cli.locks.command_guard import SLACK
 from coord_client import ACL, Client
 from coord_client._connecting import MAX_SESSION_TIMEOUT
+from coord_client._session.options import default_name
 
 T = TypeVar("T")
 
@@ -115,7 +114,7 @@ def lock_options(command: Callable[..., T]) -> Callable[..., T]:
         kill_after: float | None,
         **kwargs: Any,
     ) -> T:
-        name = name or f"{socket.gethostname()}:{os.getpid()}"
+        name = name or default_name()
         return command(LockOptions(cluster, acl, name, session_timeout, kill_after), *args, **kwargs)
 
     return with_options

@@ -102,6 +102,10 @@ def watch(
     """
     if command and as_json:
         raise click.UsageError("give --json or a COMMAND, not both: with a COMMAND, events are not printed")
+    if initial and after != "now":
+        raise click.UsageError(
+            "give --initial or --after, not both: INITIAL has the present data, not the earlier data"
+        )
     report: Report = partial(_run_command, cluster, command) if command else partial(_print_event, as_json=as_json)
 
     async def run(client: Client) -> None:

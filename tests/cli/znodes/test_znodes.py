@@ -316,6 +316,7 @@ def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
     assert b"DELETED" in shell.ask("watch", "/resumed", "--after", document["position"], "-n1").stdout
     assert (document["data"], document["stat"]["version"]) == ("two\nlines", 1)
     assert shell.coord(*watch, "-n1", "--", "cat").stdout == b"two\nlines"
+    assert "give --initial or --after, not both" in shell.coord(*watch, "--initial", "-n1").stderr
 
 
 def test_late_watch_prints_the_times_of_the_changes(coord_address: str) -> None:

@@ -395,3 +395,36 @@ async def test_client_that_does_not_wait_begins_with_the_real_value_if_a_server_
         client.config(PATH, int, default=0) as config,
     ):
         assert (config.value, config.is_live) == (1, True)
+
+
+@on_both_backends
+async def test_configurations_share_one_wait_for_the_first_connection() -> None:
+    server = InlineServer()
+    server.is_reachable = False
+    async with without_waiting(server) as client, client.config("/a", default=b""), client.config("/b", default=b""):
+        assert anyio.current_time() == pytest.approx(START_TIMEOUT)
+
+
+@on_both_backends
+async def test_late_configuration_gets_the_real_value_and_waits_briefly_for_a_silent_server() -> None:
+    async with scene() as (server, _, _), without_waiting(server) as client:
+        await anyio.sleep(2 * START_TIMEOUT)
+        async with client.config(PATH, int, default=0) as config:
+            assert config.value == 1
+
+        server.is_silent, began_at = True, anyio.current_time()
+        async with client.config(PATH, int, default=0) as config:
+            assert (config.value, config.is_live) == (0, False)
+            assert anyio.current_time() - began_at == pytest.approx(START_TIMEOUT)
+
+
+@on_both_backends
+async def test_async_parser_and_parser_in_place_of_the_type_are_refused() -> None:
+    async def parse(data: bytes) -> bytes:
+        return data
+
+    async with client_of(InlineServer()) as client:
+        with pytest.raises(TypeError, match="without `async`"):
+            client.config(PATH, parse=parse)
+        with pytest.raises(TypeError, match="pass a function as `parse=`"):
+            client.config(PATH, json.loads)

@@ -5,12 +5,13 @@ from functools import partial
 import anyio
 import pytest
 
-from coord_client import NodeExists
+from coord_client import Check, LockLost, NodeExists
 from coord_protocol.errors import Code
+from coord_protocol.extensions import EraseHistoryRequest
 from coord_protocol.jute import Record
-from coord_protocol.records import OPEN_ACL_UNSAFE
+from coord_protocol.records import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode
-from tests.client.backends import on_both_backends
+from tests.client.backends import backend_of, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Reply
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
@@ -160,3 +161,86 @@ async def test_registration_without_a_server_fails_and_leaves_no_record() -> Non
         await anyio.sleep(3)
 
         assert stored(server) == {}
+
+
+@pytest.mark.parametrize("replica_state", ["current", "behind", "loaded again"])
+def test_replaced_process_cannot_write_the_record_of_its_successor(replica_state: str) -> None:
+    """Both records have the same data, so only their owners differ."""
+
+    async def story() -> None:
+        server = InlineServer()
+        async with client_of(server) as client, registered(client, PATH, "a") as servers:
+            data = server.znodes[f"{PATH}/a"].data or b""
+            server.remove(f"{PATH}/a")
+            server.request(OpCode.CREATE, CreateRequest(f"{PATH}/a", data, OPEN_ACL_UNSAFE, CreateMode.EPHEMERAL))
+            if replica_state == "loaded again":
+                server.request(OpCode.ERASE_HISTORY, EraseHistoryRequest())
+            if replica_state != "behind":
+                await servers.sync()
+
+            with pytest.raises(NodeExists, match=f"{PATH}/a: .*another process has replaced this registration"):
+                await servers.set("a", Total(1))
+            assert server.znodes[f"{PATH}/a"].data == data
+
+            server.remove(f"{PATH}/a")
+            await servers.set("a", Total(2))
+            assert stored(server) == {"a": (b'{"amount":2}', client.session_id)}
+
+    on_both_backends(story)(backend_of(0))
+
+
+@on_both_backends
+async def test_write_creates_a_registered_record_only_while_its_fence_holds() -> None:
+    server = InlineServer()
+    server.create("/grant")
+    async with client_of(server) as client, registered(client, PATH, "a", fence=Check("/grant")) as servers:
+        server.remove("/grant")
+        server.remove(f"{PATH}/a")
+
+        with pytest.raises(LockLost):
+            await servers.set("a", Total(1))
+
+        assert stored(server) == {}
+
+
+@pytest.mark.parametrize("cause", ["ACL", "fence", "another process", "ordinary record"])
+def test_record_that_cannot_be_created_again_causes_one_warning(cause: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def story() -> None:
+        server = InlineServer()
+        server.create("/grant")
+        async with client_of(server) as client, registered(client, PATH, "a", fence=Check("/grant")):
+            server.remove(f"{PATH}/a")
+            if cause == "ACL":
+                server.set_acl(PATH, READ_ACL_UNSAFE)
+            elif cause == "fence":
+                server.remove("/grant")
+            else:
+                mode = CreateMode.EPHEMERAL if cause == "another process" else CreateMode.PERSISTENT
+                server.request(OpCode.CREATE, CreateRequest(f"{PATH}/a", b"", OPEN_ACL_UNSAFE, mode))
+            await anyio.sleep(3)
+
+    on_both_backends(story)(backend_of(0))
+
+    (warning,) = [message for message in caplog.messages if f"{PATH}/a: cannot register the record again" in message]
+    assert cause in warning
+
+
+@in_every_way(extensions=True)
+async def test_own_replica_lacks_the_record_after_its_block(world: ClientWorld) -> None:
+    async with world.connect() as client, client.replicated(PATH) as servers:
+        for _ in range(5):
+            async with servers.register("a", b""):
+                pass
+            assert "a" not in servers
+
+
+@on_both_backends
+async def test_refused_registration_spares_the_record_of_another_replica_of_its_client() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, registered(client, PATH, "a"), client.replicated(PATH) as second:
+        before = server.znodes[f"{PATH}/a"]
+
+        with pytest.raises(LockLost):
+            await second.register("a", b"", fence=Check("/missing")).__aenter__()
+
+        assert server.znodes[f"{PATH}/a"] == before

@@ -1,14 +1,14 @@
 """The conversion of replicated records: keys, supported types, refused values, and the fields of other releases."""
 
-import copy
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
 from enum import Enum, IntEnum
 from fractions import Fraction
+from functools import cached_property
 from typing import Any, Literal
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
@@ -116,6 +116,7 @@ TICKET = {"soldAt": "2026-05-01T12:00:00Z", "price": 10}
         (tuple[Colour, Level], (Colour.RED, Level.HIGH), ["red", 2]),
         (tuple[Decimal, UUID], (Decimal("0.10"), UUID(int=1)), ["0.10", str(UUID(int=1))]),
         (tuple[date, timedelta], (NOON.date(), timedelta(minutes=1)), ["2026-05-01", 60]),
+        (tuple[frozenset[int], tuple[int, ...], list[Any]], (frozenset({1}), (2, 3), [[]]), [[1], [2, 3], [[]]]),
         (Seat, Seat(3, {"ann"}), {"row": 3, "guests": ["ann"]}),
         (Branch, Branch([Branch([])]), {"branches": [{"branches": []}]}),
         (Ticket, Ticket(soldAt=NOON), TICKET),
@@ -167,6 +168,23 @@ def test_value_that_would_not_come_back_equal_is_refused(kind: Any, value: Any, 
         after_update(kind, {}, lambda draft: draft.update(key=value))
 
 
+@pytest.mark.parametrize(
+    ("kind", "plain"),
+    [
+        *((kind, "db") for kind in (list, list[str], set[str], frozenset[str], tuple[str, str], Sequence[str])),
+        *((kind, {"db": 1}) for kind in (list[str], set[str], tuple[str, ...], list[str] | None)),
+        *((kind, [["db", 1]]) for kind in (dict, dict[str, int], Mapping[str, int])),
+        *((float, plain) for plain in ("inf", "nan", float("inf"), float("nan"))),
+        (tuple[int, int], [1]),
+        (Seat, {"row": 1, "guests": "ann"}),
+    ],
+    ids=repr,
+)
+def test_json_of_another_shape_is_invalid(kind: Any, plain: Any) -> None:
+    with pytest.raises(InvalidRecord, match=r"/r/key: .*it cannot be decoded"):
+        after_update(kind, {"key": plain}, lambda draft: draft["key"])
+
+
 BERLIN = ZoneInfo("Europe/Berlin")
 NINE = datetime(2026, 1, 1, 9, tzinfo=BERLIN)
 
@@ -211,6 +229,37 @@ def test_converter_that_keeps_the_named_zone_may_store_it() -> None:
     stored = after_update(datetime, {}, lambda draft: draft.update(key=NINE), converter)
 
     assert stored == {"key": [NINE.timestamp(), "Europe/Berlin"]}
+
+
+class Meeting:
+    """A plain class with a slot, and with a cache in its `__dict__`."""
+
+    __slots__ = ("__dict__", "start")
+
+    def __init__(self, start: datetime) -> None:
+        self.start = start
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Meeting) and self.start == other.start
+
+    def __hash__(self) -> int:
+        return hash(self.start)
+
+    @cached_property
+    def local(self) -> datetime:
+        return self.start.astimezone(BERLIN)
+
+
+def test_each_time_in_a_plain_class_must_keep_its_zone_unless_it_is_cached() -> None:
+    converter = make_converter()
+    converter.register_unstructure_hook(Meeting, lambda meeting: meeting.start.isoformat())
+    converter.register_structure_hook(Meeting, lambda plain, _: Meeting(datetime.fromisoformat(plain)))
+    converter.register_structure_hook(datetime, lambda plain, _: datetime.fromisoformat(plain).astimezone(BERLIN))
+    kind, meeting = tuple[datetime, Meeting], Meeting(NOON)
+
+    assert after_update(kind, {}, lambda draft: draft.update(key=(meeting.local, meeting)), converter)
+    with pytest.raises(InvalidRecord, match="zone Europe/Berlin"):
+        after_update(kind, {}, lambda draft: draft.update(key=(NINE, Meeting(NINE))), converter)
 
 
 @on_both_backends
@@ -301,6 +350,7 @@ def merge_into_another_cart(draft: Draft[Cart]) -> None:
         (lambda draft: draft.update(key=replace(draft["key"], tags=())), "$.tags[].by"),
         (lambda draft: draft.update(key=Cart()), "$.lines[].coupon"),
         (merge_into_another_cart, "$.lines[].coupon"),
+        (lambda draft: draft.update(order=Cart(draft.pop("key").lines), key=Cart()), "$.lines[].coupon"),
     ],
 )
 def test_update_that_could_drop_a_nested_unknown_field_is_refused(
@@ -330,18 +380,20 @@ def test_record_with_nested_unknown_fields_can_be_read_moved_and_deleted() -> No
     assert result == {"moved": CART | {"total": 3}, "read": CART}
 
 
-def test_copy_of_a_deleted_record_has_no_unknown_fields() -> None:
+def test_unknown_fields_can_be_dropped() -> None:
     def purge(draft: Draft[Cart]) -> None:
         for key in draft:
-            draft[key] = copy.deepcopy(draft.pop(key))
+            draft.drop_unknown_fields(key)
 
     stored = {"lines": [TEA], "owner": "ann"}
     known = {"lines": [JAM | {"name": "tea"}], "tags": [], "labels": [], "saved": {}, "total": 0}
 
     assert after_update(Cart, {"a": stored, "b": stored}, purge) == {"a": known, "b": known}
+    with pytest.raises(KeyError):
+        after_update(Cart, {}, lambda draft: draft.drop_unknown_fields("a"))
 
 
-def test_unknown_fields_follow_a_record_unless_it_is_deleted() -> None:
+def test_unknown_fields_follow_a_decoded_object_and_otherwise_stay_with_the_key() -> None:
     def change(draft: Draft[Line]) -> None:
         draft["moved"] = draft.pop("old")
         draft["same"] = draft.pop("same")
@@ -352,7 +404,38 @@ def test_unknown_fields_follow_a_record_unless_it_is_deleted() -> None:
 
     result = after_update(Line, {"old": TEA, "same": TEA, "replaced": OIL, "reset": OIL}, change)
 
-    assert result == {"moved": TEA, "same": TEA | {"count": 2}, "replaced": OIL | {"name": "new"}, "reset": JAM}
+    assert result == {"moved": TEA, "same": TEA | {"count": 2}, "replaced": OIL | {"name": "new"}, "reset": OIL | JAM}
+
+
+@pytest.mark.parametrize(
+    ("function", "expected"),
+    [
+        (lambda draft: draft.update(b=draft["a"], a=replace(draft["a"], count=9)), {"a": TEA | {"count": 9}, "b": TEA}),
+        (lambda draft: draft.update(a=replace(draft.pop("a"), count=9)), {"a": TEA | {"count": 9}, "b": JAM}),
+        (lambda draft: (draft.clear(), draft.update(a=Line("tea", 9))), {"a": TEA | {"count": 9}}),
+        (lambda draft: draft.update(a=draft["b"], b=draft["a"]), {"a": JAM, "b": TEA}),
+        (lambda draft: draft.update(b=Line(draft.pop("a").name)), {"b": JAM | {"name": "tea"}}),
+        (
+            lambda draft: (draft.update(c=replace(draft.pop("a"))), draft.drop_unknown_fields("a")),
+            {"b": JAM, "c": JAM | {"name": "tea"}},
+        ),
+    ],
+)
+def test_unknown_fields_after_a_copy_or_a_move(function: Callable[[Draft[Line]], object], expected: object) -> None:
+    assert after_update(Line, {"a": TEA, "b": JAM}, function) == expected
+
+
+def test_record_that_moves_onto_an_equal_record_keeps_its_unknown_fields() -> None:
+    def move(draft: Draft[Line]) -> None:
+        draft["b"] = Line("tea")
+        draft["b"] = draft.pop("a")
+
+    assert after_update(Line, {"a": TEA, "b": JAM | {"name": "tea"}}, move) == {"b": TEA}
+
+
+def test_copy_of_a_deleted_record_under_a_new_key_is_refused() -> None:
+    with pytest.raises(InvalidRecord, match=r"/r/a: .*\$.gift, .*draft.drop_unknown_fields\('a'\)"):
+        after_update(Line, {"a": TEA}, lambda draft: draft.update(b=replace(draft.pop("a"))))
 
 
 class Booking(pydantic.BaseModel):

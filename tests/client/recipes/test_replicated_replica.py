@@ -16,7 +16,7 @@ from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode, SetDataRequest
-from tests.client.backends import backend_of, on_both_backends
+from tests.client.backends import backend_of, block, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Reply
 from tests.client.opening import client_of, cut
 from tests.client.recipes.bank import PATH, Account, balances, open_bank, outcomes_of, transfer, write
@@ -209,6 +209,7 @@ async def test_read_from_another_thread_is_refused() -> None:
             accounts.values,
             lambda: accounts["ann"],
             accounts.__len__,
+            lambda: accounts.is_live,
         ]
         for read in reads:
             with pytest.raises(RuntimeError, match="another event loop, thread"):
@@ -349,3 +350,95 @@ async def test_replica_loads_again_if_a_conflict_has_no_change_in_the_history() 
         server.replace(f"{PATH}/ann", replace(stored, data=b'{"balance":7}', mzxid=stored.mzxid + 1, body=None))
 
         assert await accounts.update(transfer("bob", "ann"), timeout=5) == 8
+
+
+async def answer_slowly(server: InlineServer, seconds: float) -> None:
+    """Let the server answer once in each interval of `seconds`, for 3 s."""
+    server.on_request = lambda *_: Action.HOLD
+    for _ in range(round(3 / seconds)):
+        await anyio.sleep(seconds)
+        server.links[0].release()
+    server.on_request = lambda *_: Action.SERVE
+    server.links[0].release()
+
+
+@on_both_backends
+async def test_wait_with_a_timeout_shorter_than_a_sync_gets_an_answer() -> None:
+    async with open_bank(ann=0) as (server, _, accounts):
+        _, met, unmet = await outcomes_of(
+            partial(answer_slowly, server, 0.2),
+            partial(accounts.wait, lambda now: "ann" in now, timeout=0.01),
+            partial(accounts.wait, lambda now: "bob" in now, timeout=0.01),
+        )
+
+        assert list(met) == ["ann"]
+        assert isinstance(unmet, WaitTimeout)
+
+
+def test_wait_that_ends_during_a_load_reports_no_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 1)
+
+    async def story() -> None:
+        async with open_bank(**dict.fromkeys(KEYS, 0)) as (server, _, accounts):
+            write(server, KEYS[0], 1)
+            erase_history(server)
+
+            wait = partial(accounts.wait, lambda _: False, timeout=0.01)
+            _, outcome = await outcomes_of(partial(answer_slowly, server, 0.1), wait)
+
+            assert isinstance(outcome, WaitTimeout)
+            assert "still loading" in str(outcome)
+
+    on_both_backends(story)(backend_of(0))
+
+
+@on_both_backends
+async def test_wait_checks_its_condition_after_the_last_sync() -> None:
+    def write_before_the_last_sync(opcode: OpCode, _: Record | None) -> Action:
+        if opcode == OpCode.SYNC and anyio.current_time() >= 1:
+            write(server, "ann", 1)
+        return Action.SERVE
+
+    async with open_bank(ann=0) as (server, _, accounts):
+        server.on_request = write_before_the_last_sync
+
+        assert await accounts.wait(lambda now: now["ann"].balance, timeout=1)
+
+
+@on_both_backends
+async def test_wait_ends_if_the_records_become_unreadable() -> None:
+    async def withdraw() -> None:
+        await anyio.sleep(1)
+        server.set_acl(PATH, ONLY_WRITE)
+        write(server, "ann", 1)
+
+    async with open_bank(ann=0) as (server, _, accounts):
+        with anyio.fail_after(10):
+            outcome, _ = await outcomes_of(partial(accounts.wait, lambda _: False), withdraw)
+
+        assert isinstance(outcome, NoAuth)
+
+
+@on_both_backends
+async def test_wait_raises_a_runtime_error_if_the_scope_is_left() -> None:
+    async def wait() -> None:
+        with anyio.fail_after(10), pytest.raises(RuntimeError, match="scope"):
+            await records.wait(lambda _: False)
+
+    async with (
+        client_of(InlineServer()) as client,
+        anyio.create_task_group() as tasks,
+        client.replicated(PATH) as records,
+    ):
+        tasks.start_soon(wait)
+        await anyio.sleep(1)
+
+
+@on_both_backends
+async def test_replica_and_configuration_are_not_live_after_a_pause_beyond_the_session() -> None:
+    async with open_bank(ann=0) as (_, client, accounts), client.config(f"{PATH}/ann") as config:
+        assert (accounts.is_live, config.is_live) == (True, True)
+
+        block(client.session.timeout)
+
+        assert (accounts.is_live, config.is_live) == (False, False)

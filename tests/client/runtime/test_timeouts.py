@@ -14,6 +14,7 @@ import coord
 from coord.admin import Admin
 from coord_client import Client, ConnectionLost, OperationTimeout, Replicated, Stream, WaitTimeout
 from coord_client._connecting import open_client
+from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_protocol.errors import NoAuth
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
@@ -397,3 +398,30 @@ async def test_consumer_gets_an_item_before_its_timeout_although_the_first_consu
         async with consumer.queue("/queue").take(timeout=0.9) as item:
             assert item.data == b"job"
         tasks.cancel_scope.cancel()
+
+
+@on_both_backends
+async def test_item_that_arrives_before_the_answer_to_the_last_sync_is_returned() -> None:
+    def create_first(opcode: OpCode, _: object) -> Action:
+        if opcode == OpCode.SYNC:
+            server.on_request = lambda *_: Action.SERVE
+            server.create(paths.pop())
+        return Action.SERVE
+
+    server, paths = InlineServer(), ["/b", "/a"]
+    async with client_of(server) as client, client.watch("/b") as changes:
+        _, watch = await client.exists_and_watch("/a")
+        for wait in watch.wait, changes.next:
+            server.on_request = create_first
+
+            assert await wait(0)
+
+
+@on_both_backends
+async def test_mailbox_returns_an_item_that_arrives_during_its_last_question() -> None:
+    async def answer(_: str) -> None:
+        mailbox.put("item")
+
+    mailbox: Mailbox[str] = Mailbox(1, answer)
+
+    assert [await mailbox.next(0), await mailbox.next(SHORT)] == ["item", "item"]

@@ -223,7 +223,7 @@ def idle_replica_is_not_woken(patch: pytest.MonkeyPatch) -> None:
     """A replica gets the updates of other clients only with its own updates."""
     construct = Replica.__init__
 
-    def without_wake_up(self: Replica, client: BaseClient, path: str, on_changed: Any, _: object) -> None:
-        construct(self, client, path, on_changed, lambda: None)
+    def without_wake_up(self: Replica, client: BaseClient, path: str, on_changed: Any, _: object, keys: Any) -> None:
+        construct(self, client, path, on_changed, lambda: None, keys)
 
     patch.setattr(Replica, "__init__", without_wake_up)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from functools import cached_property, partial
 from traceback import format_exception_only
@@ -114,6 +114,9 @@ class Queue(Generic[V]):
 
         `put` explains `priority`, `delay` and `fence`.
         """
+        if isinstance(values, str | bytes | bytearray | memoryview | Mapping):
+            name = type(values).__name__
+            raise TypeError(f"{self.path}: put_all takes several values, not one {name}; pass a list, or call `put`")
         if operations := self.producer.operations(values, priority, delay):
             await self._claims.require_coord()
             await commit(self._client.session, self._client.default_acl, [*operations, *fencing(fence)])

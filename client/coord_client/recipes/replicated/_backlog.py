@@ -4,7 +4,7 @@ After its function has run, an update continues in one of these cases:
 
     it changes nothing     It has its outcome if its reads still hold at a moment after its call.
     its commit succeeds    It has its outcome when the replica shows that commit.
-    it has a conflict      It runs again. After each second conflict, it first pauses for a random time.
+    it has a conflict      It runs again. It pauses for a random time after conflicts 2, 4, 6, ….
     its commit is refused  It fails if it was alone. Otherwise it gets its own commit, if it may be the cause.
 """
 
@@ -28,7 +28,8 @@ LONGEST_BATCH: Final = 0.1
 LONGEST_PAUSE: Final = 2
 """Longest pause after a conflict, as a multiple of the time of one commit.
 
-Longer pauses mainly lengthen the losers' wait. With 16, three writers of one key waited four times as long.
+A longer pause mainly delays the updates that have had conflicts. In a benchmark with three writers of one key, a limit
+of 16 made their waits four times as long.
 """
 
 

@@ -6,7 +6,7 @@ function has read. Then it writes each changed record once, creates the jobs, an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -41,8 +41,6 @@ class Update:
 
     blocks: tuple[Grant, ...]
     """The `with` blocks of the locks and leases that the caller holds."""
-
-    called_at: float
 
     done: Event
     """Set when `attempt` has the outcome."""
@@ -120,10 +118,10 @@ class Batch:
         self._bytes += _OPERATION_BYTES * (len(attempt.reads) + len(attempt.writes) + len(attempt.jobs))
         self._bytes += sum([len(data) for data in attempt.writes.values() if data])
 
-    def build_operations(self, ephemeral: Container[str]) -> list[Op | Extension]:
+    def build_operations(self, registered: Mapping[str, tuple[Check, ...]]) -> list[Op | Extension]:
         """Return the operations of the commit. The moment may change after this call.
 
-        `ephemeral`: the keys whose znodes are created as ephemeral znodes.
+        `registered`: the keys whose znodes are created as ephemeral znodes, each with the fence for that creation.
         """
         moment, changes = self.view.moment, []
         self._expected = self._zxids_in(moment)
@@ -135,8 +133,9 @@ class Batch:
             if new is None:
                 change = Delete(path)
             else:
-                change = Create(path, new, ephemeral=key in ephemeral) if old is None else Set(path, new)
-            changes.append(_Step(change, self._updates_by_key[key]))
+                change = Create(path, new, ephemeral=key in registered) if old is None else Set(path, new)
+            fence = registered.get(key, ()) if old is None else ()
+            changes += [_Step(operation, self._updates_by_key[key]) for operation in (change, *fence)]
         if creators := [update for step in changes if isinstance(step.operation, Create) for update in step.updates]:
             parent = Parent(self._path, mode=CreateMode.PERSISTENT)
             changes[:0] = [_Step(operation, creators) for operation in ensuring(self._client, parent)]

@@ -22,6 +22,7 @@ from coord_client._runtime.retry import RETRY_PAUSE
 from coord_client._session.request import Request
 from coord_client.recipes.replicated._backlog import Backlog
 from coord_client.recipes.replicated._batch import Batch, Update
+from coord_client.recipes.replicated._registration import Registration
 from coord_client.recipes.replicated._replica import Replica
 from coord_protocol.errors import (
     ApiError,
@@ -39,7 +40,10 @@ _OF_THE_SESSION: Final = (ClientClosed, ConnectionLost, ClusterReset, SessionExp
 
 
 class Committer:
-    """Runs the updates of the records below `path`. `on_changed` gets the keys that have changed in the replica."""
+    """Runs the updates of the records below `path`.
+
+    `on_changed` gets the keys that have changed in the replica. It is also called, without keys, after a failed step.
+    """
 
     def __init__(self, client: BaseClient, path: str, on_changed: Callable[[set[str]], None]) -> None:
         self._client = client
@@ -48,10 +52,10 @@ class Committer:
         self._report_changes = on_changed
         self._changed: set[str] = set()
         """Keys that have changed in the current step."""
-        self.replica = Replica(client, path, self._on_changed, self._wake)
+        self.registered: dict[str, Registration] = {}
+        """The open registrations of `Replicated.register`, by their keys."""
+        self.replica = Replica(client, path, self._on_changed, self._wake, self.registered)
         self._backlog = Backlog(current_clock(), self._session.rng)
-        self.registered: dict[str, bytes] = {}
-        """The keys of `Replicated.register`, each with the latest data that this replica has committed for it."""
         self._woken = new_event()
         self.has_failed = False
         """Whether the latest step has ended with an error."""
@@ -83,6 +87,7 @@ class Committer:
                         log.warning("%s: cannot follow the changes; the records may be outdated: %s", self._path, error)
                     self.has_failed = True
                     backlog.fail(backlog.updates, error)
+                    self._report_changes(set())
                     await anyio.sleep(RETRY_PAUSE)
         finally:
             self.replica.unload()
@@ -137,7 +142,7 @@ class Committer:
             return
         for key, data in batch.view.writes.items():
             if key in self.registered and data is not None:
-                self.registered[key] = data
+                self.registered[key].data = data
         try:
             await replica.catch_up(zxid, read)
         except CoordError as error:
@@ -150,7 +155,7 @@ class Committer:
 
     async def _send(self, batch: Batch, read: Request) -> int:
         """Commit a batch, and return its zxid. After an error, `is_sent` says whether it may have taken effect."""
-        operations = batch.build_operations(ephemeral=self.registered)
+        operations = batch.build_operations({key: each.fence for key, each in self.registered.items()})
         send = partial(commit, self._session, self._client.default_acl, operations, then=[read])
         blocks = tuple(block for update in batch.writers for block in update.blocks)
         batch.mark(is_sent=True)

@@ -69,6 +69,9 @@ class Attempt:
     listing: object = None
     """`View.listing` if the function has counted or iterated over the keys; otherwise None."""
 
+    owners: dict[str, int | None] = field(default_factory=dict)
+    """`Moment.owners` for the registered keys that the function has written."""
+
     writes: Writes = field(default_factory=dict)
 
     jobs: list[Op | Extension] = field(default_factory=list)
@@ -81,17 +84,20 @@ class Attempt:
         """Return whether the function would see the same records in `view`, so that it need not run again."""
         if self.listing is not None and self.listing != view.listing:
             return False
+        if self.owners and any(view.moment.owners.get(key) != owner for key, owner in self.owners.items()):
+            return False
         return all((stored.data if (stored := view.get(key)) else None) == data for key, data in self.reads.items())
 
 
 class _Decoded(NamedTuple):
     """A record that a draft has decoded."""
 
-    key: str
     value: object
 
     known: bytes
     """The data that `value` had when it was decoded, without unknown fields."""
+
+    unknown: UnknownFields | None
 
 
 class AnyQueue(Protocol[J]):
@@ -119,9 +125,9 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         self._assigned: set[str] = set()
         self._deleted: set[str] = set()
         self._decoded: dict[str, _Decoded] = {}
-        """The records that the function has got or replaced, and has not deleted."""
-        self._with_unknown: dict[int, tuple[_Decoded, UnknownFields]] = {}
-        """All decoded records that have unknown fields, by the `id` of their objects."""
+        """The stored records that the function has got. `_writes` adds the records that the function has replaced."""
+        self._dropped: set[str] = set()
+        """The keys of `drop_unknown_fields`."""
 
     def put(self, queue: AnyQueue[J], value: J, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0) -> None:
         """Add an item with `value` to `queue`, in the transaction of this update.
@@ -137,6 +143,15 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
             raise ValueError(f"{producer.directory}: keep queues outside of the records' path")
         self._attempt.jobs += producer.operations([value], priority, delay)
 
+    def drop_unknown_fields(self, key: str) -> None:
+        """Let this update write or delete the record of `key` without the fields that this release does not know.
+
+        Raises `KeyError` unless the record exists, or this update has deleted it.
+        """
+        if key in self or key not in self._deleted:
+            self[key] = self[key]
+        self._dropped.add(key)
+
     def __contains__(self, key: object) -> bool:
         return (self._read(key) is not None or key in self._values) and key not in self._deleted
 
@@ -148,9 +163,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         return self._values[key]
 
     def __setitem__(self, key: str, value: V) -> None:
-        if key in self and key not in self._values:
-            with suppress(InvalidRecord):  # overwriting repairs an invalid record
-                self._decode(key)  # the new object inherits the unknown fields
+        self._read(key)
         self._values[key] = value
         self._assigned.add(key)
         self._deleted.discard(key)
@@ -159,7 +172,6 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         if key not in self:
             raise KeyError(key)
         self._values.pop(key, None)
-        self._decoded.pop(key, None)
         self._deleted.add(key)
 
     def __iter__(self) -> Iterator[str]:
@@ -202,48 +214,61 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         assert data is not None, "only an existing record is decoded"
         value = self._type.decode(key, data)
         path = self._type.path_of(key)
-        decoded = self._decoded[key] = _Decoded(key, value, self._type.codec.encode_unchecked(path, value))
-        if decoded.known != data and (unknown := UnknownFields(path, data, decoded.known)):
-            self._with_unknown[id(value)] = decoded, unknown
+        known = self._type.codec.encode_unchecked(path, value)
+        unknown = None if known == data else UnknownFields(path, data, known)
+        self._decoded[key] = _Decoded(value, known, unknown or None)
         return value
 
-    def _is_stored(self, key: str) -> bool:
-        """Return whether a record whose JSON the function has not changed needs no write.
+    def _is_stored(self, key: str, data: bytes) -> bool:
+        """Return whether a record that the function has only got needs no write. `data` is its JSON now.
 
-        The znode may lack a field. Then a default that was assigned, or that differs in each read, must be written.
+        The znode may lack a field. Then a default that differs in each read must be written.
         """
-        data = self._attempt.reads[key]
-        assert data is not None, "a decoded record exists"
-        if data == self._decoded[key].known:
-            return True
-        return key not in self._assigned and self._type.decode(key, data) == self._values[key]
+        stored = self._attempt.reads[key]
+        assert stored is not None, "a decoded record exists"
+        if data != self._decoded[key].known:
+            return False
+        return data == stored or self._type.decode(key, stored) == self._values[key]
 
     def _writes(self) -> Writes:
         """Return the records that the function has changed. Raises `InvalidRecord`."""
+        reads, got = self._attempt.reads, self._decoded.copy()
         writes: Writes = dict.fromkeys(sorted(self._deleted))
         for key, value in self._values.items():
-            data, decoded = self._type.encode(key, value), self._decoded.get(key)
-            if decoded is None or data != decoded.known or not self._is_stored(key):
+            data = self._type.encode(key, value)
+            if key in self._assigned or not self._is_stored(key, data):
                 writes[key] = data
-        if self._with_unknown:
-            self._keep_unknown_fields(writes)
-        return {key: data for key, data in writes.items() if data != self._attempt.reads[key]}
+            if key not in got and reads[key] is not None:
+                with suppress(InvalidRecord):  # overwriting repairs an invalid record
+                    self._decode(key)
+        if any(decoded.unknown for decoded in self._decoded.values()):
+            self._keep_unknown_fields(writes, got)
+        return {key: data for key, data in writes.items() if data != reads[key]}
 
-    def _keep_unknown_fields(self, writes: Writes) -> None:
-        """Add the unknown fields of the records to `writes`. Raises `InvalidRecord` if a nested field would be lost."""
-        ids = {id(value) for value in self._values.values()}
-        stored = {key: data for key, data in writes.items() if data is not None}
-        for key, data in stored.items():
-            value, old = self._values[key], self._decoded.get(key)
-            found = self._with_unknown.get(id(value))  # a record takes its fields along to another key
-            if found is None and old is not None and type(old.value) is type(value) and id(old.value) not in ids:
-                found = self._with_unknown.get(id(old.value))  # a frozen record can be changed only by a copy
-            if found is not None:
-                writes[key] = found[1].added_to(data, partial(self._type.is_decoded_to, value))
-        for decoded, unknown in self._with_unknown.values():
-            # The function may have moved a nested object of a deleted record into another record.
-            if stored and unknown.nested and decoded.key in self._deleted and id(decoded.value) not in ids:
-                raise unknown.refusal(min(unknown.nested.values()))
+    def _keep_unknown_fields(self, writes: Writes, got: dict[str, _Decoded]) -> None:
+        """Add the unknown fields of the records to `writes`. Raises `InvalidRecord` if a field may be lost.
+
+        `got`: the stored records that the function has got.
+        """
+        by_id = {id(decoded.value): decoded for decoded in got.values()}
+        kept: set[UnknownFields] = set()
+        for key, value in self._values.items():
+            # A decoded object has its own fields under any key. Another object gets the fields of its key.
+            source = by_id.get(id(value)) or self._decoded.get(key)
+            if source is not None and source.unknown and type(source.value) is type(value):
+                kept.add(source.unknown)
+                if (data := writes.get(key)) is not None and key not in self._dropped:
+                    writes[key] = source.unknown.added_to(key, data, partial(self._type.is_decoded_to, value))
+        reads = self._attempt.reads
+        written = {key for key, data in writes.items() if data not in (None, reads[key])}
+        has_created = any(reads[key] is None for key in written)
+        for key, (_, _, unknown) in got.items():
+            if unknown and unknown not in kept and key not in self._dropped:
+                # The function may have copied the record to a new key, or moved a nested object into another record.
+                if unknown.nested and any(other != key for other in written):
+                    raise unknown.refusal(key, min(unknown.nested.values()))
+                if unknown.own and has_created:
+                    raise unknown.refusal(key, min(unknown.own))
 
 
 def run(function: Callable[[Draft[V]], Any], client: BaseClient, record_type: RecordType[V], view: View) -> Attempt:

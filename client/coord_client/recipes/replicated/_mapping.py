@@ -19,7 +19,7 @@ from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client._runtime.streams import Stream
-from coord_client._runtime.timeouts import RequireAnswer, within
+from coord_client._runtime.timeouts import REPLY_TIMEOUT, RequireAnswer, asking, within
 from coord_client._session.session_state import SessionState
 from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.background import running
@@ -31,7 +31,7 @@ from coord_client.recipes.replicated._moment import Snapshot, Stored, decode
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._registration import Registration
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import ClientClosed, ClusterReset, OperationTimeout, WaitTimeout
+from coord_protocol.errors import ClusterReset, NodeExists, OperationTimeout, WaitTimeout
 
 if TYPE_CHECKING:
     from cattrs import Converter
@@ -64,6 +64,8 @@ class Replicated(Generic[V]):
         self._type = record_type
         self._committer = Committer(client, self.path, self._on_changed)
         self._streams: list[_KeyChanges] = []
+        self._moved = new_event()
+        """Set at the next change or failure of the replica, and at its end."""
         self._is_open = True
         self._is_in_function = False
 
@@ -115,10 +117,14 @@ class Replicated(Generic[V]):
     def is_live(self) -> bool:
         """Whether the replica gets each change as soon as its server has that change.
 
-        This is False without a connection, and until the replica has all changes that it has missed.
+        This is False without a connection, after a pause of the process that the session may not have survived, and
+        until the replica has all changes that it has missed.
         """
-        committer, is_connected = self._committer, self._client.state is SessionState.CONNECTED
-        return is_connected and committer.replica.is_caught_up and not committer.has_failed
+        committer, session = self._committer, self._client.session
+        session.require_own_loop()
+        is_connected = self._client.state is SessionState.CONNECTED and not session.is_closed
+        is_following = is_connected and committer.replica.is_caught_up and not committer.has_failed
+        return is_following and anyio.current_time() < session.deadline
 
     async def sync(self, *, timeout: float | None = None) -> None:
         """Wait until the replica shows all writes that were committed before this call, by any client.
@@ -132,26 +138,33 @@ class Replicated(Generic[V]):
 
         Each snapshot has all writes that were committed before this call. The call continues through lost connections.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live or no server
-        answers then.
+        After `timeout` seconds, the call syncs and checks the condition one last time. It then raises `WaitTimeout`, or
+        `OperationTimeout` if no server answers. Raises `NoAuth` if the client may no longer read the records.
         """
-        async with self.changes() as changes:
-            is_synced = False
-            with within(timeout) as scope:
-                await retry_forever(self.sync)
-                is_synced = True
-                async for _ in changes:
-                    if call_application(condition, snapshot := self.snapshot()):
-                        return snapshot
-                    if timeout == 0:
-                        scope.cancel()
-        if scope.cancelled_caught and is_synced and self.is_live:
-            await self._client.session.require_answer(self.path)
-            raise WaitTimeout(f"{self.path}: the condition has not become true in {timeout:g} s")
-        if scope.cancelled_caught:
-            raise OperationTimeout(f"{self.path}: no server has sent the records in {timeout:g} s", definite=True)
-        self._records()  # raises an error if the scope was left
-        raise ClientClosed(definite=True)
+        self._records()
+        try:
+            with asking(timeout, self.path) as deadline:
+                if (snapshot := await self._wait_until(condition, deadline)) is not None:
+                    return snapshot
+        except OperationTimeout:
+            if self._committer.replica.answered_at <= deadline:
+                raise
+            raise WaitTimeout(f"{self.path}: the replica is still loading the records after {timeout:g} s") from None
+        raise WaitTimeout(f"{self.path}: the condition has not become true in {timeout:g} s")
+
+    async def _wait_until(self, condition: Callable[[Snapshot[V]], object], deadline: float) -> Snapshot[V] | None:
+        """Return the first snapshot that meets `condition`; None if a sync ends after `deadline` without one."""
+        needs_sync = True
+        while True:
+            if needs_sync:
+                await retry_forever(self.sync)  # also raises the error of a replica that has failed or ended
+            if call_application(condition, snapshot := self.snapshot()):
+                return snapshot
+            if needs_sync and anyio.current_time() >= deadline:
+                return None
+            with anyio.CancelScope(deadline=deadline):
+                await self._moved.wait()
+            needs_sync = anyio.current_time() >= deadline or not self.is_live
 
     @scope_function
     async def changes(self) -> AsyncIterator[Stream[Keys]]:
@@ -191,7 +204,7 @@ class Replicated(Generic[V]):
         if not callable(function):
             raise wrong_type("function", function, "a function that takes a draft")
         attempt = partial(self._run, copy_context(), function)
-        update = Update(attempt, fencing(fence), current_blocks(), anyio.current_time(), new_event())
+        update = Update(attempt, fencing(fence), current_blocks(), new_event())
         with within(timeout) as scope:
             with suppress(ClusterReset):  # the function has not run yet
                 await self._client.session.wait_connected()
@@ -225,21 +238,24 @@ class Replicated(Generic[V]):
         """`async with servers.register(name, Server(…)): …`: keep `value` as the record of `key` during the block.
 
         The record is an ephemeral znode. If the process dies, the servers delete the record when its session expires.
-        A living process creates a deleted record again, with the latest value that this replica has written to `key`.
-        The block is never cancelled, because a registration excludes no other process.
+        A running process creates a deleted record again, with the latest value that this replica has written to `key`.
+        It logs a warning if that is refused. The block is never cancelled, because a registration excludes no other
+        process. After a normal exit with a connection, this replica no longer has the record.
 
         The call replaces another process's registration of `key`, which is usually from before a restart. Raises
         `NodeExists` if `key` has an ordinary record, and `ValueError` if this replica has registered `key` already.
 
-        With a `fence` (see `Held.fence`), the record is created only while that grant holds.
+        While another process has replaced this registration, an update that writes `key` raises `NodeExists`.
+
+        With a `fence` (see `Held.fence`), the record is created only while that grant holds, also by an update.
         """
         require_type("key", key, str)
         self._records()
         registered = self._committer.registered
         if key in registered:
             raise ValueError(f"{self.path}: this replica has registered {key!r} already; change the record with `set`")
-        registration = Registration(self._client, self.path, key, lambda: registered[key], fencing(fence))
-        registered[key] = self._type.encode(key, value)
+        registration = Registration(self._client, self.path, key, self._type.encode(key, value), fencing(fence))
+        registered[key] = registration
         try:
             await registration.begin()
             await self.sync()
@@ -249,6 +265,9 @@ class Replicated(Generic[V]):
         finally:
             del registered[key]
             await clean_up(self._client, registration.end)
+        with anyio.move_on_after(REPLY_TIMEOUT):  # the deletion has fired the replica's watch, so this takes one read
+            while self.is_live and (stored := self._records().get(key)) and stored.mzxid <= registration.deleted_mzxid:
+                await self._moved.wait()
 
     def __repr__(self) -> str:
         return f"<replica of {self.path}>"
@@ -266,18 +285,30 @@ class Replicated(Generic[V]):
         """Run a function with the context variables of its caller, such as the precision of decimals."""
         self._is_in_function = True
         try:
-            return context.run(run, function, self._client, self._type, view)
+            attempt = context.run(run, function, self._client, self._type, view)
         finally:
             self._is_in_function = False
+        # The commit checks the mzxid of each written key, so these owners cannot change before it.
+        attempt.owners = {
+            key: view.moment.owners.get(key) for key in attempt.writes if key in self._committer.registered
+        }
+        for key, owner in attempt.owners.items():
+            if owner not in (None, self._client.session_id):
+                cause = "another process has replaced this registration; leave the block of `register`"
+                attempt.error, attempt.writes, attempt.jobs = NodeExists(self._type.path_of(key), cause), {}, []
+        return attempt
 
     def _on_changed(self, keys: Keys) -> None:
         for stream in self._streams:
             stream.add(keys)
+        self._moved.set()
+        self._moved = new_event()
 
     async def _follow(self) -> None:
         try:
             await self._committer.run()
         finally:
+            self._moved.set()
             for stream in self._streams:
                 stream.close()
 

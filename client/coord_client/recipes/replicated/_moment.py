@@ -36,6 +36,8 @@ class Moment:
         self._below = join(full, "")
         self.records: dict[str, Stored] = {}
         """Records by their keys. A child whose name `escape` never produces is no record."""
+        self.owners: dict[str, int] = {}
+        """The sessions of ephemeral records. A load finds them only for the keys that this replica has registered."""
         self.pzxid = 0
         """`Stat.pzxid` of the znode; 0 if the znode does not exist."""
         self._has_warned = False
@@ -65,10 +67,13 @@ class Moment:
             self.pzxid = change.zxid
         if (key := self.key_of(name)) is None:
             return None
+        self.owners.pop(key, None)
         if change.type == EventType.DELETED:
             self.records.pop(key, None)
         else:
             self.records[key] = Stored(change.data or b"", change.stat.mzxid)
+            if change.stat.ephemeral_owner:
+                self.owners[key] = change.stat.ephemeral_owner
         return key
 
     def differences(self, other: Moment) -> set[str]:

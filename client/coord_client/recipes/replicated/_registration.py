@@ -2,33 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 
 from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.transaction import Create, Delete, Extension, Op, commit
+from coord_client._runtime.logs import log
+from coord_client._runtime.retry import TEMPORARY
 from coord_client.recipes.replicated._batch import checks_of
 from coord_client.recipes.replicated._keys import escape
-from coord_protocol.errors import BadVersion, NodeExists, SessionExpired
+from coord_protocol.errors import ApiError, BadVersion, CoordError, LockLost, NodeExists, SessionExpired
 from coord_protocol.extensions import ANY_ZXID
 from coord_protocol.paths import join
 from coord_protocol.records import Stat
 
 
 class Registration:
-    """The record `key` of the mapping at `parent`. `data` returns the latest data that this process has written."""
+    """The record `key` of the mapping at `parent`. The record is created only while `fence` holds."""
 
-    def __init__(
-        self, client: BaseClient, parent: str, key: str, data: Callable[[], bytes], fence: tuple[Check, ...]
-    ) -> None:
+    def __init__(self, client: BaseClient, parent: str, key: str, data: bytes, fence: tuple[Check, ...]) -> None:
         self._client = client
         self._parent = parent
         self._key = key
         self._path = join(parent, escape(key))
-        self._data = data
-        self._fence = fence
+        self.data = data
+        """The latest data that this replica has committed for the key."""
+        self.fence = fence
+        self.deleted_mzxid = 0
+        """`Stat.mzxid` of the znode that `end` has deleted; 0 if it has deleted no znode."""
+        self._may_exist = False
+        """Whether a creation has succeeded, or has an unknown outcome."""
+        self._session_id = 0
+        """The latest session of this client that has owned the znode. A lagging server shows it after its expiry."""
+        self._has_warned = False
 
     async def begin(self) -> None:
         """Create the znode, in place of another session's znode. Raises `NodeExists` for a persistent znode."""
@@ -48,26 +55,56 @@ class Registration:
         """
         stat, watch = await self._client.exists_and_watch(self._path)
         try:
+            if stat is not None and self._is_ours(stat):
+                self._session_id, self._has_warned = stat.ephemeral_owner, False
+            elif stat is not None and not stat.ephemeral_owner:
+                self._warn("its key has an ordinary record; delete that record")
+            elif stat is not None and stat.ephemeral_owner != self._session_id:
+                self._warn("another process has registered its key; give each process its own key")
             with suppress(NodeExists):
                 await (self._create([]) if stat is None else watch.wait())
+        except (ApiError, LockLost) as error:
+            if not isinstance(error, TEMPORARY):
+                self._warn(error)
+            raise
         finally:
             watch.cancel()
 
     async def end(self) -> None:
         """Delete the znode, unless another session owns it."""
+        if not self._may_exist:
+            return  # a znode of this session belongs to another replica
         await self._client.sync(self._path)  # this server may lag behind the server that has received the creation
         while (stat := await self._client.exists(self._path)) and self._is_ours(stat):
             with suppress(BadVersion):
                 await commit(self._client.session, (), self._deletion(stat))
+                self.deleted_mzxid = stat.mzxid
                 return
+
+    def _warn(self, reason: object) -> None:
+        """Log one warning, until the record is registered again."""
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning("%s: cannot register the record again: %s", self._path, reason)
 
     def _is_ours(self, stat: Stat) -> bool:
         return stat.ephemeral_owner != 0 and stat.ephemeral_owner == self._client.session_id
 
     async def _create(self, before: list[Op | Extension]) -> None:
-        operations = [*before, Create(self._path, self._data(), ephemeral=True), *self._fence]
-        await commit_below(self._client, Parent(self._parent), operations)
+        operations = [*before, Create(self._path, self.data, ephemeral=True), *self.fence]
+        might_exist, self._may_exist = self._may_exist, True
+        try:
+            # The parent is automatic, so that an empty group disappears. An update creates a persistent parent,
+            # because ordinary records are lasting state.
+            await commit_below(self._client, Parent(self._parent), operations)
+        except CoordError as error:
+            if error.definite or isinstance(error, LockLost):  # a lost grant refuses the whole transaction
+                self._may_exist = might_exist
+            raise
 
     def _deletion(self, stat: Stat) -> list[Op | Extension]:
-        """Return the operations that delete the znode with this `Stat`. A version would also fit a later znode."""
+        """Return the operations that delete the znode with this `Stat`.
+
+        They check its mzxid, because a znode that was created again may have the same version.
+        """
         return [*checks_of(self._parent, ANY_ZXID, {self._key: stat.mzxid}), Delete(self._path)]

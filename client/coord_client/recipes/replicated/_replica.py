@@ -10,10 +10,11 @@ time to catch up depends on the size of the records, and not on the number of ch
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from itertools import count
+from math import inf
 from typing import Final
 
 import anyio
@@ -23,14 +24,17 @@ from coord_client._operations.changes import TransactionReader
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
 from coord_client._session.request import ANSWER_OFFSET, Request
+from coord_client.recipes.replicated._keys import escape
 from coord_client.recipes.replicated._moment import HIDDEN, Moment, Stored
 from coord_protocol.errors import (
     ClusterReset,
     HistoryCompacted,
+    NoAuth,
     NoNode,
     SessionExpired,
 )
 from coord_protocol.extensions import HIDDEN_MZXID, ChangeRecord, ChangesPage, ChildrenData, ReadChildrenRequest
+from coord_protocol.paths import join
 from coord_protocol.requests import OpCode, SyncRequest
 
 
@@ -46,21 +50,29 @@ _GAPS: Final = (ClusterReset, HistoryCompacted, _IncompleteHistory, _FarBehind)
 """Errors that require a new load."""
 
 ZNODE_BYTES: Final = 100
-"""Cost of reading a record or a change without its data, in bytes of data that take as long."""
+"""Fixed cost of reading one record or one change. The unit of a cost is the time to read one byte of data."""
 
 PAGE_BYTES: Final = 50_000
 """Cost of the round trip for a page of changes, in the same unit. A page is empty if other znodes have changed."""
+
+LOAD_ROUND_TRIPS: Final = 3
+"""Number of round trips that the budget counts for a load, in addition to the cost of its records."""
 
 
 class Replica:
     """The records below `path`. One task calls the methods.
 
     `on_changed` gets the keys of changed records, when `moment` shows them. `on_outdated` is called when the servers
-    report a further change.
+    report a further change. `registered` are the keys whose owners a load must find.
     """
 
     def __init__(
-        self, client: BaseClient, path: str, on_changed: Callable[[set[str]], None], on_outdated: Callable[[], None]
+        self,
+        client: BaseClient,
+        path: str,
+        on_changed: Callable[[set[str]], None],
+        on_outdated: Callable[[], None],
+        registered: Collection[str],
     ) -> None:
         self._client = client
         self._session = session = client.session
@@ -68,6 +80,9 @@ class Replica:
         self._full = session.chroot.to_server(path)
         self._on_changed = on_changed
         self._on_outdated = on_outdated
+        self._registered = registered
+        self.answered_at = -inf
+        """Time at which the latest page of changes has arrived."""
         self.moment = Moment(self._full)
         self.lineage = session.lineage
         """The lineage to which `moment` belongs."""
@@ -141,6 +156,7 @@ class Replica:
         """Pass whole transactions to `apply`, at least up to `zxid`."""
         while True:
             page = await reader.fetch(read)
+            self.answered_at = anyio.current_time()
             if page.is_partial and is_strict:
                 raise _IncompleteHistory
             while changes := reader.take_transaction():
@@ -159,9 +175,10 @@ class Replica:
             read = None
 
     def _spend(self, page: ChangesPage) -> None:
-        """Subtract the cost of a page that further changes follow from the budget. Raises `_FarBehind`."""
+        """Subtract the cost of a page from the budget. Raises `_FarBehind` if the budget is used up."""
         if self._budget is None:
-            self._budget = 3 * PAGE_BYTES + sum(ZNODE_BYTES + len(each.data) for each in self.moment.records.values())
+            records = sum(ZNODE_BYTES + len(each.data) for each in self.moment.records.values())
+            self._budget = LOAD_ROUND_TRIPS * PAGE_BYTES + records
         self._budget -= PAGE_BYTES + sum(ZNODE_BYTES + len(change.data or b"") for change in page.changes)
         if self._budget <= 0:
             raise _FarBehind
@@ -180,6 +197,10 @@ class Replica:
         try:
             with suppress(NoNode):
                 moment.pzxid = (await self._client.get(self._path)).stat.pzxid
+            for key in list(self._registered):  # the pages have no owners
+                with suppress(NoAuth):
+                    if (stat := await self._client.exists(join(self._path, escape(key)))) and stat.ephemeral_owner:
+                        moment.owners[key] = stat.ephemeral_owner
             before: str | None = ""
             while before is not None:
                 before = await self._read_page(moment, before)

@@ -3,7 +3,8 @@
 A field is *unknown* if the stored JSON has it, but the decoded object does not write it again.
 
 An unknown field of the record itself is written again. An unknown field of a nested object is kept only while the
-record's field around that object is unchanged. After a change, JSON does not show which object is which.
+record's field around that object is unchanged. After a change, the stored nested objects cannot be matched with the
+new ones, because they have no identity in JSON.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ class UnknownFields:
         self._path = path
         self._stored: dict[str, Any] = _fields_of(json.loads(stored))
         self._known: dict[str, Any] = _fields_of(json.loads(known))
-        self._own = [name for name in self._stored if name not in self._known]
+        self.own = [name for name in self._stored if name not in self._known]
         """Names of the unknown fields of the record itself."""
         self.nested: dict[str, str] = {}
         """The place of one nested unknown field, for each of the record's fields that contains such fields."""
@@ -32,10 +33,10 @@ class UnknownFields:
                 self.nested[name] = min(places)
 
     def __bool__(self) -> bool:
-        return bool(self._own or self.nested)
+        return bool(self.own or self.nested)
 
-    def added_to(self, data: bytes, fits: Callable[[bytes], bool]) -> bytes:
-        """Return the new JSON of the record with the unknown fields. Raises `InvalidRecord` if one would be lost.
+    def added_to(self, key: str, data: bytes, fits: Callable[[bytes], bool]) -> bytes:
+        """Return the new JSON for `key` with the unknown fields. Raises `InvalidRecord` if one would be lost.
 
         `fits` returns whether JSON is decoded to the new value. A class may read a field that it does not write, such
         as the old name of a renamed field. That field is dropped, because it would undo the function's change.
@@ -43,21 +44,21 @@ class UnknownFields:
         fields = _fields_of(json.loads(data))
         for name, place in self.nested.items():
             if name not in fields or fields[name] != self._known[name]:
-                raise self.refusal(place)
+                raise self.refusal(key, place)
             fields[name] = self._stored[name]
-        own = {name: self._stored[name] for name in self._own if name not in fields}
+        own = {name: self._stored[name] for name in self.own if name not in fields}
         if not fits(_json_of(fields | own)):
             own = {name: plain for name, plain in own.items() if fits(_json_of(fields | {name: plain}))}
         if not fits(complete := _json_of(fields | own)):
-            raise self.refusal(min([*self.nested.values(), *own]))
+            raise self.refusal(key, min([*self.nested.values(), *own]))
         return complete
 
-    def refusal(self, place: str) -> InvalidRecord:
-        """Return the error for an update that would lose the unknown field at `place`."""
+    def refusal(self, key: str, place: str) -> InvalidRecord:
+        """Return the error for an update of `key` that would lose the unknown field at `place`."""
         return InvalidRecord(
             self._path,
             f"the update would drop the field {place}, which this release does not know; run a release that knows the"
-            " field, or drop it with `draft[key] = copy.deepcopy(draft.pop(key))`",
+            f" field, or call `draft.drop_unknown_fields({key!r})`",
         )
 
 
