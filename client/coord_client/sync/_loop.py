@@ -16,7 +16,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
 
+from coord_client._runtime.logs import log
 from coord_client.sync._threads import ThreadLatch, start_native_thread
+
+OnDeath = Callable[[BaseException], object]
+"""Function that wakes the threads that wait for a task or a loop, after an exception has ended that task or loop."""
 
 
 class Latch(Protocol):
@@ -32,11 +36,20 @@ class Latch(Protocol):
 class Loop(Protocol):
     """Event loop of asyncio or trio that runs the calls of threads."""
 
+    cancelled_class: type[BaseException]
+    """Class of the loop's cancellations. anyio knows it only in a task that works."""
+
     def post(self, function: Callable[[], object]) -> None:
         """Run `function` soon in a task of the loop, after all functions posted earlier. Thread-safe."""
 
-    def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> None:
-        """Start a top-level task. Only code in the loop may call this."""
+    def spawn(
+        self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any, on_death: OnDeath | None = None
+    ) -> None:
+        """Start a top-level task. Only code in the loop may call this.
+
+        `on_death` gets the exception that ends the task, also before its first statement. A loop that itself ends with
+        that exception need not call it.
+        """
 
     def new_latch(self) -> Latch:
         """Return a closed latch for the calling thread. Threads wait for the loop in no other way."""
@@ -54,9 +67,13 @@ class _RealTimeLoop(asyncio.SelectorEventLoop):
 class AsyncioLoop:
     """`Loop` in a daemon thread. Functions that are posted while the loop is busy share one wake-up."""
 
-    def __init__(self) -> None:
+    cancelled_class: type[BaseException] = asyncio.CancelledError
+
+    def __init__(self, on_death: OnDeath) -> None:
+        """`on_death` is called in the loop's thread if the loop ends without `stop`."""
+        self._on_death = on_death
         self._posted: deque[Callable[[], object]] = deque()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: dict[asyncio.Task[None], OnDeath | None] = {}
         """References to the running tasks, as asyncio keeps only weak references."""
         self._last: Callable[[], Coroutine[Any, Any, None]] | None = None
         """Function that runs before the loop ends; None until `stop` is called."""
@@ -79,10 +96,19 @@ class AsyncioLoop:
             # Not before the wake-up: a signal handler may interrupt this thread, and wait for a call of its own.
             self._woken_after = turn
 
-    def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> None:
+    def spawn(
+        self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any, on_death: OnDeath | None = None
+    ) -> None:
         task = self._loop.create_task(function(*args))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks[task] = on_death
+        task.add_done_callback(self._on_done)
+
+    def _on_done(self, task: asyncio.Task[None]) -> None:
+        if (on_death := self._tasks.pop(task)) is not None:
+            try:
+                task.result()
+            except BaseException as error:
+                on_death(error)
 
     def new_latch(self) -> Latch:
         return ThreadLatch()
@@ -107,14 +133,21 @@ class AsyncioLoop:
         finally:
             report_start()
         with runner:
-            serving = runner.get_loop().create_task(self._serve())
-            while not serving.done():
-                # asyncio stores these two exceptions in their task like any other, but also leaves the loop. This
-                # thread gets no signals, so they come from a function of the application, and concern only its client.
-                with suppress(SystemExit, KeyboardInterrupt):
-                    runner.get_loop().run_until_complete(serving)
+            try:
+                self._run_until_stopped(runner.get_loop())
+            except BaseException as error:
+                self._on_death(error)  # first, because the runner's exit waits for tasks that may wait for threads
         if self._ended is not None:
             self._ended.release()
+
+    def _run_until_stopped(self, loop: asyncio.AbstractEventLoop) -> None:
+        serving = loop.create_task(self._serve())
+        while not serving.done():
+            # asyncio stores these two exceptions in their task like any other, but also leaves the loop. This
+            # thread gets no signals, so they come from a function of the application, and concern only its client.
+            with suppress(SystemExit, KeyboardInterrupt):
+                loop.run_until_complete(serving)
+        serving.result()
 
     async def _serve(self) -> None:
         """Run posted functions. This is a task, not a callback, as anyio needs a task to detect the loop."""
@@ -123,5 +156,8 @@ class AsyncioLoop:
             self._wake.clear()
             self._turn += 1
             while self._posted:
-                self._posted.popleft()()
+                try:
+                    self._posted.popleft()()
+                except Exception:
+                    log.exception("a function has failed in the event loop of coord_client.sync")
         await self._last()

@@ -13,6 +13,8 @@ An exception in a waiting thread (Ctrl-C, or a time limit) cancels the call in t
 cleaned up. A second exception is raised at once. The call may succeed all the same, so a caller that asks for a grant
 must give it back after any exception (`Call.undo`).
 
+A thread never waits for a task or a loop that has died: their end fails the calls that they have not finished.
+
 Fork: a child process has a copy of its parent's memory, but not the thread with the loop; the sockets are shared. So
 the child does not use the parent's portal at all, nor its file descriptors: all calls raise `RuntimeError`, and
 the next `connect` in the child starts a new portal. A child is recognized by its process id, because uWSGI forks
@@ -30,6 +32,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Any, Final, Protocol
 
 import anyio
@@ -38,6 +41,7 @@ from coord_client._grants.blocks import act_for_thread, current_blocks
 from coord_client._grants.grant import Grant, ScopeEnded
 from coord_client._grants.registry import Grants
 from coord_client._runtime.event_loop import Event
+from coord_client._runtime.logs import log
 from coord_client._runtime.platform import call_in_forked_children
 from coord_client.sync._loop import AsyncioLoop, Loop
 from coord_client.sync._threads import ThreadLatch
@@ -59,6 +63,16 @@ _INSIDE: Final = (
 
 class Interrupted(BaseException):
     """A call was cancelled after an exception in its thread, or by the end of the event loop."""
+
+
+def dead_task(cause: BaseException) -> RuntimeError:
+    """Return the error for a thread whose task was ended by `cause`, outside of the work of its call."""
+    error = RuntimeError(
+        f"a task of coord_client.sync has ended with {cause!r}; check whether a library such as nest_asyncio patches"
+        " asyncio, or cancels all tasks"
+    )
+    error.__cause__ = cause
+    return error
 
 
 class OpenScope(Protocol):
@@ -97,81 +111,81 @@ def current_caller() -> Caller:
     return caller
 
 
+class _State(Enum):
+    """State of a call. A cancelled call is RUNNING until it has cleaned up."""
+
+    NEW = auto()
+    RUNNING = auto()
+    DONE = auto()
+
+
 class Call:
     """One call from a thread to the loop. All methods but `wait` run in the loop."""
-
-    __slots__ = (
-        "_done",
-        "_portal",
-        "_start",
-        "_undo",
-        "blocks",
-        "caller",
-        "cancel_scope",
-        "ended",
-        "error",
-        "is_begun",
-        "is_cancelled",
-        "is_done",
-        "leaves",
-        "result",
-    )
 
     def __init__(self, portal: Portal, start: Callable[[Call], object], *, leaves: OpenScope | None = None) -> None:
         """`start` is called in the loop. It finishes the call, or starts a task that does."""
         self._portal = portal
+        self._start = start
         self.caller = current_caller()
         self.blocks = tuple(block for block in current_blocks() if block not in portal.inherited)
         """Blocks of grants around the call."""
-        self.ended: ScopeEnded | None = None
-        """Error for the thread, if the call is cancelled for the grant of one of these blocks."""
-        self.leaves = leaves
+        self._leaves = leaves
         """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
-        self._start = start
-        self._undo: Callable[[Any], object] | None = None
-        self.cancel_scope: anyio.CancelScope | None = None
+        self.state = _State.NEW
+        self.cancellation: ScopeEnded | Interrupted | None = None
+        """Error that the thread gets in place of the loop's cancellation; None unless the call was cancelled."""
+        self._cancel_scope: anyio.CancelScope | None = None
         """Cancel scope of the task's work. Unlike `Task.cancel`, the scope respects shields, which protect clean-up."""
-        self.is_begun = False
-        self.is_cancelled = False
-        self.is_done = False
+        self._undo: Callable[[Any], object] | None = None
         self.result: Any = None
         self.error: BaseException | None = None
         self._done = portal.loop.new_latch()
 
     def begin(self) -> None:
         """Start the call, unless it was started before."""
-        if not self.is_begun:
-            self.is_begun = True
+        if self.state is _State.NEW:
+            self.state = _State.RUNNING
             try:
                 self.cancel_if_block_ended()
                 self._start(self)
             except BaseException as error:
                 self.fail(error)
 
+    def run_in(self, scope: anyio.CancelScope) -> None:
+        """Let an earlier or later cancellation of the call cancel `scope`."""
+        self._cancel_scope = scope
+        if self.cancellation is not None:
+            scope.cancel()
+
     def finish(self, result: object) -> None:
-        """Wake the thread with a result."""
-        self.result = result
-        self.is_done = True
-        self._done.release()
-        if self._undo is not None:
-            self._undo(result)
+        """Wake the thread with a result, unless the call is done."""
+        if self.state is not _State.DONE:
+            self.result, self.state = result, _State.DONE
+            self._done.release()
+            if self._undo is not None:
+                self._undo(result)
 
     def fail(self, error: BaseException) -> None:
-        """Wake the thread with an error. A cancellation is reported as the end of the scope that caused it."""
-        self.error = self._cancellation() if isinstance(error, anyio.get_cancelled_exc_class()) else error
-        if isinstance(self.error, ScopeEnded) and self.error.grant in self._portal.blocks:
-            self._portal.blocks[self.error.grant] = True
-        self.is_done = True
-        self._done.release()
+        """Wake the thread with an error, unless the call is done."""
+        if self.state is not _State.DONE:
+            if isinstance(error, self._portal.loop.cancelled_class):
+                error = self.cancellation or Interrupted()
+            if isinstance(error, ScopeEnded) and error.grant in self._portal.blocks:
+                self._portal.blocks[error.grant] = True
+            self.error, self.state = error, _State.DONE
+            self._done.release()
 
-    def cancel(self) -> None:
-        """Cancel the call. The thread continues to wait until the call has cleaned up."""
-        self.is_cancelled = True
-        if self.cancel_scope is not None:
-            self.cancel_scope.cancel()
-        elif not self.is_begun and self.leaves is None:
-            self.is_begun = True
-            self.fail(self._cancellation())
+    def on_task_died(self, cause: BaseException) -> None:
+        """Wake the thread, because `cause` has ended the task that works for this call."""
+        self.fail(dead_task(cause))
+
+    def cancel(self, ended: ScopeEnded | None = None) -> None:
+        """Cancel the call, so that it raises `ended` or `Interrupted`. The thread waits until it has cleaned up."""
+        self.cancellation = ended or self.cancellation or Interrupted()
+        if self._cancel_scope is not None:
+            self._cancel_scope.cancel()
+        elif self.state is _State.NEW and self._leaves is None:
+            self.fail(self.cancellation)
 
     def cancel_if_block_ended(self) -> None:
         """Cancel the call if the grant of a thread's block around it demands that.
@@ -183,12 +197,11 @@ class Call:
             if grant not in self._portal.blocks:
                 continue
             if grant.lost is not None:
-                is_due = self.leaves is None or not self.leaves.is_client
+                is_due = self._leaves is None or not self._leaves.is_client
             else:
-                is_due = grant._life.is_cancelled and self.leaves is None and not self._portal.blocks[grant]
+                is_due = grant._life.is_cancelled and self._leaves is None and not self._portal.blocks[grant]
             if is_due:
-                self.ended = grant._cancellation()
-                self.cancel()
+                self.cancel(grant._cancellation())
                 return
 
     def interrupt(self) -> None:
@@ -198,7 +211,7 @@ class Call:
 
     def undo(self, function: Callable[[Any], object]) -> None:
         """Cancel the call, whose thread will not take the result. Call `function` with a result, now or later."""
-        if not self.is_done:
+        if self.state is not _State.DONE:
             self._undo = function
             self.cancel()
         elif self.error is None:
@@ -211,16 +224,12 @@ class Call:
     async def run(self, awaitable: Awaitable[Any]) -> None:
         """Await `awaitable`, and report the outcome to the thread."""
         act_for_thread(self.caller, self.blocks)
-        with anyio.CancelScope() as self.cancel_scope:
-            if self.is_cancelled:
-                self.cancel_scope.cancel()
+        with anyio.CancelScope() as scope:
+            self.run_in(scope)
             try:
                 self.finish(await awaitable)
             except BaseException as error:
                 self.fail(error)
-
-    def _cancellation(self) -> BaseException:
-        return self.ended or Interrupted()
 
 
 class Portal:
@@ -236,6 +245,8 @@ class Portal:
         """The grants in whose blocks threads run, each with whether its thread has got a `ScopeEnded`."""
         self._process = os.getpid()
         self._is_stopped = False
+        self.death: str | None = None
+        """Message for all calls after an exception has ended the loop; None before that."""
         self._calls: dict[Call, None] = {}
         """Calls that threads wait for. The threads add and remove them."""
 
@@ -254,15 +265,15 @@ class Portal:
                 call.finish(result)
             else:
                 # A cancelled call runs until its first wait, as on trio. So `finally: lock.release()` has its effect.
-                self.loop.spawn(call.run, result)
+                self.loop.spawn(call.run, result, on_death=call.on_task_died)
 
         return Call(self, start)
 
     def submit(self, call: Call) -> Any:
         """Submit a call of the current thread, and wait for its result."""
-        self.check()
         try:
-            self._calls[call] = None
+            self._calls[call] = None  # first, so that the loop's death either fails the check or finds the call
+            self.check()
             self._submit_and_wait(call)
             if call.error is not None:
                 if self._is_stopped:
@@ -286,6 +297,8 @@ class Portal:
         """
         if os.getpid() != self._process:
             raise RuntimeError(_FORKED.format(self._process))
+        if self.death is not None:
+            raise RuntimeError(self.death)
         if self._is_stopped:
             is_main = threading.current_thread() is threading.main_thread()
             raise RuntimeError(_STOPPED) if is_main else SystemExit(_STOPPED)
@@ -294,16 +307,16 @@ class Portal:
 
     @property
     def is_usable(self) -> bool:
-        """Whether calls are accepted: False in a child process after a fork, and at the interpreter's exit."""
-        return not self._is_stopped and os.getpid() == self._process
+        """Whether calls are accepted: False after a fork, at the interpreter's exit, and in a dead loop."""
+        return not self._is_stopped and self.death is None and os.getpid() == self._process
 
     def _submit_and_wait(self, call: Call) -> None:
         try:
             self.loop.post(call.begin)
             call.wait()
         except BaseException:
-            # Ctrl-C can come at any point here, also after the wait. Only `is_done` is reliable.
-            if not call.is_done:
+            # Ctrl-C can come at any point here, also after the wait. Only the state is reliable.
+            if call.state is not _State.DONE:
                 self.loop.post(call.interrupt)
                 call.wait()
             raise
@@ -329,7 +342,7 @@ class Portal:
     async def _cancel_calls(self, grant: Grant) -> None:
         """Cancel the running calls from the block of `grant`. Later calls check their blocks themselves."""
         for call in self._calls.copy():
-            if call.is_begun and not call.is_done and grant in call.blocks:
+            if call.state is _State.RUNNING and grant in call.blocks:
                 call.cancel_if_block_ended()
 
     # Exit.
@@ -349,6 +362,13 @@ class Portal:
         if clients:
             self.loop.post(lambda: self.loop.spawn(finish))
             finished.acquire(max(grants.longest_stop for grants in clients))
+
+    def on_loop_died(self, cause: BaseException) -> None:
+        """Fail all present and later calls, because `cause` has ended the loop."""
+        self.death = f"the event loop of coord_client.sync has ended with {cause!r}; call connect() again"
+        log.error("%s", self.death)
+        for call in self._calls.copy():
+            call.fail(RuntimeError(self.death))
 
     def stop(self) -> None:
         """Refuse all calls, at the interpreter's exit."""
@@ -388,12 +408,12 @@ def the_portal() -> Portal:
     """Return the portal of this process, and start it if necessary."""
     process = _this_process()
     with process.starting:
-        if process.portal is None:
+        if process.portal is None or process.portal.death is not None:
             if sys.is_finalizing():  # a new thread would never run
                 raise RuntimeError(_STOPPED)
             inherited = {block for each in _processes.values() if each.portal for block in each.portal.blocks}
-            process.loop = AsyncioLoop()
-            process.portal = Portal(process.loop, inherited)
+            process.loop = AsyncioLoop(lambda cause: portal.on_loop_died(cause))  # noqa: PLW0108
+            process.portal = portal = Portal(process.loop, inherited)
             if (finalizers := sys.modules.get("multiprocessing.util")) is not None:
                 finalizers.Finalize(None, _stop_forked_process, exitpriority=0)
         return process.portal

@@ -10,6 +10,7 @@ still runs.
 from __future__ import annotations
 
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import partial
 from typing import Any
 
 import anyio
@@ -18,7 +19,7 @@ from coord_client._grants.blocks import act_for_thread, current_blocks, enter_bl
 from coord_client._grants.grant import Grant, ScopeEnded
 from coord_client._grants.registry import Grants
 from coord_client._runtime.event_loop import Event, new_event
-from coord_client.sync._portal import Call, Interrupted, Portal, current_caller
+from coord_client.sync._portal import Call, Interrupted, Portal, current_caller, dead_task
 
 
 class Scope:
@@ -86,7 +87,7 @@ class Scope:
     def _request_exit(self, error: BaseException | None) -> bool:
         if self._grant is not None:
             leave_block(self._grant, self)
-        if not self._portal.is_usable:
+        if not self._portal.is_usable and self._portal.death is None:
             return False
         if self._portal.loop.is_current():
             self._error = error
@@ -100,11 +101,16 @@ class Scope:
     # In the loop.
 
     def _start(self, entering: Call) -> None:
-        if entering.ended is not None:
-            raise entering.ended
+        if entering.cancellation is not None:
+            raise entering.cancellation
         self.left, self.closed = new_event(), new_event()
         self._portal.scopes[self] = None
-        self._portal.loop.spawn(self._run, entering)
+        self._portal.loop.spawn(self._run, entering, on_death=partial(self._on_task_died, entering))
+
+    def _on_task_died(self, entering: Call, cause: BaseException) -> None:
+        self._outcome = dead_task(cause)
+        entering.fail(self._outcome)
+        self._close()
 
     def _on_abandoned(self) -> None:
         if self in self._portal.scopes and self._leaving is None:
@@ -117,17 +123,14 @@ class Scope:
             return
         self._error = error
         self._leaving = leaving
-        leaving.cancel_scope = self._cancel_scope
-        if leaving.is_cancelled:
-            leaving.cancel()
+        assert self._cancel_scope is not None, "a thread leaves only a context that it has entered"
+        leaving.run_in(self._cancel_scope)
         self.left.set()
 
     async def _run(self, entering: Call) -> None:
         act_for_thread(entering.caller, entering.blocks)
         with anyio.CancelScope() as self._cancel_scope:
-            entering.cancel_scope = self._cancel_scope
-            if entering.is_cancelled:
-                self._cancel_scope.cancel()
+            entering.run_in(self._cancel_scope)
             try:
                 value = await self._manager.__aenter__()
             except BaseException as error:
@@ -142,7 +145,10 @@ class Scope:
                 if self.is_client and self._leaving is not None:
                     act_for_thread(self._leaving.caller, self._leaving.blocks)  # a job may close its own client
                 self._outcome = await self._exit(self._error)
-        del self._portal.scopes[self]
+        self._close()
+
+    def _close(self) -> None:
+        self._portal.scopes.pop(self, None)
         self.closed.set()
         if self._leaving is not None:
             self._report_exit(self._leaving)

@@ -1,6 +1,8 @@
 """Tests of the client for threads with a portal that runs on trio."""
 
 import threading
+from collections.abc import Callable, Coroutine
+from typing import Any
 
 import pytest
 import trio
@@ -15,10 +17,15 @@ pytestmark = pytest.mark.e2e
 
 
 class TrioLoop:
+    cancelled_class: type[BaseException] = trio.Cancelled
+
     def __init__(self, nursery: trio.Nursery) -> None:
         self.post = trio.lowlevel.current_trio_token().run_sync_soon
-        self.spawn = nursery.start_soon
+        self._nursery = nursery
         self.is_current = trio.lowlevel.in_trio_run
+
+    def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any, on_death: object = None) -> None:
+        self._nursery.start_soon(function, *args)
 
     def new_latch(self) -> Latch:
         return threading.Semaphore(0)

@@ -19,6 +19,8 @@ class _Latch(NamedTuple):
 class LockStepLoop:
     """`coord_client.sync._loop.Loop` for one thread."""
 
+    cancelled_class: type[BaseException] = trio.Cancelled
+
     def __init__(self, timeline: Timeline, nursery: trio.Nursery) -> None:
         self._timeline = timeline
         self._nursery = nursery
@@ -52,7 +54,7 @@ class LockStepLoop:
         while self._posted:
             self._posted.popleft()()
 
-    def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> None:
+    def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any, on_death: object = None) -> None:
         self._nursery.start_soon(function, *args)
 
     def is_current(self) -> bool:

@@ -1,0 +1,85 @@
+"""A call from a thread never waits for a task or an event loop that has died."""
+
+import asyncio
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+
+import anyio
+import pytest
+
+from coord_client.sync._loop import AsyncioLoop
+from coord_client.sync._portal import Portal
+from coord_client.sync._scope import Scope
+
+
+@pytest.fixture
+def portal() -> Iterator[Portal]:
+    loop = AsyncioLoop(lambda error: portal.on_loop_died(error))  # noqa: PLW0108
+    portal = Portal(loop)
+    yield portal
+    if portal.is_usable:
+        loop.stop(portal.close_scopes, 5)
+
+
+@asynccontextmanager
+async def nothing() -> AsyncIterator[None]:
+    yield
+
+
+def cancel_other_tasks() -> None:
+    """Cancel all tasks but the loop's own task. If the loop posts this function, new tasks have not begun yet."""
+    for task in asyncio.all_tasks() - {asyncio.current_task()}:
+        task.cancel()
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_call_fails_if_its_task_is_cancelled_before_its_first_statement(portal: Portal) -> None:
+    def start() -> object:
+        portal.post(cancel_other_tasks)
+        return asyncio.get_running_loop().create_future()
+
+    with pytest.raises(RuntimeError, match="has ended with CancelledError"):
+        portal.call(start)
+    assert portal.call(int) == 0
+
+
+def test_entry_fails_if_its_task_fails_in_its_first_statements(portal: Portal, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(anyio, "CancelScope", None)
+
+    with pytest.raises(RuntimeError, match="has ended with TypeError"):
+        Scope(portal, nothing()).enter()
+
+    assert not portal.scopes
+
+
+def test_failure_of_a_posted_function_does_not_end_the_loop(portal: Portal) -> None:
+    portal.post(lambda: 1 / 0)
+
+    assert portal.call(int) == 0
+
+
+def test_present_and_later_calls_fail_if_the_loop_ends(portal: Portal) -> None:
+    async def stop_the_loop() -> None:
+        asyncio.get_running_loop().stop()
+        await anyio.sleep_forever()
+
+    with pytest.raises(RuntimeError, match="has ended with RuntimeError"):
+        portal.call(stop_the_loop)
+    with pytest.raises(RuntimeError, match="call connect"):
+        portal.call(int)
+
+
+@pytest.mark.ci
+def test_connect_fails_if_a_library_has_broken_asyncio() -> None:
+    """nest_asyncio has this effect on Python 3.14."""
+    program = (
+        "import asyncio; asyncio.current_task = lambda loop=None: None;"
+        "from coord_client.sync import connect; connect('127.0.0.1:1', connect_timeout=1)"
+    )
+
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
+
+    assert ended.returncode == 1
+    assert "nest_asyncio patches" in ended.stderr
