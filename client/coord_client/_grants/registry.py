@@ -49,6 +49,8 @@ class Grants:
     def __init__(self) -> None:
         self.held: dict[Grant, tuple[Grant, ...]] = {}
         """The grants, each with the blocks in which it was taken."""
+        self.acquired: set[Grant] = set()
+        """The grants from `acquire`. They have no block, so any write of the application may rely on them."""
         self.runners: dict[Stoppable, None] = {}
         """Runners whose loops have begun and not ended."""
         self.holders: Counter[tuple[str, object]] = Counter()
@@ -75,17 +77,13 @@ class Grants:
     def remove(self, grant: Grant) -> None:
         """End a grant on purpose, unless it is lost already."""
         grant._finish()
+        self.acquired.discard(grant)
         for outer in self.held.pop(grant):
             if grant in outer._inner:
                 outer._inner.remove(grant)
                 outer._on_transition()
 
     # The session.
-
-    @property
-    def needs_session(self) -> bool:
-        """Whether a grant is held that ends with the session."""
-        return any(not grant._is_lease for grant in self.held)
 
     def on_confirmed(self, deadline: float) -> None:
         """Extend the grants that end with the session."""

@@ -25,6 +25,7 @@ one turn of the event loop are sent together, and all answers received together 
     WatchRegistration  sets the watches again on each connection
     WriteNumbers       numbers the writes, so that the servers remember their outcomes
     HeldWrites         the writes that wait for the next connection
+    Copies             the replicas and configurations, for which a new grant waits
     PoisonRequests     detects a request that breaks each connection
 """
 
@@ -53,6 +54,7 @@ from coord_client._session.connection import (
     Pong,
 )
 from coord_client._session.connector import Connector
+from coord_client._session.copies import Copies
 from coord_client._session.dialing import ByteStream, close_now
 from coord_client._session.handshake import Handshake
 from coord_client._session.host_provider import HostProvider
@@ -140,6 +142,7 @@ class Session:
         """Lineage that the servers continue. A new object replaces it when the cluster is restored or replaced."""
         self.states = StateBroadcast()
         self.watches = Watches(chroot)
+        self.copies = Copies()
         self.transport: Transport | None = None
         """Connection on which requests are sent; None without a connection, and once the client is being closed."""
         self.connections = 0
@@ -160,6 +163,7 @@ class Session:
         self._numbers = WriteNumbers()
         self._held = HeldWrites()
         self._last_zxid = 0
+        self._event_zxid = 0
         self._closing: Event | None = None
         """Event for the end of the session, while `close` waits for it."""
         # Not `new_event()` for each request: that costs 0.5 µs more on trio and 2.1 µs on asyncio, of 29 µs for a read.
@@ -189,6 +193,11 @@ class Session:
     def last_zxid(self) -> int:
         """Highest zxid that an answer has shown."""
         return max(self._last_zxid, self.transport.connection.last_zxid if self.transport is not None else 0)
+
+    @property
+    def seen_zxid(self) -> int:
+        """Highest zxid that an answer or an event has shown."""
+        return max(self.last_zxid, self._event_zxid)
 
     @property
     def last_error(self) -> str:
@@ -400,6 +409,10 @@ class Session:
         with asking(0, subject):
             await retry_forever(ask)
 
+    async def update_copies(self, grant: str) -> None:
+        """Wait until the copies in memory show all writes that precede the grant of `grant`, which has just arrived."""
+        await self.copies.catch_up(self.seen_zxid, grant)
+
     async def leave_server(self, reason: str) -> None:
         """Close the connection, as if it had broken. Even the same address may lead to another server next time."""
         if self.transport is not None:
@@ -462,7 +475,7 @@ class Session:
             self._stop_closing()
         else:
             log.warning("session %#x has expired, with its locks and ephemeral znodes", self.session_id)
-        self._last_zxid = 0
+        self._last_zxid = self._event_zxid = 0
         self._held.on_expired(new_error, is_reset=reset is not None)
         self.watches.fail(new_error())
         self.lifetime.on_expired()
@@ -583,6 +596,7 @@ class Session:
                 case Request():
                     self._on_answered(transport, event)
                 case Notified():
+                    self._event_zxid = max(self._event_zxid, event.zxid)
                     self.watches.notify(event.type, event.path, event.zxid)
                 case Pong():
                     self._on_pong(transport)

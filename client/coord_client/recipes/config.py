@@ -44,7 +44,7 @@ from coord_client._znode import Znode
 from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.background import running
 from coord_protocol.arguments import wrong_type
-from coord_protocol.errors import ClusterReset, CoordError, NoAuth, NoNode
+from coord_protocol.errors import ApiError, ClusterReset, CoordError, NoAuth, NoNode
 from coord_protocol.records import Stat
 
 if TYPE_CHECKING:
@@ -104,6 +104,10 @@ class ConfigCache(Generic[T]):
         """Result of the latest read; None if the znode was missing or unreadable."""
         self._transport: Transport | None = None
         """Connection of the latest read."""
+        self._zxid = 0
+        """Zxid up to which the latest read has shown all writes."""
+        self._unchanged: Watch | None = None
+        """Watch that was set before the latest read or check; None while a read or check is under way."""
         self._reading = anyio.Lock()
         """Held during a read. Tasks wake in any order, so concurrent reads could store the older result last."""
         self._readers: list[Mailbox[ConfigState[T]]] = []
@@ -219,27 +223,41 @@ class ConfigCache(Generic[T]):
                 stat, watch = await self._client.exists_and_watch(self.path)
             if not self._state.is_live or stat != (self._znode and self._znode.stat):
                 await self._read()
+            self._unchanged = watch
             with anyio.move_on_after(CHECK_INTERVAL):
                 await watch.wait()
         except CoordError:
             self._mark_stale()
             raise
         finally:
+            self._unchanged = None
             watch.cancel()
 
-    async def _read(self, timeout: float | None = None) -> None:
-        """Read the znode, and store the result. `timeout`: seconds to wait for a connection."""
+    def _shows(self, zxid: int) -> bool:
+        """Return whether the state has all writes up to `zxid`, which the client has seen in an answer or an event."""
+        if self._transport is None or self._transport is not self._client.session.transport:
+            return False
+        is_unchanged = self._state.is_live and self._unchanged is not None and not self._unchanged.has_fired
+        return is_unchanged or self._zxid >= zxid
+
+    async def _read(self, timeout: float | None = None, *, needed: int | None = None) -> None:
+        """Read the znode, and store the result. `timeout`: seconds to wait for a connection.
+
+        With `needed`, the read of another task is enough if it has shown the writes up to that zxid.
+        """
         session = self._client.session
         while True:
             with suppress(ClusterReset):
                 await session.wait_connected(timeout)
                 async with self._reading:
-                    transport = session.transport
+                    if needed is not None and self._shows(needed):
+                        return
+                    transport, zxid = session.transport, session.seen_zxid
                     if transport is not self._transport:
                         await self._client.sync(self.path)  # the server may lag behind the value that is known
                     result = await self._fetch()
                     if transport is not None and transport is session.transport:
-                        self._transport = transport
+                        self._transport, self._zxid = transport, zxid
                         self._store(result)
                         return
 
@@ -288,6 +306,24 @@ class ConfigCache(Generic[T]):
             reader.put_over_oldest(state)
 
 
+class _ConfigCopy(NamedTuple):
+    """A configuration as a `Copy`."""
+
+    cache: ConfigCache[Any]
+
+    def is_behind(self, zxid: int) -> bool:
+        return not self.cache._shows(zxid)
+
+    async def catch_up(self, zxid: int) -> None:
+        try:
+            await self.cache._read(needed=zxid)
+        except ApiError as error:
+            if isinstance(error, TEMPORARY):
+                raise
+            log.warning("%s: keeping the last value, which may be outdated: %s", self.cache.path, error)
+            self.cache._mark_stale()
+
+
 def parser_for(
     path: str, kind: object, parse: Callable[[bytes], Any] | None, converter: Converter | None
 ) -> Callable[[bytes], Any]:
@@ -316,6 +352,7 @@ async def config(
     try:
         await cache._start()
         async with running(client, cache._follow):
-            yield cache
+            with client.session.copies.including(_ConfigCopy(cache), path):
+                yield cache
     finally:
         cache._is_open = False

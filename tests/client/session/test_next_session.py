@@ -31,6 +31,7 @@ CALLS: dict[str, Call] = {
     "sync": lambda client: client.sync(),
     "set": lambda client: client.set("/a", b"1"),
     "ephemeral": lambda client: client.create("/b", ephemeral=True),
+    "lock": lambda client: enter(client.lock("/lock")),
     "lease": lambda client: enter(client.lease()),
     "once_per": lambda client: enter(client.once_per("/job", 60)),
     "put": lambda client: client.queue("/queue", int).put(2),
@@ -155,3 +156,22 @@ async def test_expiry_before_the_claim_does_not_look_like_the_run_of_another_wor
         await enter(client.once_per("/job", 60))
 
         assert client.session_id != first
+
+
+@on_both_backends
+async def test_lost_block_refuses_only_its_own_writes() -> None:
+    async def write_in_block(client: Client) -> None:
+        async with client.lock("/lock"):
+            server.is_reachable = False
+            cut(server, client)
+            await anyio.sleep(0.001)
+            await client.create("/late")
+
+    server = InlineServer()
+    server.create("/a")
+    async with client_of(server) as client:
+        inside, outside = await outcomes_across_expiry(server, client, write_in_block, CALLS["set"])
+
+        assert isinstance(inside, LockLost)
+        assert not isinstance(outside, Exception)
+        assert "/late" not in server.znodes

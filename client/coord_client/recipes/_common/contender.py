@@ -108,6 +108,8 @@ class OwnContender:
     async def wait_for_turn(self, *, until: float = inf) -> bool:
         """Wait until this znode holds the lock. Return False if the server shows another holder at the time `until`.
 
+        Before the call returns True, the client's copies in memory catch up (`coord_client._session.copies`).
+
         The znode is created again if its session expires, or if another client deletes it. Once a server has answered,
         the wait continues through outages. Raises `ClusterReset`, and `ExtensionUnavailable` on ZooKeeper's servers.
         """
@@ -122,6 +124,9 @@ class OwnContender:
                         return False
                     has_waited = True
                     is_holder = await self._wait(turn, until)
+                if is_holder:
+                    has_waited = True
+                    await session.update_copies(self.lock)
                 if is_holder and not self.changed.has_fired and self.session_id == session.session_id:
                     return True
             except ClusterReset:

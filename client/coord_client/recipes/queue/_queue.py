@@ -260,10 +260,20 @@ class Queue(Generic[V]):
                     await clean_up(self._client, partial(self._return, claim, self._on_failure(claim, error)))
                     raise error
                 else:
+                    await self._update_copies(claim)
                     return claim
             if timeout != 0:
                 await self._client.session.require_answer(self.path)
         raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
+
+    async def _update_copies(self, claim: ItemClaim) -> None:
+        """Wait until the client's copies in memory have caught up with a claim. An exception takes the claim back."""
+        try:
+            await retry_forever(partial(self._client.session.update_copies, parent_of(claim.path)))
+        except BaseException:
+            claim.watch.cancel()
+            await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.UNDO)))
+            raise
 
     async def _claim_now(self) -> ItemClaim | None:
         """Claim a free item. A failing consumer leaves the items that have failed before to other consumers."""

@@ -18,7 +18,7 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import commit
 from coord_client._runtime.event_loop import current_clock, new_event
 from coord_client._runtime.logs import log
-from coord_client._runtime.retry import RETRY_PAUSE
+from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._session.request import Request
 from coord_client.recipes.replicated._backlog import Backlog
 from coord_client.recipes.replicated._batch import Batch, Update
@@ -57,8 +57,10 @@ class Committer:
         self.replica = Replica(client, path, self._on_changed, self._wake, self.registered)
         self._backlog = Backlog(current_clock(), self._session.rng)
         self._woken = new_event()
-        self.has_failed = False
-        """Whether the latest step has ended with an error."""
+        self._stepped = new_event()
+        """Set at the end of the current step."""
+        self.failure: CoordError | None = None
+        """Error of the latest step; None if that step has succeeded."""
         self._has_ended = False
 
     async def submit(self, update: Update) -> None:
@@ -72,6 +74,18 @@ class Committer:
         finally:
             self._backlog.updates.pop(update, None)
 
+    def is_behind(self, zxid: int) -> bool:
+        """See `Copy`. A replica that the servers refuse is not live, and delays no grant."""
+        is_refused = self.failure is not None and not isinstance(self.failure, TEMPORARY)
+        return not (self.replica.shows(zxid) or is_refused or self._has_ended)
+
+    async def catch_up(self, zxid: int) -> None:
+        """See `Copy`."""
+        while self.is_behind(zxid):
+            stepped = self._stepped
+            await self._session.wait_connected()
+            await stepped.wait()
+
     async def run(self) -> None:
         """Work until this task is cancelled, or the client is closed."""
         backlog = self._backlog
@@ -79,19 +93,22 @@ class Committer:
             while not self._session.is_closed:
                 try:
                     await self._step()
-                    self.has_failed = False
+                    self.failure = None
                 except (SessionExpired, ClusterReset) as error:  # the other updates continue in the next session
                     backlog.fail([update for update in backlog.updates if update.is_sent], error)
                 except CoordError as error:
-                    if not self.has_failed and isinstance(error, ApiError):
+                    if self.failure is None and isinstance(error, ApiError):
                         log.warning("%s: cannot follow the changes; the records may be outdated: %s", self._path, error)
-                    self.has_failed = True
+                    self.failure = error
                     backlog.fail(backlog.updates, error)
                     self._report_changes(set())
                     await anyio.sleep(RETRY_PAUSE)
+                self._stepped.set()
+                self._stepped = new_event()
         finally:
             self.replica.unload()
             self._has_ended = True
+            self._stepped.set()
             backlog.fail(backlog.updates, self._error_at_end())
 
     def _error_at_end(self) -> Exception:

@@ -123,7 +123,7 @@ class Replicated(Generic[V]):
         committer, session = self._committer, self._client.session
         session.require_own_loop()
         is_connected = self._client.state is SessionState.CONNECTED and not session.is_closed
-        is_following = is_connected and committer.replica.is_caught_up and not committer.has_failed
+        is_following = is_connected and committer.replica.is_caught_up and committer.failure is None
         return is_following and anyio.current_time() < session.deadline
 
     async def sync(self, *, timeout: float | None = None) -> None:
@@ -323,7 +323,8 @@ async def replicated(
     try:
         await replica.catch_up()
         async with running(client, mapping._follow):
-            yield mapping
+            with client.session.copies.including(mapping._committer, path):
+                yield mapping
     finally:
         mapping._is_open = False
         replica.unload()

@@ -108,6 +108,11 @@ class Replica:
         """Whether the server may have changes that `moment` lacks."""
         return self._reader is None or not self._reader.is_watching
 
+    def shows(self, zxid: int) -> bool:
+        """Return whether `moment` has all writes up to `zxid`, which the client has seen in an answer or an event."""
+        reader = self._reader
+        return reader is not None and not self.lineage.is_lost and (reader.is_watching or reader.zxid >= zxid)
+
     def unload(self) -> None:
         """Stop following the changes. The next call of `catch_up` loads all records."""
         if self._reader is not None:
