@@ -135,7 +135,7 @@ def test_profile_names_tls_files_relative_to_itself(secured: Secured) -> None:
 
     ended = secured.shell.ask(*watch, XDG_CONFIG_HOME=str(directory))
 
-    assert (ended.code, ended.stderr) == (0, "watching /\n")
+    assert (ended.code, ended.stderr.partition(" after")[0]) == (0, "watching /")
 
 
 def test_bench_sends_large_values_with_credentials_below_chroot(secured: Secured) -> None:

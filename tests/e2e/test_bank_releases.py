@@ -159,14 +159,14 @@ def accounts_after(receipts: list[Receipt]) -> dict[str, DetailedAccount]:
         if receipt.release >= "2.0":
             source.payments += 1
         if receipt.release >= "3.0":
-            source.activity.payees.add(receipt.target)
+            source.payees.add(receipt.target)
         if receipt.kind == "close":
             assert accounts.pop(receipt.source).balance == 0, receipt
     return accounts
 
 
 def without_times(accounts: dict[str, DetailedAccount]) -> dict[str, tuple[int, int, set[str]]]:
-    return {key: (each.balance, each.payments, each.activity.payees) for key, each in accounts.items()}
+    return {key: (each.balance, each.payments, each.payees) for key, each in accounts.items()}
 
 
 async def test_bank_survives_releases_a_hotfix_a_rollback_and_a_restore(tmp_path: Path) -> None:

@@ -186,12 +186,12 @@ def test_command_summarizes_many_seeds() -> None:
 
 
 def test_command_for_all_cores_runs_a_number_of_seeds_with_chosen_workloads() -> None:
-    arguments = "--first 7 --seeds 2 --processes 1 --time 2 --workloads log"
+    arguments = "--first 7 --seeds 2 --processes 1 --time 2 --workloads replicated"
 
     result = CliRunner().invoke(seeds.main, arguments.split())
 
     assert result.exit_code == 0
-    assert re.search(r"\d append, .*^2 passed, 0 failed$", result.output, re.M | re.S)
+    assert re.search(r"\d update.*^2 passed, 0 failed$", result.output, re.M | re.S)
     assert seeds.try_seed(7, 0.1, ["lock"]).command == "python -m tests.sim --seed 7 --workloads lock --time 0.1"
 
 

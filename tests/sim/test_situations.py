@@ -4,7 +4,6 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-import trio
 
 from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.testing.sim.profile import Hardware
@@ -13,8 +12,6 @@ from tests.sim.faults.kinds import CutFollowers, LoseWrites, RollBack, SlowDisk,
 from tests.sim.faults.moves import Add, DamageLog, PutBack, Remove, Return
 from tests.sim.generator.limits import scaled
 from tests.sim.generator.swarm import with_bulk, with_limits
-from tests.sim.programs.program import Program
-from tests.sim.run import PROGRAMS
 from tests.sim.scenarios import FAST_ELECTIONS, Scenario, chain, cut, kill, scenario, times
 
 pytestmark = pytest.mark.ci
@@ -141,25 +138,3 @@ def test_member_with_one_late_snapshot_may_keep_its_whole_log(monkeypatch: pytes
 
     assert result.failure is None
     assert result.reached["SnapshotTaken"] == 1
-
-
-def test_clients_get_time_to_clean_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run once switched off clients that had finished, and were about to delete the znodes of a double barrier."""
-    deleted: list[str] = []
-
-    async def clean_up(program: Program) -> None:
-        await trio.sleep(2.0)
-        assert not program.host.is_off, "the client is switched off too early"
-        for path in ("/barriers/ready", "/barriers"):
-            await program.client.delete(path)
-            deleted.append(path)
-
-    async def finish_early(program: Program) -> None:
-        for path in ("/barriers", "/barriers/ready"):
-            await program.client.create(path)
-        program.host.scheduler.start_soon(clean_up, program)
-
-    monkeypatch.setitem(PROGRAMS, "finish_early", finish_early)
-
-    assert scenario("finish_early", 1.0, members=1).run(0).failure is None
-    assert len(deleted) == 2

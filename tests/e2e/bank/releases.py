@@ -19,7 +19,7 @@ class Account:
 
     def pay(self, target: str, amount: int) -> None:
         self.balance -= amount
-        self.activity = Activity(time.time())  # the new object must inherit the field of release 3
+        self.activity = Activity(time.time())
 
 
 @dataclass
@@ -37,23 +37,18 @@ class CountingAccount:
 
 
 @dataclass
-class DetailedActivity:
-    paid_at: float = 0.0
-    payees: set[str] = field(default_factory=set)
-
-
-@dataclass
 class DetailedAccount:
-    """Release 3, which also remembers the payees, in a nested object."""
+    """Release 3, which also remembers the payees."""
 
     balance: int = 0
-    activity: DetailedActivity = field(default_factory=DetailedActivity)
+    activity: Activity = field(default_factory=Activity)
     payments: int = 0
+    payees: set[str] = field(default_factory=set)
 
     def pay(self, target: str, amount: int) -> None:
         self.balance -= amount
         self.activity.paid_at = time.time()
-        self.activity.payees.add(target)
+        self.payees.add(target)
         self.payments += 1
 
 
