@@ -1,19 +1,20 @@
 """A call that depends on no session continues in the next session."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
+from typing import Any
 
 import anyio
 import pytest
 
-from coord_client import Client, Create, LockLost, SessionExpired
-from coord_protocol.extensions import EndLeaseRequest
+from coord_client import Client, Create, LockLost, OperationTimeout, SessionExpired
+from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
-from tests.client.inline_server import Action, InlineServer, Once
+from tests.client.inline_server import Action, InlineServer, Once, Reply
 from tests.client.opening import client_of, cut
 
-Call = Callable[[Client], Awaitable[object]]
+Call = Callable[[Client], Coroutine[Any, Any, object]]
 
 
 async def enter(scope: AbstractAsyncContextManager[object]) -> None:
@@ -143,19 +144,25 @@ async def test_write_fails_behind_an_awaited_write_of_unknown_outcome(*, is_give
 @on_both_backends
 async def test_expiry_before_the_claim_does_not_look_like_the_run_of_another_worker() -> None:
     server = InlineServer()
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+        server.on_request = Once(Action.HOLD, OpCode.TURN)
+        tasks.start_soon(CALLS["once_per"], client)
+        await anyio.sleep(0.1)
+
+        server.links[0].release()
+        server.expire(client.session_id)
+        block(60)
+
+
+@on_both_backends
+async def test_server_without_a_quorum_does_not_confirm_that_nothing_has_changed() -> None:
+    server = InlineServer()
     async with client_of(server) as client:
-        first = client.session_id
+        _, watch = await client.exists_and_watch("/a")
+        server.on_request = lambda opcode, _: Reply(Code.NOT_READ_ONLY) if opcode is OpCode.SYNC else Action.SERVE
 
-        def expire_after_the_lock(opcode: OpCode, record: object) -> Action:
-            if first in server.sessions and server.children("/job/lock"):
-                server.request(OpCode.END_LEASE, EndLeaseRequest(first))
-                return Action.CUT_BEFORE
-            return Action.SERVE
-
-        server.on_request = expire_after_the_lock
-        await enter(client.once_per("/job", 60))
-
-        assert client.session_id != first
+        with pytest.raises(OperationTimeout):
+            await watch.wait(1)
 
 
 @on_both_backends

@@ -16,11 +16,11 @@ from coord_client.sync._scope import Scope
 
 @pytest.fixture
 def portal() -> Iterator[Portal]:
-    loop = AsyncioLoop(lambda error: portal.on_loop_died(error))  # noqa: PLW0108
-    portal = Portal(loop)
-    yield portal
-    if portal.is_usable:
-        loop.stop(portal.close_scopes, 5)
+    loop = AsyncioLoop(lambda error: started.on_loop_died(error))  # noqa: PLW0108
+    started = Portal(loop)
+    yield started
+    if started.is_usable:
+        loop.stop(started.close_scopes, 5)
 
 
 @asynccontextmanager

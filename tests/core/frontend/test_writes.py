@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from coord.core.frontend.handlers.writes import write_handlers
+from coord.core.frontend.handlers.writes import MultiRules, write_handlers
 from coord.core.frontend.inputs import ConnectionId
 from coord.core.frontend.request import BODY, Caller
 from coord.core.state import commands
@@ -74,7 +74,7 @@ def test_fast_path_produces_the_same_command(
         body += struct.pack(">i", data_length) + data
     body += rest_of(opcode, number, is_open)
     frame = REQUEST_HEADER.pack(1, opcode) + body[: len(body) - cut] + extra
-    handler = write_handlers(lambda caller, path: None, limit=1)[opcode]
+    handler = write_handlers(MultiRules(lambda caller, path: None, lambda _, lease: lease, 1))[opcode]
     try:
         command, _ = handler.command(Caller(ConnectionId(1), "", session=7, epoch=8), frame)
     except MarshallingError:
