@@ -488,6 +488,7 @@ class Session:
                 if self.is_closed:
                     raise ClientClosed(definite=True)
                 if lineage.lost_because is not None:
+                    require_pinned_lineages()  # its error is no `SessionExpired`, after which callers try again
                     raise ExpiredByReset(lineage.lost_because, definite=True)
                 if self.transport is not None:
                     return self.transport
