@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from random import Random, SystemRandom
+from random import Random
 from ssl import SSLContext
 from typing import Final, NamedTuple
 
@@ -154,7 +154,7 @@ async def open_client(
     _check_times(session_timeout, drift, **timeouts)
     if look_up_timeout is None:
         look_up_timeout = LOOK_UP_TIMEOUT if connect_timeout is None else 0.0
-    rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
+    rng = rng or Random()  # not `SystemRandom`: each use would pass the interpreter's lock to another thread
     options = SessionOptions(
         session_timeout=session_timeout,
         connect_timeout=session_timeout if connect_timeout is None else seconds_of(connect_timeout, "connect_timeout"),

@@ -28,7 +28,9 @@ def require_seconds(**durations: object) -> None:
 
 def require_optional_seconds(**durations: object) -> None:
     """Raise `TypeError` unless each argument is a number or None."""
-    require_seconds(**{name: value for name, value in durations.items() if value is not None})
+    for name, value in durations.items():
+        if value is not None:
+            require_seconds(**{name: value})
 
 
 def require_type(name: str, value: object, *kinds: type, optional: bool = False) -> None:

@@ -13,8 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
 from contextvars import Context, copy_context
 from enum import IntEnum, auto
 from math import inf
@@ -66,7 +65,6 @@ class AsyncioScope:
         self._survivors: set[asyncio.Task[Any]] | None = None
         """None until the block has ended."""
         self._factory: _TaskFactory | None = None
-        self._at_end = ExitStack()
 
     def call_at(self, time: float, callback: Callable[[float], None]) -> None:
         """Replace the grant's timer, which passes its `time` to `callback`. After `cancel`, there is no such timer."""
@@ -111,10 +109,12 @@ class AsyncioScope:
 
     def _cancel_again(self, repeats: int) -> None:
         self.stage = Stage.REPEATING if repeats else Stage.OVERDUE
+        if self._factory is not None and self.stage is Stage.OVERDUE:
+            self._factory.overdue.add(self)
         if not self._cancel_remaining():
             if self._survivors is None:  # the block is still open, and another task may run its code
                 self._on_overdue()
-            self._at_end.close()
+            self._leave_factory()
         elif self.stage is Stage.REPEATING:
             self._replace_timer(self._loop.call_later(REPEAT_PAUSE, self._cancel_again, repeats - 1))
         else:
@@ -155,14 +155,25 @@ class AsyncioScope:
 
     def __enter__(self) -> None:
         if sys.version_info < (3, 12):
-            self._factory = self._at_end.enter_context(_task_factory(self._loop, self))
+            current = self._loop.get_task_factory()
+            self._factory = current if isinstance(current, _TaskFactory) else _TaskFactory(self._loop)
+            self._factory.scopes.add(self)
+            self._loop.set_task_factory(self._factory)
+
+    def _leave_factory(self) -> None:
+        """Stop using the task factory, which all scopes of the loop share. The last scope restores the previous one."""
+        if (factory := self._factory) is not None and self in factory.scopes:
+            factory.scopes.remove(self)
+            factory.overdue.discard(self)
+            if not factory.scopes and self._loop.get_task_factory() is factory:
+                self._loop.set_task_factory(factory.previous)
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
         is_cancelled = self.stage >= Stage.CANCELLED and self._own_cancellations > 0
         self._survivors = self._cancelled_tasks() if is_cancelled else set()
         if not self._survivors:
             self._replace_timer(None)
-            self._at_end.close()
+            self._leave_factory()
         for _ in range(self._own_cancellations):
             self._task.uncancel()
         is_only_ours = self._own_cancellations > 0 and self._task.cancelling() <= self._earlier_cancellations
@@ -180,6 +191,8 @@ class _TaskFactory:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.previous = loop.get_task_factory()
         self.scopes: set[AsyncioScope] = set()
+        self.overdue: set[AsyncioScope] = set()
+        """The `scopes` in the stage `OVERDUE`."""
         self.contexts: dict[asyncio.Task[Any], Context] = {}
         """Context variables of the running tasks. If the previous factory made a task, their values at its start."""
 
@@ -191,21 +204,6 @@ class _TaskFactory:
             task = cast("asyncio.Task[Any]", self.previous(loop, coroutine, **options))
         self.contexts[task] = context
         task.add_done_callback(self.contexts.pop)
-        if any(scope.stage is Stage.OVERDUE and scope.owns_new_task(context) for scope in self.scopes):
+        if any(scope.owns_new_task(context) for scope in self.overdue):
             task.cancel()
         return task
-
-
-@contextmanager
-def _task_factory(loop: asyncio.AbstractEventLoop, scope: AsyncioScope) -> Iterator[_TaskFactory]:
-    """Set a task factory that all scopes of the loop share. The last scope restores the previous factory."""
-    current = loop.get_task_factory()
-    factory = current if isinstance(current, _TaskFactory) else _TaskFactory(loop)
-    factory.scopes.add(scope)
-    loop.set_task_factory(factory)
-    try:
-        yield factory
-    finally:
-        factory.scopes.remove(scope)
-        if not factory.scopes and loop.get_task_factory() is factory:
-            loop.set_task_factory(factory.previous)

@@ -56,6 +56,9 @@ def asking(timeout: float | None, subject: str, *, definite: bool = True) -> Ite
     The server then has `REPLY_TIMEOUT` to answer. After that, the block ends with `OperationTimeout`, whose message
     begins with `subject`. `definite`: whether a cancelled block has no effect.
     """
+    if timeout is None:
+        yield inf
+        return
     seconds = seconds_of(timeout) if timeout != 0 else 0
     deadline = anyio.current_time() + seconds
     with anyio.CancelScope(deadline=deadline + REPLY_TIMEOUT) as scope:

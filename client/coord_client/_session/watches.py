@@ -16,7 +16,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from coord_client._runtime.callbacks import call_application, call_listener
-from coord_client._runtime.event_loop import new_event
+from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.timeouts import RequireAnswer, waiting
 from coord_client._session.chroot import Chroot
 from coord_protocol.errors import RequestTooLarge, WaitTimeout
@@ -61,7 +61,8 @@ class Watch:
     def __init__(self, require_answer: RequireAnswer | None = None) -> None:
         self._require_answer = require_answer
         """None for the client's own watches, whose waits have no timeout."""
-        self._fired = new_event()
+        self._fired: Event | None = None
+        """Event of the waiting task. Most watches of recipes have only callbacks."""
         self._event: WatchEvent | None = None
         self._failure: Exception | None = None
         self._callbacks: list[Callable[[WatchEvent], None]] = []
@@ -78,6 +79,10 @@ class Watch:
         Raises `RuntimeError` if `cancel` is called before the event.
         """
         is_over = self._event is not None or self._failure is not None or self._is_cancelled
+        if self._fired is None:
+            self._fired = new_event()
+        if is_over:
+            self._fired.set()
         try:
             with waiting(None if is_over else timeout, "the watch has not fired"):
                 await self._fired.wait()
@@ -114,22 +119,26 @@ class Watch:
 
     def cancel(self) -> None:
         """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
-        self._is_cancelled = True
-        self._fired.set()
+        self._is_cancelled, self._callbacks = True, []
+        self._wake()
         if self._forget is not None:
             self._forget(self)
 
     def _fire(self, event: WatchEvent) -> None:
         """Report the event to the waiting task and to the callbacks."""
         self._event = event
-        self._fired.set()
+        self._wake()
         for callback in self._callbacks:
             call_listener(callback, event, event.path)
 
     def _fail(self, failure: Exception) -> None:
         """Report that the watch has ended without an event."""
         self._failure = failure
-        self._fired.set()
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._fired is not None:
+            self._fired.set()
 
 
 class Watches:
@@ -214,8 +223,8 @@ class Watches:
 
 def end_early(watch: Watch, zxid: int) -> None:
     """Cancel a watch, and wake its task with an event of the type NONE. The znode may have changed at `zxid`."""
-    watch.cancel()
     watch._fire(WatchEvent(EventType.NONE, "", zxid))
+    watch.cancel()
 
 
 def _arm(by_path: dict[str, list[Watch]], path: str, watch: Watch) -> None:

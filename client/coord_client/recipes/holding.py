@@ -29,11 +29,11 @@ import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from math import inf
 from types import TracebackType
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import anyio
+import anyio.lowlevel
 
 from coord_client._checks import Fence
 from coord_client._grants.blocks import block_of, current_holder, entry_to_leave
@@ -101,7 +101,7 @@ class Held(Grant):
         """The holder's `with` block; None after `acquire`."""
         self._delete: Deletion | None = None
         """Replaces the plain deletion of the znode."""
-        self._on_left: Callable[[], object] = lambda: None
+        self._on_left: Callable[[Any], object] = lambda held: None
         session.grants.holders[path, self._holder] += 1
         session.grants.add(self)
         if node.session_id != session.session_id:
@@ -166,7 +166,7 @@ class Held(Grant):
         if not session.grants.holders[key]:
             del session.grants.holders[key]
         session.grants.remove(self)
-        self._on_left()
+        self._on_left(self)
         return True
 
     async def _delete_as_lost(self, znode: str) -> None:
@@ -222,8 +222,10 @@ class Lockable(Generic[H]):
         self._make_held = make_held
         self._permits = permits
         self._holders: list[H] = []
-        self._free = anyio.Semaphore(sys.maxsize if is_shared else permits, fast_acquire=True)
-        """Limits the holders of this object. A holder that has lost the grant counts until it has released it."""
+        self._places = sys.maxsize if is_shared else permits
+        """Limit for the holders of this object. A holder that has lost the grant counts until it has released it."""
+        self._users: list[Event] = []
+        """One event for each holder and each call of `_acquire`, the oldest first. It is set when it gets a place."""
 
     async def acquire(self, *, timeout: float | None = None) -> H:
         """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
@@ -306,41 +308,49 @@ class Lockable(Generic[H]):
         require_margin(self._client, self.margin)
         require_free_permit(self._client, self.path, self._permits)
         end = anyio.current_time() + seconds_of(timeout)
+        await anyio.lowlevel.checkpoint_if_cancelled()  # a cancelled caller creates no znode
         node = OwnContender(self._client, self.path, self._kind, self.name)
-        held, has_place = None, False
+        held, user = None, new_event()
+        self._users.append(user)
         try:
             with asking(timeout, self.path) as until:
-                has_place = await self._wait_for_own_holders(until)
-                if has_place and await node.wait_for_turn(until=until):
+                if await self._wait_for_own_holders(user, until) and await node.wait_for_turn(until=until):
                     held = self._make_held(self._client, self.path, node, self.margin, self.grace_period)
                     self._holders.append(held)
-                    held._on_left = partial(self._on_left, held)
+                    held._on_left = partial(self._on_left, user)
                     held.check()  # the grant may have ended during a pause of this process
                     return held
             reason = await self._describe_holder(node, max(end, anyio.current_time() + NAMING_TIMEOUT))
             raise WaitTimeout(f"{self.path}: not acquired within {timeout:g} s: {reason}")
         except BaseException:
-            if has_place and held is None:
-                self._free.release()
+            if held is None:
+                self._remove_user(user)
             with anyio.CancelScope(deadline=end):  # the timeout also applies to the clean-up
                 await (node.leave() if held is None else held._leave())
             raise
 
-    def _on_left(self, held: H) -> None:
+    def _on_left(self, user: Event, held: H) -> None:
         self._holders.remove(held)
-        self._free.release()
+        self._remove_user(user)
 
-    async def _wait_for_own_holders(self, until: float) -> bool:
-        """Take a place among the holders of this object. Return False if there is none at the time `until`."""
+    def _remove_user(self, user: Event) -> None:
+        self._users.remove(user)
+        if len(self._users) >= self._places:
+            self._users[self._places - 1].set()
+
+    async def _wait_for_own_holders(self, user: Event, until: float) -> bool:
+        """Wait until the newest user has a place. Return False if there is none at the time `until`."""
         session = self._client.session
-        with session.states.until_closed():
-            if (queued := session.grants.starting_release) is not None:
+        if len(self._users) > self._places:
+            with session.states.until_closed(), anyio.CancelScope(deadline=until) as behind_own_holder:
+                await user.wait()
+            if behind_own_holder.cancelled_caught:
+                await session.require_answer(self.path)
+                return False
+        if (queued := session.grants.starting_release) is not None:
+            with session.states.until_closed():
                 await queued.wait()  # otherwise our new znode would wait behind our own released znode
-            with anyio.CancelScope(deadline=until if self._free.value == 0 else inf) as behind_own_holder:
-                await self._free.acquire()
-        if behind_own_holder.cancelled_caught:
-            await session.require_answer(self.path)
-        return not behind_own_holder.cancelled_caught
+        return True
 
     async def _describe_holder(self, ours: OwnContender, deadline: float) -> str:
         """Return the reason for a timeout."""

@@ -4,6 +4,7 @@
     coroutine function                              function that blocks
     plain function, property                        the same, run in the event loop, as it may use the loop's objects
     attribute                                       the same
+    `Client.lock`, `Client.election`                the same, run in the thread, as they use no object of the loop
     `async with`, `async for`, `anext`              `with`, `for`, `next`
     object of the API: Lock, Held, Watch, …         its facade
     async function as the argument `work`           plain function, which gets a thread of its own
@@ -30,6 +31,7 @@ from typing import Any, Final, Self
 
 import anyio.lowlevel
 
+from coord_client._client import Client
 from coord_client._grants.blocks import entry_to_leave
 from coord_client._grants.grant import Grant
 from coord_client._grants.runner import has_work
@@ -196,6 +198,8 @@ def _make(kind: type) -> type[Facade]:
             members[name] = property(_forwarding_read(name), doc=for_threads(member.__doc__))
         elif member is Grant.check:
             members[name] = _checking(member)
+        elif member in (Client.lock, Client.election):
+            members[name] = _constructing(member)
         elif member is Lockable.acquire:
             members[name] = _acquiring(member)
         elif member is Lockable.release or (name == "release" and issubclass(kind, Grant)):
@@ -240,6 +244,17 @@ def _checking(function: Callable[..., Any]) -> Callable[..., Any]:
         self._portal.call(check_and_yield, self._target)
 
     return check
+
+
+def _constructing(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Call a method that only stores its arguments in the caller's thread."""
+
+    @_looks_like(function)
+    def construct(self: Facade, *arguments: Any, **options: Any) -> Any:
+        self._portal.check()
+        return to_facade(function(self._target, *arguments, **options), self._portal)
+
+    return construct
 
 
 def _acquiring(function: Callable[..., Any]) -> Callable[..., Any]:

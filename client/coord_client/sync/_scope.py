@@ -152,6 +152,7 @@ class Scope:
         self.closed.set()
         if self._leaving is not None:
             self._report_exit(self._leaving)
+            self._leaving = None  # the call refers to this scope, and a cycle would wait for the garbage collector
 
     async def _wait_until_left(self) -> None:
         """Wait until the thread leaves; a client's context also ends when it is cancelled.
@@ -161,7 +162,7 @@ class Scope:
         was_cancelled = False
         while True:
             try:
-                with anyio.CancelScope(shield=was_cancelled):
+                with anyio.CancelScope(shield=True) if was_cancelled else nullcontext():
                     await self.left.wait()
                 return
             except anyio.get_cancelled_exc_class() as cancelled:

@@ -1,6 +1,7 @@
 """Tests of the client with threads: sharing, blocking, missing close, and calls from forbidden places."""
 
 import asyncio
+import gc
 import os
 import threading
 import time
@@ -370,3 +371,30 @@ def test_loss_during_exit_does_not_interrupt_the_exit() -> None:
     scope.leave(None)
 
     assert grant.is_left
+
+
+@pytest.mark.ci
+def test_lock_object_is_made_without_the_event_loop(client: Client) -> None:
+    may_continue = threading.Event()
+    the_portal().post(lambda: may_continue.wait(WAIT_TIMEOUT))
+    started = time.monotonic()
+
+    client.lock("/lock")
+    client.election("/leader")
+
+    may_continue.set()
+    assert time.monotonic() - started < WAIT_TIMEOUT
+
+
+@pytest.mark.ci
+def test_free_lock_leaves_no_work_for_the_garbage_collector(client: Client) -> None:
+    """The collection of such cycles took a tenth of the client's time for a lock."""
+    gc.collect()
+    gc.disable()
+    try:
+        for number in range(50):
+            with client.lock(f"/locks/{number}"):
+                pass
+        assert gc.collect() < 100
+    finally:
+        gc.enable()

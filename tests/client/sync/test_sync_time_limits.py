@@ -43,12 +43,13 @@ def interrupted_at(point: int, *, spared: str = "") -> Iterator[list[str]]:
     """Raise `TimeIsUp` at one of the points where Python runs signal handlers, and swallow it. Yields its place.
 
     These points are the start of a function, unless it is named `spared`, and the return of a function in C.
+    Finalizers are spared too, because Python ignores their exceptions.
     """
     numbers, places, ours = itertools.count(), [], ("__exit__", "interrupted_at")
 
     def profile(frame: FrameType, event: str, argument: object) -> None:
         code = frame.f_code
-        if code.co_name in ours and "coord_client" not in code.co_filename:
+        if code.co_name == "__del__" or (code.co_name in ours and "coord_client" not in code.co_filename):
             return
         if (event == "c_return" or (event == "call" and code.co_name != spared)) and next(numbers) == point:
             places.append(f"{event} in {code.co_qualname}, line {frame.f_lineno}")
