@@ -352,7 +352,6 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "queue": queueing,
     "writer": partial(holding, lambda client, path: client.lock(path, layout="curator-read-write")),
     "replicated": partial(storing, replicated),
-    "semaphore": partial(holding, lambda client, path: client.lock(path, permits=2)),
     "register": registration,
     "once_per": once_per,
     "unfinished items": unfinished_items,

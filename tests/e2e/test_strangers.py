@@ -92,6 +92,7 @@ async def store_secrets(stack: AsyncExitStack, server: str, *, closes_root: bool
 
     owner, ended = await session(), await session()
     await owner.create("/closed", b"private data")
+    await owner.create("/closed/private__lock__", sequence=True)
     await owner.create("/closed/private-directory")
     await owner.create("/closed/private-directory/ephemeral", ephemeral=True)
     await owner.set_acl("/closed/private-directory", OPEN_ACL_UNSAFE)

@@ -14,7 +14,6 @@ The stop cancels no `with` block by itself, because the code after that block wo
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from math import inf
@@ -53,8 +52,8 @@ class Grants:
         """The grants from `acquire`. They have no block, so any write of the application may rely on them."""
         self.runners: dict[Stoppable, None] = {}
         """Runners whose loops have begun and not ended."""
-        self.holders: Counter[tuple[str, object]] = Counter()
-        """Number of held locks, by the lock's path and by the task or thread that has taken them."""
+        self.holders: dict[tuple[str, object], list[str]] = {}
+        """Znodes of the held locks, by the lock's path and by the task or thread that has taken them."""
         self.starting_release: Event | None = None
         """Event of the latest release in the background, until that release has queued its request."""
         self.is_finished = False

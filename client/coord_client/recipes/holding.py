@@ -46,7 +46,7 @@ from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.misuse import async_only
 from coord_client._runtime.timeouts import asking, seconds_of
 from coord_client.recipes._common.background import in_background, in_foreground
-from coord_client.recipes._common.contender import Deletion, Kind, OwnContender, first_contender, loss_mark
+from coord_client.recipes._common.contender import Deletion, Kind, OwnContender, first_contender, loss_mark, permits_of
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import CoordError, NoAuth, WaitTimeout
 from coord_protocol.paths import validate_path
@@ -69,8 +69,9 @@ def require_margin(client: BaseClient, margin: float) -> None:
 
 
 def require_free_permit(client: BaseClient, path: str, permits: int = 1) -> None:
-    """Raise `RuntimeError` if the caller would wait for itself, because it has all permits of the lock at `path`."""
-    if client.session.grants.holders[path, current_holder()] >= permits:
+    """Raise `RuntimeError` if the caller would wait for itself, as it has all permits, or another kind of lock."""
+    held = client.session.grants.holders.get((path, current_holder()))
+    if held and (len(held) >= permits or permits_of(held[0]) != permits):
         raise RuntimeError(f"{path}: this task or thread holds it already, and it is not re-entrant; release it first")
 
 
@@ -102,7 +103,7 @@ class Held(Grant):
         self._delete: Deletion | None = None
         """Replaces the plain deletion of the znode."""
         self._on_left: Callable[[Any], object] = lambda held: None
-        session.grants.holders[path, self._holder] += 1
+        session.grants.holders.setdefault((path, self._holder), []).append(self.znode)
         session.grants.add(self)
         if node.session_id != session.session_id:
             self._lose(SESSION_EXPIRED)
@@ -162,7 +163,7 @@ class Held(Grant):
             return False
         if self._loss is not None and not self._node.changed.has_fired:
             self._delete = self._delete or self._delete_as_lost
-        session.grants.holders[key] -= 1
+        session.grants.holders[key].remove(self.znode)
         if not session.grants.holders[key]:
             del session.grants.holders[key]
         session.grants.remove(self)

@@ -13,7 +13,6 @@ from coord import Cluster
 from tests.cli.commands import TEST_TIMEOUT, Shell, numbers_in
 from tests.cli.holders import Holder, holding, violations
 from tests.platform.processes import is_alive
-from tests.servers import SERVER_KINDS
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
@@ -46,11 +45,7 @@ def assert_succession(first: Holder, second: Holder, directory: Path) -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("server", SERVER_KINDS)
-def test_next_candidate_takes_over_when_leader_is_killed(
-    server: str, request: pytest.FixtureRequest, tmp_path: Path
-) -> None:
-    shell = Shell(f"{request.getfixturevalue(f'{server}_address')}/cli-{os.urandom(8).hex()}")
+def test_next_candidate_takes_over_when_leader_is_killed(shell: Shell, tmp_path: Path) -> None:
     with two_candidates(shell, tmp_path) as (first, second):
         first.process.kill()
 

@@ -19,9 +19,19 @@ pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
 
 @pytest.fixture
-def coord_shell(coord_address: str) -> Shell:
-    """A shell for tests that do not depend on the kind of server."""
-    return Shell(f"{coord_address}/cli-{os.urandom(8).hex()}")
+def shell(coord_address: str) -> Shell:
+    root = f"/cli-{os.urandom(8).hex()}"
+    assert Shell(coord_address).ask("create", root).code == 0
+    return Shell(coord_address + root)
+
+
+@pytest.mark.needs("zookeeper")
+@pytest.mark.parametrize("command", [("lock",), ("elect",), ("once", "--every", "3600")], ids=lambda each: each[0])
+def test_command_says_that_it_needs_coord(command: tuple[str, ...], zookeeper_address: str) -> None:
+    ended = Shell(zookeeper_address).ask(*command, "/l", "--", "echo", "runs")
+
+    assert (ended.code, ended.stdout) == (5, b"")
+    assert "/l: this recipe needs coord's servers" in ended.stderr
 
 
 def test_commands_run_one_at_a_time_with_growing_tokens(shell: Shell, tmp_path: Path) -> None:
@@ -74,7 +84,7 @@ def test_lock_with_acl_cannot_be_removed_by_other_clients(shell: Shell) -> None:
     assert "not permitted" in protected.stderr
 
 
-def test_lock_exits_with_exit_code_of_command(coord_shell: Shell, tmp_path: Path) -> None:
+def test_lock_exits_with_exit_code_of_command(shell: Shell, tmp_path: Path) -> None:
     not_executable = tmp_path / "file"
     not_executable.touch()
     for command, code in (
@@ -84,11 +94,11 @@ def test_lock_exits_with_exit_code_of_command(coord_shell: Shell, tmp_path: Path
         (("no-such-command",), 127),
         ((str(not_executable),), 126),
     ):
-        assert coord_shell.coord("lock", "/l", "--", *command).code == code
+        assert shell.coord("lock", "/l", "--", *command).code == code
 
 
-def test_command_uses_stdin_and_stdout(coord_shell: Shell) -> None:
-    assert coord_shell.coord("lock", "/l", "--", "cat", stdin=b"\x00through\xff").stdout == b"\x00through\xff"
+def test_command_uses_stdin_and_stdout(shell: Shell) -> None:
+    assert shell.coord("lock", "/l", "--", "cat", stdin=b"\x00through\xff").stdout == b"\x00through\xff"
 
 
 def test_lock_timeout_sets_exit_code(shell: Shell, tmp_path: Path) -> None:
@@ -120,9 +130,9 @@ def test_lock_timeout_limits_the_search_for_a_server(timeout: str, seconds: floa
     assert f"no server reached in {seconds} s" in ended.stderr
 
 
-def test_signals_are_passed_to_command(coord_shell: Shell, tmp_path: Path) -> None:
+def test_signals_are_passed_to_command(shell: Shell, tmp_path: Path) -> None:
     script = f"trap 'exit 5' TERM; touch {tmp_path}/ready; while :; do sleep 0.01; done"
-    with coord_shell.start("lock", "/l", "--", "sh", "-c", script) as process:
+    with shell.start("lock", "/l", "--", "sh", "-c", script) as process:
         wait_until((tmp_path / "ready").exists)
 
         process.terminate()
@@ -130,33 +140,33 @@ def test_signals_are_passed_to_command(coord_shell: Shell, tmp_path: Path) -> No
         assert process.wait(TEST_TIMEOUT) == 5
 
 
-def test_sigterm_while_waiting_leaves_queue(coord_shell: Shell, tmp_path: Path) -> None:
-    with holding(coord_shell, tmp_path, "first", "lock", "/l") as first:
+def test_sigterm_while_waiting_leaves_queue(shell: Shell, tmp_path: Path) -> None:
+    with holding(shell, tmp_path, "first", "lock", "/l") as first:
         first.wait_started()
-        with coord_shell.start("lock", "/l", "--", "true") as second:
-            wait_until(lambda: len(coord_shell.ask("ls", "/l").lines) == 2)
+        with shell.start("lock", "/l", "--", "true") as second:
+            wait_until(lambda: len(shell.ask("ls", "/l").lines) == 2)
 
             second.terminate()
 
             assert second.wait(TEST_TIMEOUT) == 128 + signal.SIGTERM
-        assert len(coord_shell.ask("ls", "/l").lines) == 1
+        assert len(shell.ask("ls", "/l").lines) == 1
 
 
-def test_background_processes_of_command_are_stopped(coord_shell: Shell) -> None:
+def test_background_processes_of_command_are_stopped(shell: Shell) -> None:
     """They would continue without the lock."""
-    ended = coord_shell.coord("lock", "/l", "--", "sh", "-c", "sleep 1000 > /dev/null & echo $!; exit 3")
+    ended = shell.coord("lock", "/l", "--", "sh", "-c", "sleep 1000 > /dev/null & echo $!; exit 3")
 
     assert ended.code == 3
     assert not is_alive(int(ended.text))
 
 
-def test_command_that_ignores_sigterm_is_killed_with_children(coord_shell: Shell, tmp_path: Path) -> None:
+def test_command_that_ignores_sigterm_is_killed_with_children(shell: Shell, tmp_path: Path) -> None:
     """When another client deletes the lock's znode, the next contender can hold the lock at once."""
-    with holding(coord_shell, tmp_path, "deaf", "lock", "/l", is_deaf=True, stderr=subprocess.PIPE) as holder:
+    with holding(shell, tmp_path, "deaf", "lock", "/l", is_deaf=True, stderr=subprocess.PIPE) as holder:
         holder.wait_started()
-        (znode,) = coord_shell.ask("ls", "/l").lines
+        (znode,) = shell.ask("ls", "/l").lines
 
-        coord_shell.ask("rm", f"/l/{znode}")
+        shell.ask("rm", f"/l/{znode}")
 
         _, errors = holder.process.communicate(timeout=TEST_TIMEOUT)
         assert holder.process.returncode == 75
@@ -164,16 +174,16 @@ def test_command_that_ignores_sigterm_is_killed_with_children(coord_shell: Shell
         assert not is_alive(holder.worker)
 
 
-def test_kill_after_too_long_for_session_is_refused(coord_shell: Shell) -> None:
-    refused = coord_shell.coord("lock", "/l", "--kill-after", "8", "--", "true")
+def test_kill_after_too_long_for_session_is_refused(shell: Shell) -> None:
+    refused = shell.coord("lock", "/l", "--kill-after", "8", "--", "true")
 
     assert refused.code == 2
     assert "too long" in refused.stderr
 
 
-def test_command_reads_from_terminal(coord_shell: Shell) -> None:
+def test_command_reads_from_terminal(shell: Shell) -> None:
     script = "echo ready; read line; echo got $line"
-    with coord_shell.on_terminal("lock", "/l", "--", "sh", "-c", script) as terminal:
+    with shell.on_terminal("lock", "/l", "--", "sh", "-c", script) as terminal:
         terminal.until_shown("ready")
         terminal.type("this\n")
 
@@ -181,9 +191,9 @@ def test_command_reads_from_terminal(coord_shell: Shell) -> None:
         assert terminal.wait() == 0
 
 
-def test_ctrl_c_reaches_command(coord_shell: Shell) -> None:
+def test_ctrl_c_reaches_command(shell: Shell) -> None:
     script = "trap 'echo tidied; exit 4' INT; echo ready; while :; do sleep 0.1; done"
-    with coord_shell.on_terminal("lock", "/l", "--", "sh", "-c", script) as terminal:
+    with shell.on_terminal("lock", "/l", "--", "sh", "-c", script) as terminal:
         terminal.until_shown("ready")
         terminal.type("\x03")
 
@@ -191,9 +201,9 @@ def test_ctrl_c_reaches_command(coord_shell: Shell) -> None:
         assert terminal.wait() == 4
 
 
-def test_ctrl_z_does_not_suspend_lock_holder(coord_shell: Shell) -> None:
+def test_ctrl_z_does_not_suspend_lock_holder(shell: Shell) -> None:
     script = "echo ready; read line; echo got $line"
-    with coord_shell.on_terminal("lock", "/l", "--", "sh", "-c", script) as terminal:
+    with shell.on_terminal("lock", "/l", "--", "sh", "-c", script) as terminal:
         terminal.until_shown("ready")
         terminal.type("\x1a")
 
@@ -203,12 +213,12 @@ def test_ctrl_z_does_not_suspend_lock_holder(coord_shell: Shell) -> None:
         assert terminal.wait() == 0
 
 
-def test_pager_in_pipeline_keeps_terminal(coord_shell: Shell, tmp_path: Path) -> None:
+def test_pager_in_pipeline_keeps_terminal(shell: Shell, tmp_path: Path) -> None:
     """If the command took the terminal, the pager would be suspended when it reads the keyboard."""
     pager = f"read started; read key < /dev/tty; echo got \\$key; touch {tmp_path}/read; cat"
     locked = f"echo started; while ! test -e {tmp_path}/read; do sleep 0.01; done; echo over"
     pipeline = f'"{sys.executable}" -m coord lock /l -- sh -c "{locked}" | sh -c "{pager}"'
-    with coord_shell.on_terminal("lock", "/other", "--", "sh", "-c", pipeline) as terminal:
+    with shell.on_terminal("lock", "/other", "--", "sh", "-c", pipeline) as terminal:
         terminal.type("this\n")
 
         terminal.until_shown("got this")
@@ -216,20 +226,20 @@ def test_pager_in_pipeline_keeps_terminal(coord_shell: Shell, tmp_path: Path) ->
         assert terminal.wait() == 0
 
 
-def test_once_runs_one_command_per_period(coord_shell: Shell) -> None:
+def test_once_runs_one_command_per_period(shell: Shell) -> None:
     job = ("--", "sh", "-c", "echo $COORD_LOCK_PATH; exit 7")
 
-    first, second = (coord_shell.coord("once", "/job", "--every", "3600", *job) for _ in range(2))
-    third = coord_shell.coord("once", "/job", "--every", "3600", "-E", "9", *job)
+    first, second = (shell.coord("once", "/job", "--every", "3600", *job) for _ in range(2))
+    third = shell.coord("once", "/job", "--every", "3600", "-E", "9", *job)
 
     assert (first.code, first.text) == (7, "/job\n")
     assert (second.code, second.text, second.stderr) == (0, "", "")
     assert (third.code, third.text) == (9, "")
 
 
-def test_once_waits_for_the_end_of_a_run(coord_shell: Shell) -> None:
-    with connect(coord_shell.servers) as client, client.once_per("/job", 0.1):
-        process = coord_shell.start("once", "/job", "--every", "0.1", "--wait", "--", "sh", "-c", "exit 7")
+def test_once_waits_for_the_end_of_a_run(shell: Shell) -> None:
+    with connect(shell.servers) as client, client.once_per("/job", 0.1):
+        process = shell.start("once", "/job", "--every", "0.1", "--wait", "--", "sh", "-c", "exit 7")
         wait_until(lambda: len(client.get_children("/job/lock")) == 2)
 
     assert process.wait(TEST_TIMEOUT) == 7

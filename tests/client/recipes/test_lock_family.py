@@ -460,6 +460,13 @@ async def test_task_can_hold_all_permits_but_not_more() -> None:
                 await semaphore.acquire()
 
 
+@pytest.mark.parametrize("options", [{}, {"shared": True}, {"permits": 3}])
+async def test_task_cannot_wait_for_a_permit_behind_its_own_lock_of_another_kind(options: dict[str, Any]) -> None:
+    async with client_of(InlineServer()) as client, client.lock(PATH, **options):
+        with pytest.raises(RuntimeError, match="not re-entrant"):
+            await client.lock(PATH, permits=2, timeout=0).acquire()
+
+
 # Random faults.
 
 

@@ -75,7 +75,7 @@ class Contender(NamedTuple):
     @property
     def is_reader(self) -> bool:
         """Whether the contender requests the shared (read) side of a read/write lock."""
-        return (parsed := parse_contender(self.znode)) is not None and parsed[1] == UNLIMITED
+        return permits_of(self.znode) == UNLIMITED
 
 
 class OwnContender:
@@ -266,11 +266,11 @@ async def first_contender(client: BaseClient, lock: str) -> Contender | None:
 async def holders_of(client: BaseClient, lock: str) -> list[Contender]:
     """Return the holders of a lock, the oldest first."""
     while (first := await first_contender(client, lock)) is not None:
-        if _permits_of(first.znode) == 1:  # the queue may be long, and is not read
+        if permits_of(first.znode) == 1:  # the queue may be long, and is not read
             return [first]
         queue = await _read_queue(client, lock)
         count = 0
-        while count < len(queue) and count < _permits_of(queue[count]) == _permits_of(queue[0]):
+        while count < len(queue) and count < permits_of(queue[count]) == permits_of(queue[0]):
             count += 1
         if holders := await _read_contenders(client, queue[:count]):
             return holders
@@ -282,9 +282,10 @@ async def contenders_of(client: BaseClient, lock: str) -> list[Contender]:
     return await _read_contenders(client, await _read_queue(client, lock))
 
 
-def _permits_of(znode: str) -> int:
+def permits_of(znode: str) -> int:
+    """Return the number of permits in the name of a contender's znode."""
     parsed = parse_contender(znode)
-    assert parsed is not None, "the queue has only contenders"
+    assert parsed is not None, "the znode is a contender"
     return parsed[1]
 
 
