@@ -165,7 +165,8 @@ class AsyncioScope:
         if (factory := self._factory) is not None and self in factory.scopes:
             factory.scopes.remove(self)
             factory.overdue.discard(self)
-            if not factory.scopes and self._loop.get_task_factory() is factory:
+            is_installed = self._loop.get_task_factory() is factory
+            if is_installed and not factory.scopes:
                 self._loop.set_task_factory(factory.previous)
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
