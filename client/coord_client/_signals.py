@@ -82,6 +82,7 @@ class Shutdown:
 
     def _begin(self) -> None:
         for session in self._sessions:
+            session.grants.has_had_signal = True
             session.grants.stop()
         held = [grant for session in self._sessions for grant in session.grants.held]
         stopping = [grant for grant in held if grant._grace_period and grant.should_stop()]

@@ -18,7 +18,7 @@ import pytest
 import trio
 
 import coord_client
-from coord_client.sync import Client, Item, connect, stop_on_signals
+from coord_client.sync import Client, Create, Item, Leadership, connect, stop_on_signals
 from tests.waiting import WAIT_TIMEOUT, until
 
 pytestmark = pytest.mark.e2e
@@ -281,6 +281,49 @@ def test_block_that_swallows_its_interruption_is_interrupted_again(then: str, co
         pytest.fail("no second interruption")
 
     assert len(swallowed) == 2
+
+
+def test_close_after_a_signal_waits_for_the_lock_of_another_thread(client: Client, coord_address: str) -> None:
+    def serve_request() -> None:
+        with worker.lock("/order") as held:
+            send(signal.SIGTERM)
+            time.sleep(0.3)
+            worker.transaction(held.fence(), Create("/saved"))
+
+    with ThreadPoolExecutor() as pool, connect(coord_address) as worker, stop_on_signals(worker):
+        request = pool.submit(serve_request)
+        time.sleep(WAIT_TIMEOUT)
+
+    request.result()
+    assert client.exists("/saved")
+
+
+def test_job_of_a_thread_that_returns_without_its_cancellation_is_consumed(client: Client, coord_address: str) -> None:
+    def work(_: Item[bytes]) -> None:
+        send(signal.SIGTERM)
+        time.sleep(0.3)
+
+    with connect(coord_address) as worker, stop_on_signals(worker):
+        worker.queue("/jobs", grace_period=0.01).run(work)
+
+    assert attempts_left(client) == [(b"b", 1), (b"c", 1)]
+
+
+def test_check_ends_the_endless_loop_of_a_thread_at_once(client: Client, coord_address: str) -> None:
+    def lead(leadership: Leadership) -> None:
+        send(signal.SIGINT)
+        try:
+            while time.monotonic() < began + WAIT_TIMEOUT:
+                leadership.check()
+                time.sleep(0.01)
+        finally:
+            worker.transaction(leadership.fence(), Create("/saved"))
+
+    began = time.monotonic()
+    with connect(coord_address) as worker, stop_on_signals(worker):
+        worker.election("/leader").run(lead)
+
+    assert client.exists("/saved")
 
 
 def test_stopping_client_leaves_a_period_to_other_workers(client: Client, coord_address: str) -> None:

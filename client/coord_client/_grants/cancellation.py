@@ -27,7 +27,7 @@ IsInside = Callable[[Context], bool]
 
 
 class Stage(IntEnum):
-    """How far the cancellation of a block has come. The stage only increases."""
+    """Progress of the cancellation of a block. The stage only increases."""
 
     RUNNING = auto()
 

@@ -64,7 +64,8 @@ class Grant:
     """Something that this client holds: a lock, a permit, a leadership, a partition, a lease or an item.
 
     A loss cancels the work under the grant at once. A *planned stop* sets the flag `should_stop`, and cancels the work
-    after the `grace_period` of its recipe. The grant then stays valid for the work's clean-up, for up to 5 s.
+    after the `grace_period` of its recipe. The grant then stays valid for the work's clean-up, for up to 5 s. If the
+    work holds further grants, such as the item of a running job, the cancellation also waits for their grace periods.
 
     Any thread may call `check`, `should_stop`, `remaining` and `fence`.
     """
@@ -91,7 +92,9 @@ class Grant:
         self._inner: list[Grant] = []
         """Open grants with a grace period that the work has taken before the stop. The cancellation waits for them."""
         self._cancels_work = False
-        """Whether the stop ends with a cancellation. Otherwise only work around this grant's work is cancelled."""
+        """Whether the stop cancels the work. If False, the stop only sets the flag `should_stop`."""
+        self._has_missed_cancellation = False
+        """Whether the work is a thread that has returned without a call that could deliver its cancellation."""
         self._has_woken = False
         """Whether the stop has ended a `sleep`."""
         self._is_reported = False
@@ -115,7 +118,7 @@ class Grant:
         """Give up the grant, without waiting.
 
         This is a planned stop of the grant's `with` block, which then ends without an error. The end of that block
-        frees the grant. After `acquire`, the grant is freed at once.
+        frees the grant. After `acquire`, and for an `Item`, the grant ends at once.
         """
         self._stop()
 
@@ -127,7 +130,10 @@ class Grant:
         return self._phase is not Phase.HELD
 
     def check(self) -> None:
-        """Raise `LockLost` if the grant is lost or released. During a planned stop, we still hold the grant."""
+        """Raise `LockLost` if the grant is lost or released. During a planned stop, we still hold the grant.
+
+        With the client for threads, this call also raises the `ScopeEnded` that ends a grace period.
+        """
         if (reason := self.lost) is not None:
             raise self._error(reason)
 
@@ -248,7 +254,7 @@ class Grant:
         self._on_transition()
 
     def _on_transition(self, at_least: float = -inf) -> None:
-        """Act on the present phase. `at_least`: the time of a timer, which asyncio may run shortly before that time."""
+        """Act on the present phase. A timer passes its time as `at_least`, as asyncio may run it a little early."""
         life, scope, now = self._life, self._scope, max(self._now(), at_least)
         life.advance(now)
         if self._cancels_work and not life.is_cancelled and (self.lost is not None or now >= self._grace_ends_at):
@@ -343,7 +349,7 @@ class Grant:
         if not self._is_reported:
             self._is_reported = True
             log.error(
-                "%s: its block has not ended in time after the grant (%s); unless this process was suspended, do not "
+                "%s: its block has not ended in time after the loss (%s); unless this process was suspended, do not "
                 "block the event loop, let cancellations pass, call check() in threads, and fence the block's writes",
                 self._subject,
                 self.lost,

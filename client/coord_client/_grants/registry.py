@@ -1,12 +1,14 @@
 """All grants and runners of one client, and the planned stop of that client: after a signal, and before it is closed.
 
-The stop begins everywhere at the same time, so that the grace periods overlap:
+The stop begins for all work at the same time, so that the grace periods overlap:
 
-    what                                    the stop of the client
-    the function of `run` or `running`      sets the flag, and cancels the function after its grace period
-    a `with` block, or `acquire`            sets the flag. `stop_on_signals` cancels its own block, and so these blocks
-    anything in work with a grace period    leaves it to that work, which may need other grants to finish
-    a wait for a job                        gives it no job, unless another job waits
+    work                                  rule
+    the function of `run` or `running`    It gets the flag, and is cancelled after its grace period.
+    a `with` block, or `acquire`          It gets the flag. `stop_on_signals` cancels the blocks in its own block. After
+                                          a signal, the client's close waits for the other blocks.
+    work inside of work with a grace      It is not stopped, because the outer work may need it to finish.
+    period
+    a wait for a job                      It gets no job, unless the caller is itself a job.
 
 The stop cancels no `with` block by itself, because the code after that block would take its work for finished.
 """
@@ -48,14 +50,14 @@ class Grants:
     def __init__(self) -> None:
         self.held: dict[Grant, tuple[Grant, ...]] = {}
         """The grants, each with the blocks in which it was taken."""
-        self.acquired: set[Grant] = set()
-        """The grants from `acquire`. They have no block, so any write of the application may rely on them."""
         self.runners: dict[Stoppable, None] = {}
         """Runners whose loops have begun and not ended."""
         self.holders: dict[tuple[str, object], list[str]] = {}
         """Znodes of the held locks, by the lock's path and by the task or thread that has taken them."""
         self.starting_release: Event | None = None
         """Event of the latest release in the background, until that release has queued its request."""
+        self.has_had_signal = False
+        """Whether `stop_on_signals` has begun the stop. Other tasks and threads then get time to leave their blocks."""
         self.is_finished = False
         """Whether the client is about to be closed, so that no runner may begin."""
         self.top_task: asyncio.Task[None] | None = None
@@ -76,13 +78,17 @@ class Grants:
     def remove(self, grant: Grant) -> None:
         """End a grant on purpose, unless it is lost already."""
         grant._finish()
-        self.acquired.discard(grant)
         for outer in self.held.pop(grant):
             if grant in outer._inner:
                 outer._inner.remove(grant)
                 outer._on_transition()
 
     # The session.
+
+    @property
+    def needs_session(self) -> bool:
+        """Whether a grant is held that ends with the session."""
+        return any(not grant._is_lease for grant in self.held)
 
     def on_confirmed(self, deadline: float) -> None:
         """Extend the grants that end with the session."""
@@ -140,19 +146,25 @@ class Grants:
         """Return the runners in whose functions the code inside of `blocks` runs."""
         return [runner for runner in self.runners if runner.grant in blocks]
 
-    async def finish(self, callers: Sequence[Stoppable] = ()) -> None:
-        """Call `stop`, and wait for the runners, except for the `callers`, whose functions wait for this call."""
+    async def finish(self, blocks: Sequence[Grant] = ()) -> None:
+        """Call `stop`, and wait for the work. Code inside of `blocks` waits for this call, and so is not waited for."""
+        callers = self.runners_around(blocks)
         self.stop()
 
         def is_awaited(runner: Stoppable) -> bool:
             # The runner of a partitioner has no grant. It waits for the runners of its partitions, and so for a caller.
             return not callers or (runner.grant is not None and runner not in callers)
 
+        def is_other_block(grant: Grant) -> bool:
+            return bool(grant._entries) and grant.lost is None and grant not in blocks
+
         with anyio.move_on_after(self.longest_stop):
             while runner := next(filter(is_awaited, self.runners), None):
                 if self.reaches(runner.outer):  # it may be younger than the stop
                     runner.stop()
                 await runner.ended.wait()
+            while self.has_had_signal and (other := next(filter(is_other_block, self.held), None)):
+                await other.wait_lost()
         self.is_finished = True
         for runner in self.runners:
             runner.stop()

@@ -68,7 +68,7 @@ def is_own_cancellation(error: BaseException) -> bool:
 
 
 class Result(NamedTuple, Generic[T]):
-    """The value that a function has returned, where None in its place means that the function was stopped."""
+    """The value that a function has returned. A function that was stopped has no `Result`."""
 
     value: T
 
@@ -116,7 +116,7 @@ class Runner:
             raise cancelled
 
     def _lose_with_outer_grant(self) -> None:
-        """Leave a stop no grace period if a grant around the caller has ended."""
+        """During a stop, end the grant at once if a grant around the caller has ended."""
         if self.is_stopping and self.grant is not None and not self.grant.lost and (outer := ended_among(self.outer)):
             self.grant._lose(f"the grant around it has ended: {outer!r}: {outer.lost}")
 

@@ -14,7 +14,7 @@ from math import inf
 import anyio
 
 from coord_client._grants.blocks import current_blocks, outside_of_blocks
-from coord_client._grants.registry import Stoppable
+from coord_client._grants.grant import Grant
 from coord_client._runtime.event_loop import new_event, running_trio, withdraw_cancellation_by_asyncio
 from coord_client._runtime.logs import log
 from coord_client._session.request import Request
@@ -50,10 +50,11 @@ async def client_tasks(session: Session) -> AsyncIterator[None]:
         await top.started.wait()
         yield
     finally:
-        top.closers = session.grants.runners_around(current_blocks())
+        top.closing_blocks = current_blocks()
         top.left.set()
         with anyio.CancelScope(shield=True):
-            await (top.closed if top.closers else top.ended).wait()
+            # The function of a runner must not wait for the end of its own task.
+            await (top.closed if session.grants.runners_around(top.closing_blocks) else top.ended).wait()
         if top.failure is not None:
             raise top.failure
 
@@ -97,8 +98,8 @@ class _TopTask:
         self.closed = new_event()
         self.ended = new_event()
         self.failure: BaseException | None = None
-        self.closers: list[Stoppable] = []
-        """Runners whose function closes the client. That function must not wait for its own end."""
+        self.closing_blocks: tuple[Grant, ...] = ()
+        """Blocks around the code that closes the client."""
         self._session = session
         # Shielded: the session must still send its last request when the group is cancelled.
         self._session_scope = anyio.CancelScope(shield=True)
@@ -147,7 +148,7 @@ class _TopTask:
             at_end.callback(self._session_scope.cancel)
             try:
                 with anyio.CancelScope(shield=True):
-                    await self._session.grants.finish(self.closers)
+                    await self._session.grants.finish(self.closing_blocks)
             finally:
                 await self._session.close()
 

@@ -34,7 +34,7 @@ class SessionLifetime:
     @property
     def is_relied_on(self) -> bool:
         """Whether any write of the application may rely on something that ends with this session."""
-        return self.has_ephemerals or bool(self._grants.acquired)
+        return self.has_ephemerals or self._grants.needs_session
 
     def next_deadline(self, now: float) -> float:
         """Return the first deadline of the session or of a lease after `now`, or inf if all have passed."""

@@ -239,9 +239,7 @@ class Lockable(Generic[H]):
         Raises `WaitTimeout` if another holder has the grant until the timeout, and `OperationTimeout` if no server
         answers. Our znode is then deleted. If the session expires, the wait continues in the next session.
         """
-        held = await self._acquire(self.timeout if timeout is None else timeout)
-        self._client.session.grants.acquired.add(held)
-        return held
+        return await self._acquire(self.timeout if timeout is None else timeout)
 
     async def release(self, held: H | None = None) -> None:
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.

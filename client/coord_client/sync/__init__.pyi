@@ -503,7 +503,8 @@ class Grant:
     """Something that this client holds: a lock, a permit, a leadership, a partition, a lease or an item.
 
     A loss cancels the work under the grant at once. A *planned stop* sets the flag `should_stop`, and cancels the work
-    after the `grace_period` of its recipe. The grant then stays valid for the work's clean-up, for up to 5 s.
+    after the `grace_period` of its recipe. The grant then stays valid for the work's clean-up, for up to 5 s. If the
+    work holds further grants, such as the item of a running job, the cancellation also waits for their grace periods.
 
     Any thread may call `check`, `should_stop`, `remaining` and `fence`."""
 
@@ -518,7 +519,7 @@ class Grant:
         """Give up the grant, without waiting.
 
         This is a planned stop of the grant's `with` block, which then ends without an error. The end of that block
-        frees the grant. After `acquire`, the grant is freed at once."""
+        frees the grant. After `acquire`, and for an `Item`, the grant ends at once."""
 
     def should_stop(self) -> bool:
         """Return whether the work should end, because a planned stop has begun, or because the grant has ended.
@@ -526,7 +527,9 @@ class Grant:
         Work that needs time to finish a step or to save its state also needs a `grace_period`."""
 
     def check(self) -> None:
-        """Raise `LockLost` if the grant is lost or released. During a planned stop, we still hold the grant."""
+        """Raise `LockLost` if the grant is lost or released. During a planned stop, we still hold the grant.
+
+        With the client for threads, this call also raises the `ScopeEnded` that ends a grace period."""
 
     @property
     def lost(self) -> str | None:

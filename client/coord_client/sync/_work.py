@@ -57,6 +57,7 @@ def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]
 
         with portal.following(grant):
             await _wait_for_thread(thread_of(runner).submit(call), grant)
+            grant._has_missed_cancellation = outcome.done() and not portal.blocks[grant]
         if not outcome.done():
             log.error("%r: its thread still runs after the planned stop, and is abandoned in %r", grant, work)
             raise grant._cancellation()

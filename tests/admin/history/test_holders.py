@@ -1,7 +1,7 @@
 """The past holders of locks, elections, semaphores and leases."""
 
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, NamedTuple
 
 import anyio
@@ -229,9 +229,11 @@ async def test_znode_of_a_lease_is_released_only_by_its_creator() -> None:
 @on_both_backends
 async def test_work_that_overruns_its_stop_has_no_release() -> None:
     async def overrun(grant: Held | Item[bytes]) -> None:
-        with anyio.CancelScope(shield=True), suppress(anyio.get_cancelled_exc_class()):
-            await anyio.sleep(7)
-        await anyio.sleep(7)
+        try:
+            await anyio.sleep_forever()
+        finally:
+            with anyio.CancelScope(shield=True):
+                await anyio.sleep(7)
 
     async def comply(held: Held) -> None:
         await held.wait_for_stop()

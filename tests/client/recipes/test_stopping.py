@@ -490,16 +490,21 @@ async def test_work_that_swallows_its_cancellation_is_cancelled_again() -> None:
         assert await client.election("/leader").leader() is None
 
 
+@pytest.mark.parametrize("is_in_leader", [False, True])
 @on_asyncio
-async def test_job_that_swallows_its_cancellation_is_not_consumed() -> None:
+async def test_job_that_swallows_its_cancellation_is_not_consumed(is_in_leader: bool) -> None:
     async def job(_: Item[bytes]) -> None:
         with suppress(asyncio.CancelledError):
             await asyncio.sleep(600)
 
+    async def lead(_: Leadership) -> None:
+        async with jobs.take() as item:
+            await job(item)
+
     async with client_of(InlineServer()) as client:
         jobs = client.queue("/jobs", grace_period=1)
         await jobs.put(b"")
-        async with jobs.running(job):
+        async with client.election("/leader").running(lead) if is_in_leader else jobs.running(job):
             await asyncio.sleep(1)
 
         assert await jobs.size() == 1

@@ -261,6 +261,21 @@ async def errors_of_waits(outage: str | None, begins_at: float, timeout: float) 
     return errors
 
 
+@pytest.mark.trio
+async def test_server_that_was_just_cut_off_does_not_say_that_a_lock_is_held(coord_world: coord.SimulatedWorld) -> None:
+    async def cut_off_soon() -> None:
+        await anyio.sleep(1.95)
+        coord_world.partition([follower, waiter])
+
+    leader = await coord_world.wait_for_leader()
+    follower = leader % 3 + 1
+    holder, waiter = await coord_world.connect(servers=[leader]), await coord_world.connect(servers=[follower])
+    async with holder.lock("/lock"), anyio.create_task_group() as tasks:
+        tasks.start_soon(cut_off_soon)
+        with pytest.raises(OperationTimeout):
+            await waiter.lock("/lock").acquire(timeout=2)
+
+
 @on_both_backends
 async def test_free_lock_is_acquired_although_the_server_answers_after_the_timeout() -> None:
     server = InlineServer()

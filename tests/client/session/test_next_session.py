@@ -166,7 +166,9 @@ async def test_server_without_a_quorum_does_not_confirm_that_nothing_has_changed
 
 
 @on_both_backends
-async def test_lost_block_refuses_only_its_own_writes() -> None:
+async def test_write_beside_a_block_relies_on_the_session() -> None:
+    """It may come from a thread of a pool that works for the holder, and has no copy of its context."""
+
     async def write_in_block(client: Client) -> None:
         async with client.lock("/lock"):
             server.is_reachable = False
@@ -180,5 +182,5 @@ async def test_lost_block_refuses_only_its_own_writes() -> None:
         inside, outside = await outcomes_across_expiry(server, client, write_in_block, CALLS["set"])
 
         assert isinstance(inside, LockLost)
-        assert not isinstance(outside, Exception)
+        assert isinstance(outside, SessionExpired)
         assert "/late" not in server.znodes

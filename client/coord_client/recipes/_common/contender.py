@@ -121,6 +121,8 @@ class OwnContender:
                 is_holder = await self._ask()
                 if is_holder is False:
                     if anyio.current_time() >= until:
+                        if has_waited:  # a server that is cut off from the others still answers reads for a moment
+                            await session.require_answer(self.lock)
                         return False
                     has_waited = True
                     is_holder = await self._wait(turn, until)

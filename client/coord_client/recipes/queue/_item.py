@@ -130,6 +130,12 @@ class Item(Grant, Generic[V]):
                 self._state = ItemState.HANDED_OVER if self._phase is Phase.STOPPING else ItemState.GIVEN_BACK
             self._finish()
 
+    @property
+    def _may_be_cancelled(self) -> bool:
+        """Whether the grace period is over. A job that returns after that time may have swallowed its cancellation."""
+        is_late = self._life.is_cancelled or self._now() >= self._life.grace_ends_at
+        return is_late and not self._has_missed_cancellation
+
     async def _settle(self, how: Settlement, operations: Sequence[Op]) -> None:
         """Remove the item from its directory, in one transaction with `operations`: see `consume`."""
         if self.is_over:

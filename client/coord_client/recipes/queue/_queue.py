@@ -192,14 +192,12 @@ class Queue(Generic[V]):
                     raise
             if not item.is_over and grants.are_all_tasks_cancelled and is_cancelled_by_asyncio():
                 raise anyio.get_cancelled_exc_class()  # the body has swallowed it, and so is not finished
-            if not item.is_over and item._life.is_cancelled and item.lost is None:
-                log.warning(
-                    "%s: cancelled after the grace period, so the job is repeated; raise grace_period", item.path
-                )
+            if not item.is_over and item._may_be_cancelled and item.lost is None:
+                log.warning("%s: the job has outlasted its grace_period, and is repeated", item.path)
             elif not item.is_over:
                 await item.consume()
         finally:
-            is_lost = item._loss is not None or item._life.is_cancelled
+            is_lost = item._loss is not None or item._may_be_cancelled
             grants.remove(item)
             claim.watch.cancel()
             if item._state is ItemState.SETTLED:
