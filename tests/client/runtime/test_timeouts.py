@@ -265,7 +265,7 @@ async def errors_of_waits(outage: str | None, begins_at: float, timeout: float) 
 async def test_server_that_was_just_cut_off_does_not_say_that_a_lock_is_held(coord_world: coord.SimulatedWorld) -> None:
     async def cut_off_soon() -> None:
         await anyio.sleep(1.95)
-        coord_world.partition([follower, waiter])
+        coord_world.partition([follower], {1, 2, 3} - {follower})
 
     leader = await coord_world.wait_for_leader()
     follower = leader % 3 + 1
