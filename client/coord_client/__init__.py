@@ -1,4 +1,4 @@
-"""Client for coord and ZooKeeper on trio and asyncio.
+"""Client for coord on trio and asyncio. Plain reads, writes and configurations also work with ZooKeeper.
 
     import anyio
     from coord_client import connect

@@ -26,7 +26,6 @@ read-only znode EXTENSIONS_PATH.
     1028 raiseSequence     RaiseSequenceRequest     no body; only in a multi
     1029 readHistory       ReadHistoryRequest       HistoryPage
     1030 eraseHistory      EraseHistoryRequest      no body
-    1031 childrenRange     ChildrenRangeRequest     ChildrenRange
     1032 recall            RecallRequest            RecallResponse
     1033 ensurePath        EnsurePathRequest        no body; only in a multi
     1034 add               AddRequest               AddResponse; only in a multi
@@ -208,33 +207,19 @@ class ChildrenPage(Record):
     older: int32
 
 
-class ChildrenRangeRequest(Record):
-    """List some children of a znode, in descending order of their names.
-
-    `before`: the last name of the previous range, or "" for the first range. That child need not exist.
-    """
-
-    path: pathname
-    before: ustring
-
-
-class ChildrenRange(Record):
-    """The `names` in a range, in its order. `is_cut`: the server has reached a limit of its work, so the range may have
-    further names."""
-
-    names: list[ustring]
-    is_cut: boolean
-
-
 class ReadChildrenRequest(Record):
     """Read one page of a znode's children with their data, in descending order of their names.
 
     `before`: the last name of the previous page, or "" for the first page. Like the history of changes, the page lacks
     the writes to CRDT znodes that the log has not merged yet.
+
+    `omits_data`: whether to list only the names. If the znode has unmerged children, the page is then empty and has
+    `has_more`, and the client must use `childrenPage`.
     """
 
     path: pathname
     before: ustring
+    omits_data: boolean
 
 
 HIDDEN_MZXID: Final = -1
@@ -244,7 +229,8 @@ HIDDEN_MZXID: Final = -1
 class ChildrenData(Record):
     """One page of children: their `names`, their `data`, and the `Stat.mzxid` of each child.
 
-    A child that the client may not read has no data, and the mzxid -1.
+    A child that the client may not read has no data, and the mzxid -1. With `omits_data`, `data` and `mzxids` are
+    empty.
     """
 
     names: list[ustring]

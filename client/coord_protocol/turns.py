@@ -28,7 +28,8 @@ UNLIMITED: Final = MAX_PERMITS + 1
 """Number of permits of a reader."""
 
 MARKER_END: Final = slice(-11, -10)
-"""Place of a character that is one of `MARKER_ENDS` in the path of each contender. This test is cheaper than a call."""
+"""Position of the marker's last character in a contender's path. A path without one of `MARKER_ENDS` at this
+position is no contender, so the caller need not parse it."""
 
 MARKER_ENDS: Final = "_-"
 

@@ -232,6 +232,18 @@ async def test_long_list_of_children_skips_no_child_that_a_failed_multi_has_dele
     assert sorted(listed) == names
 
 
+async def test_long_list_of_children_is_read_without_a_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.core.frontend.pages.MAX_PAGE_ITEMS", 1)
+    async with coord.simulated() as world:
+        await (await world.connect()).transaction(Create("/a"), Create("/a/x"), Create("/a/y"))
+        await trio.sleep(1)
+        world.partition({1, 2}, {3})
+        await trio.sleep(5)
+        reader = await world.connect(servers=[3], read_only=True)
+
+        assert sorted(await reader.get_children("/a", in_pages=True)) == ["x", "y"]
+
+
 @pytest.mark.ci
 async def test_long_list_of_children_ends_although_a_producer_is_faster() -> None:
     items = [Create(f"/a/{'job' * 200}-", sequence=True)] * 250

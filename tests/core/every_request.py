@@ -6,12 +6,12 @@ from typing import Any, get_args, get_origin
 
 from coord.core.state.acl import OPEN
 from coord_protocol.extensions import (
-    ChildrenRangeRequest,
     HistoryScope,
     LeaseInfoRequest,
     LeaseListRequest,
     OptionalAcls,
     OptionalDataType,
+    ReadChildrenRequest,
     ReadHistoryRequest,
 )
 from coord_protocol.jute import Counted, Fixed, Record
@@ -26,7 +26,7 @@ _PARTS = {
 }
 
 _FIXED_VALUES: dict[type[Record], dict[str, object]] = {
-    ChildrenRangeRequest: {"before": ""},
+    ReadChildrenRequest: {"before": "", "omits_data": False},
     LeaseInfoRequest: {"before": 0, "omits_znodes": False},
     LeaseListRequest: {"after": 0, "omits_znodes": False},
     ReadHistoryRequest: {

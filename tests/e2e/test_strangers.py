@@ -32,7 +32,7 @@ CLOSED: Final = (ACL(31, "digest", digest_of(b"ann:a")),)
 KNOWN_PATHS: Final = ("", "/", "/closed", "/closed/guess", "/zookeeper/quota", "/zookeeper/policy")
 
 FOR_OPERATORS: Final = (
-    *(OpCode.GET_DATA, OpCode.GET_CHILDREN, OpCode.CHILDREN_PAGE, OpCode.CHILDREN_RANGE, OpCode.MULTI_READ),
+    *(OpCode.GET_DATA, OpCode.GET_CHILDREN, OpCode.CHILDREN_PAGE, OpCode.MULTI_READ),
     *(OpCode.STATUS, OpCode.LEASE_INFO, OpCode.LEASE_LIST, OpCode.READ_HISTORY, OpCode.READ_CHILDREN),
     OpCode.FIRST_CONTENDER,
 )

@@ -11,16 +11,16 @@ from typing import Self
 
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
-from coord_protocol.errors import NoLease
+from coord_protocol.errors import NoLease, NotReadOnly
 from coord_protocol.extensions import (
+    ChildrenData,
     ChildrenPage,
     ChildrenPageRequest,
-    ChildrenRange,
-    ChildrenRangeRequest,
     LeaseInfo,
     LeaseInfoRequest,
     LeaseListRequest,
     LeaseListResponse,
+    ReadChildrenRequest,
 )
 from coord_protocol.requests import GetChildren2Response, GetChildrenRequest, OpCode
 
@@ -66,8 +66,9 @@ class ChildPages:
         names = await anext(self)
         if self._before is None:
             return names
-        if (ordered := await self._read_by_name()) is not None:
-            return ordered
+        with suppress(NotReadOnly):  # a read-only server refuses readChildren, but it applies no multi either
+            if (ordered := await self._read_by_name()) is not None:
+                return ordered
         return list(dict.fromkeys([*names, *[name async for page in self for name in page]]))
 
     async def _read_by_name(self) -> list[str] | None:
@@ -75,11 +76,11 @@ class ChildPages:
         names: list[str] = []
         while True:
             # In ascending order, the list would follow a producer of sequential znodes for ever.
-            body = ChildrenRangeRequest(self._full, names[-1] if names else "").encode()
-            answer = await self._session.call(Request(OpCode.CHILDREN_RANGE, body, self._full, is_repeatable=True))
-            found = ChildrenRange.decode(answer.frame, ANSWER_OFFSET)
+            body = ReadChildrenRequest(self._full, names[-1] if names else "", omits_data=True).encode()
+            answer = await self._session.call(Request(OpCode.READ_CHILDREN, body, self._full, is_repeatable=True))
+            found = ChildrenData.decode(answer.frame, ANSWER_OFFSET)
             names += found.names
-            if not found.is_cut:
+            if not found.has_more:
                 return names[::-1]
             if not found.names:
                 return None

@@ -22,7 +22,7 @@ class Copy(Protocol):
     """A replica or a configuration."""
 
     def is_behind(self, zxid: int) -> bool:
-        """Return whether the copy may lack a write up to `zxid`, and must try to get that write."""
+        """Return whether the copy must catch up, because it may lack a write up to `zxid`."""
 
     async def catch_up(self, zxid: int) -> None:
         """Wait until the copy shows all writes up to `zxid`, or has stopped being live because a server refuses it.

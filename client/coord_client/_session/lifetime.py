@@ -7,8 +7,9 @@ from coord_client._session.connection import NO_PASSWORD, NO_SESSION, Connected
 
 
 class SessionLifetime:
-    """Tracks which session the client has, and until when that session is known to be alive. Tells the `grants`.
+    """Tracks which session the client has, and until when that session is known to be alive.
 
+    The object reports each new deadline and the end of the session to `grants`.
     Times are on the clock of `anyio.current_time()`.
     """
 

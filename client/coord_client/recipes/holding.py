@@ -205,7 +205,10 @@ class Lockable(Generic[H]):
         permits: int = 1,
         is_shared: bool = False,
     ) -> None:
-        """`permits`: number of holders at a time. `is_shared`: whether any number of tasks can hold one permit each."""
+        """Check the arguments, and send no request.
+
+        `permits`: number of holders at a time. `is_shared`: whether the holders are readers, whose number has no limit.
+        """
         validate_path(path)
         require_grace_period(grace_period)
         self.path = path
@@ -226,7 +229,8 @@ class Lockable(Generic[H]):
         self._places = sys.maxsize if is_shared else permits
         """Limit for the holders of this object. A holder that has lost the grant counts until it has released it."""
         self._users: list[Event] = []
-        """One event for each holder and each call of `_acquire`, the oldest first. It is set when it gets a place."""
+        """One event for each holder and each call of `_acquire`, the oldest first. The first `_places` users may
+        compete. A later user waits for its event, which is set when enough earlier users have left."""
 
     async def acquire(self, *, timeout: float | None = None) -> H:
         """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
@@ -358,6 +362,6 @@ class Lockable(Generic[H]):
             if holder is not None and holder.znode != ours.path:
                 return f"held by {holder.name!r}"
             if self._holders:
-                return f"{self.name!r} has lost it, but has not released this object yet"
+                return f"{self.name!r} has lost the lock, but has not called release or left its block yet"
             return "it has no other holder now"
         return "it has another holder, whose name the server did not report in time"

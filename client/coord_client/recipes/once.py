@@ -142,8 +142,9 @@ class _Worker:
         while True:
             expiries = lifetime.expiries
             try:
+                # If the session has expired meanwhile, a failed claim does not prove that another worker has won.
                 if (is_won := await self._try_now()) or lifetime.expiries == expiries:
-                    return is_won  # otherwise the end of the session may have refused the claim, and no other worker
+                    return is_won
             except SessionExpired as error:
                 if not error.definite or isinstance(error, ClusterReset):
                     raise

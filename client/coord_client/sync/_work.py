@@ -31,7 +31,7 @@ from coord_protocol.errors import LockLost
 def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]) -> Callable[[Any], Awaitable[Any]]:
     """Return an async function that calls `work` with the facade of its argument, in the thread of its runner."""
     if not callable(work) or inspect.iscoroutinefunction(work):
-        raise wrong_type("work", work, "a plain function; for an `async def` function, use coord_client")
+        raise wrong_type("work", work, "a plain function (an `async def` function needs coord_client.connect)")
     start_thread = thread_starter()
     threads: dict[Runner, _WorkThread] = {}
 

@@ -43,7 +43,8 @@ class ReplySize(Enum):
     DATA = auto()
     ACL = auto()
     CHILDREN = auto()
-    SUBTREE = auto()
+    PAGE_OF_NAMES = auto()
+    PAGE_WITH_DATA = auto()
     CHANGES = auto()
     LEASE = auto()
 
@@ -163,8 +164,7 @@ _ROWS: Final = (
     _read(OpCode.EXISTS, requests.ExistsRequest, _first_path, ReplySize.SMALL, is_cheap=True),
     _read(OpCode.GET_CHILDREN, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
     _read(OpCode.GET_CHILDREN2, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
-    _read(OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest, _first_path, ReplySize.CHILDREN),
-    _read(OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest, _first_path, ReplySize.SUBTREE),
+    _read(OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest, _first_path, ReplySize.PAGE_OF_NAMES),
     _read(OpCode.GET_ACL, requests.GetACLRequest, _first_path, ReplySize.ACL),
     _read(
         OpCode.GET_ALL_CHILDREN_NUMBER,
@@ -201,7 +201,7 @@ _ROWS: Final = (
     Operation(OpCode.SET_WATCHES2, Kind.CONTROL, requests.SetWatches2, runs_alone=True, works_without_quorum=True),
     # Without a quorum, a server cannot know which changes it may show (`coord.core.frontend.gates`).
     _read_below(OpCode.READ_CHANGES, extensions.ReadChangesRequest, ReplySize.CHANGES),
-    _read_below(OpCode.READ_CHILDREN, extensions.ReadChildrenRequest, ReplySize.SUBTREE),
+    _read_below(OpCode.READ_CHILDREN, extensions.ReadChildrenRequest, ReplySize.PAGE_WITH_DATA),
     _read_below(OpCode.READ_HISTORY, extensions.ReadHistoryRequest, ReplySize.UNKNOWN),
     Operation(OpCode.ERASE_HISTORY, Kind.WRITE, extensions.EraseHistoryRequest, is_audited=True, needs_operator=True),
     # The connection and its session.

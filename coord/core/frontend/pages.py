@@ -23,8 +23,6 @@ from coord_protocol.extensions import (
     HIDDEN_MZXID,
     ChildrenData,
     ChildrenPage,
-    ChildrenRange,
-    ChildrenRangeRequest,
     LeaseInfo,
     LeaseListResponse,
     ReadChildrenRequest,
@@ -103,35 +101,24 @@ class Page:
         return self._items >= MAX_PAGE_ITEMS or self._characters >= MAX_PAGE_CHARACTERS or self._viewer.is_spent
 
 
-def range_of(children: SortedChildren, request: ChildrenRangeRequest) -> ChildrenRange:
-    """Return a range of sorted children. The range has at least one child, if there is one."""
-    below, size = join(request.path or ROOT, ""), 0
-    names: list[str] = []
-    for path in children.paths_before(below + request.before if request.before else None):
-        size += len(path) - len(below)
-        if names and (size > MAX_PAGE_CHARACTERS or len(names) >= MAX_PAGE_ITEMS):
-            return ChildrenRange(names, is_cut=True)
-        names.append(path[len(below) :])
-    return ChildrenRange(names, is_cut=False)
-
-
-def children_with_data(
+def page_by_name(
     children: SortedChildren, request: ReadChildrenRequest, znodes: Mapping[str, Znode], caller: Caller
 ) -> ChildrenData:
-    """Return a page of sorted children with their data. The page has at least one child, if there is one."""
+    """Return a page of sorted children. The page has at least one child, if there is one."""
     below, page = join(request.path or ROOT, ""), ChildrenData([], [], [], has_more=False)
     size = work = 0
     for path in children.paths_before(below + request.before if request.before else None):
         name, znode = path[len(below) :], znodes[path]
-        is_readable = permits(znode.acl, READ, caller.identities)
+        is_readable = not request.omits_data and permits(znode.acl, READ, caller.identities)
         data = znode.data if is_readable else None
-        size, work = size + len(name) + len(data or b""), work + len(znode.acl)
+        size, work = size + len(name) + len(data or b""), work + (1 if request.omits_data else len(znode.acl))
         if page.names and (size > MAX_PAGE_CHARACTERS or work > MAX_PAGE_ITEMS):
             page.has_more = True
             break
         page.names.append(name)
-        page.data.append(data)
-        page.mzxids.append(znode.mzxid if is_readable else HIDDEN_MZXID)
+        if not request.omits_data:
+            page.data.append(data)
+            page.mzxids.append(znode.mzxid if is_readable else HIDDEN_MZXID)
     return page
 
 

@@ -1,6 +1,6 @@
-"""The children of a znode in the order of their names, for ranges. Not replicated.
+"""The children of a znode in the order of their names, for readChildren. Not replicated.
 
-A client reads a long list in many ranges. So a znode with many children gets an index when the first range is
+A client reads a long list in many pages. So a znode with many children gets an index when the first page is
 requested, and the tree updates that index. Other znodes cost nothing.
 
 The order of creation cannot replace the index. A migration, an import and a failed multi all change that order.
@@ -70,6 +70,10 @@ class ChildIndexes:
                 return index
             self.by_parent[parent] = index
         return index if index.sort(MAX_SORTED) else None
+
+    def is_sorted(self, parent: str) -> bool:
+        """Return whether the znode `parent` has a complete index."""
+        return parent in self.by_parent and self.by_parent[parent].sort(0)
 
     def on_added(self, parent: str, path: str) -> None:
         """Add a new child of a znode that has an index."""

@@ -33,7 +33,7 @@ async def test_all_clients_see_the_one_leader() -> None:
 
 
 @on_both_backends
-async def test_resign_ends_leadership_without_error() -> None:
+async def test_release_ends_leadership_without_error() -> None:
     server = InlineServer()
     async with (
         client_of(server, name="a") as a,
@@ -45,7 +45,7 @@ async def test_resign_ends_leadership_without_error() -> None:
             await anyio.sleep(1.0)
             first.release()
             await anyio.sleep(600)
-            raise AssertionError("led on after resigning")
+            raise AssertionError("led on after the release")
         await anyio.sleep(0.1)
         leader = await a.election(PATH).leader()
         assert leader is not None

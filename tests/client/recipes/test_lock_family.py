@@ -388,7 +388,7 @@ async def test_shared_object_stays_taken_until_its_lost_holder_releases_it(serve
             tasks.start_soon(shared.acquire)
         await client.delete(*left_behind(server))  # type: ignore[arg-type]
 
-        with pytest.raises(WaitTimeout, match="has not released this object"):
+        with pytest.raises(WaitTimeout, match="has not called release"):
             await shared.acquire(timeout=1)
 
 

@@ -92,7 +92,7 @@ async def test_item_is_returned_when_body_fails(world: ClientWorld) -> None:
 
 
 @in_every_way(extensions=True, cancels_body=True)
-async def test_give_back_returns_the_item(world: ClientWorld) -> None:
+async def test_release_returns_the_item(world: ClientWorld) -> None:
     async with world.connect() as client:
         queue = client.queue(PATH)
         await queue.put_all([b"1", b"2"])

@@ -262,7 +262,7 @@ async def test_work_with_a_grace_period_finishes_its_step_and_keeps_a_valid_gran
 
 
 @on_both_backends
-async def test_function_that_ends_for_a_resignation_competes_again() -> None:
+async def test_function_that_ends_for_a_release_competes_again() -> None:
     async def lead(leadership: Leadership) -> str | None:
         terms.append(leadership)
         if len(terms) == 1:

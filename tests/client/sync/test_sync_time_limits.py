@@ -99,7 +99,7 @@ def test_interrupted_acquire_or_release_holds_nothing(kind: str, client: sync.Cl
     try_each_point(job, lambda: has_no_ephemerals(client), spared="release")
 
 
-def test_interrupted_resignation_holds_nothing(client: sync.Client) -> None:
+def test_interrupted_release_holds_nothing(client: sync.Client) -> None:
     election = client.election("/grant")
 
     try_each_point(lambda: election.acquire().release(), lambda: has_no_ephemerals(client), spared="release")

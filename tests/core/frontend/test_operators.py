@@ -23,7 +23,6 @@ FOR_ALL: Final = {
     OpCode.CRDT,
     OpCode.FRESHNESS,
     OpCode.CHILDREN_PAGE,
-    OpCode.CHILDREN_RANGE,
     OpCode.RAISE_SEQUENCE,
     OpCode.READ_CHANGES,
     OpCode.READ_HISTORY,

@@ -7,7 +7,7 @@ import pytest
 from coord.core.frontend.events import LimitReached
 from coord.core.state.acl import OPEN
 from coord.testing.sim.timing.clock import RandomStopwatch
-from coord_protocol.extensions import ReadChangesRequest, ReadChildrenRequest
+from coord_protocol.extensions import ChildrenPageRequest, ReadChangesRequest, ReadChildrenRequest
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
@@ -144,7 +144,7 @@ def test_client_with_too_large_queued_reads_is_disconnected() -> None:
 @pytest.mark.parametrize(
     ("opcode", "read"),
     [
-        (OpCode.READ_CHILDREN, ReadChildrenRequest("/a", "")),
+        (OpCode.READ_CHILDREN, ReadChildrenRequest("/a", "", False)),
         (OpCode.READ_CHANGES, ReadChangesRequest("/a", True, 0, 0, False)),
     ],
 )
@@ -162,6 +162,34 @@ def test_large_pages_behind_a_write_wait_instead_of_closing_the_connection(opcod
 
     assert client.take()[::2] == (0, 0)
     assert all(len(client.take()[3]) > LARGE for _ in range(1, 20))
+
+
+@pytest.mark.parametrize(
+    ("opcode", "read", "must_sort"),
+    [
+        (OpCode.CHILDREN_PAGE, ChildrenPageRequest("/a", 0), False),
+        (OpCode.READ_CHILDREN, ReadChildrenRequest("/a", "", False), True),
+    ],
+)
+def test_page_of_many_children_stalls_its_connection_only_to_sort_them(
+    opcode: OpCode, read: Record, must_sort: bool
+) -> None:
+    world = World(3)
+    client = world.client()
+    client.connect()
+    for path in "/a", *(f"/a/{number}" for number in range(1001)):
+        client.request(OpCode.CREATE, CreateRequest(path, bytes(1100), OPEN, 0))
+    world.settle()
+
+    for stalls in must_sort, False:
+        world.cut_off.update(world.replicas)
+        client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1))
+        client.request(opcode, read)
+        client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1))
+        world.settle()
+        assert len(client.connection.queue.pending) == (1 if stalls else 3)
+        world.cut_off.clear()
+        world.pass_time(1.0, step=0.1)
 
 
 def test_read_between_a_sync_and_a_write_shows_the_commits_of_other_members_but_not_that_write() -> None:

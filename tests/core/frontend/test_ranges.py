@@ -1,4 +1,4 @@
-"""childrenRange and readChildren return the same names as a sorted listing, whatever has happened to the children."""
+"""readChildren returns the same names as a sorted listing, whatever has happened to the children."""
 
 from random import Random
 
@@ -10,8 +10,6 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     HIDDEN_MZXID,
     ChildrenData,
-    ChildrenRange,
-    ChildrenRangeRequest,
     ReadChildrenRequest,
 )
 from coord_protocol.multi import encode_multi_request
@@ -23,7 +21,7 @@ from tests.core.world import World
 
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", range(4))
-def test_range_equals_the_sorted_listing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_page_equals_the_sorted_listing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sorted_children, "MAX_UNINDEXED", 8)
     monkeypatch.setattr(sorted_children, "MAX_SORTED", 2)
     monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 5)
@@ -48,10 +46,10 @@ def test_range_equals_the_sorted_listing(seed: int, monkeypatch: pytest.MonkeyPa
             children[parent] ^= {child}
         before = random.choice(("", name()))
 
-        found = client.call(OpCode.CHILDREN_RANGE, ChildrenRangeRequest("/a", before), ChildrenRange)
+        found = client.call(OpCode.READ_CHILDREN, ReadChildrenRequest("/a", before, True), ChildrenData)
 
         expected = sorted((each for each in children["/a"] if not before or each < before), reverse=True)
-        assert (found.names, found.is_cut) == (expected[:5], len(expected) > 5)
+        assert (found.names, found.has_more) == (expected[:5], len(expected) > 5)
     assert "/a" in indexes or len(children["/a"]) <= 8
     for child in children["/a"]:
         client.ask(OpCode.DELETE, DeleteRequest(f"/a/{child}", -1))
@@ -73,15 +71,13 @@ def test_index_follows_changes_while_it_is_built(monkeypatch: pytest.MonkeyPatch
     assert list(index.paths_before(None)) == children[2::-1]
 
 
-def test_range_needs_the_permission_to_list_the_znode() -> None:
+def test_page_needs_the_permission_to_list_the_znode() -> None:
     client = connected(World())
     create(client, "/closed")
     client.ask(OpCode.SET_ACL, SetACLRequest("/closed", (ACL(31, "ip", "10.9.9.9"),), -1))
 
-    request = ChildrenRangeRequest("/closed", "")
-
-    assert client.ask(OpCode.CHILDREN_RANGE, request)[0] == Code.NO_AUTH
-    assert client.ask(OpCode.READ_CHILDREN, ReadChildrenRequest("/closed", ""))[0] == Code.NO_AUTH
+    for omits_data in False, True:
+        assert client.ask(OpCode.READ_CHILDREN, ReadChildrenRequest("/closed", "", omits_data))[0] == Code.NO_AUTH
 
 
 def test_pages_with_data_are_limited_and_hide_unreadable_children(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -92,7 +88,9 @@ def test_pages_with_data_are_limited_and_hide_unreadable_children(monkeypatch: p
         client.ask(OpCode.CREATE, CreateRequest(path, large if path == "/p/e" else path.encode(), OPEN_ACL_UNSAFE, 0))
     client.ask(OpCode.SET_ACL, SetACLRequest("/p/c", (ACL(31, "ip", "10.9.9.9"),), -1))
 
-    found = [client.call(OpCode.READ_CHILDREN, ReadChildrenRequest("/p", name), ChildrenData) for name in ("", *"feb")]
+    found = [
+        client.call(OpCode.READ_CHILDREN, ReadChildrenRequest("/p", name, False), ChildrenData) for name in ("", *"feb")
+    ]
 
     assert [(page.names, page.data, page.has_more) for page in found] == [
         (["f"], [b"/p/f"], True),
@@ -101,3 +99,5 @@ def test_pages_with_data_are_limited_and_hide_unreadable_children(monkeypatch: p
         (["a"], [b"/p/a"], False),
     ]
     assert found[2].mzxids[:2] == [world.leader.machine.znodes["/p/d"].mzxid, HIDDEN_MZXID]
+    names = client.call(OpCode.READ_CHILDREN, ReadChildrenRequest("/p", "f", True), ChildrenData)
+    assert names == ChildrenData(["e", "d", "c"], [], [], has_more=True)

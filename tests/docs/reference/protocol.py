@@ -33,7 +33,6 @@ REPLIES: Final = {
     OpCode.FRESHNESS: extensions.Freshness,
     OpCode.CHILDREN_PAGE: extensions.ChildrenPage,
     OpCode.READ_CHILDREN: extensions.ChildrenData,
-    OpCode.CHILDREN_RANGE: extensions.ChildrenRange,
 }
 """Replies that are not named after their requests, as `SyncResponse` is after `SyncRequest`."""
 

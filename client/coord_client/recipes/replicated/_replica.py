@@ -220,7 +220,7 @@ class Replica:
 
     async def _read_page(self, moment: Moment, before: str) -> str | None:
         """Read the records whose names precede `before`. Return that name for the next page; None after the last."""
-        body = ReadChildrenRequest(self._full, before).encode()
+        body = ReadChildrenRequest(self._full, before, omits_data=False).encode()
         try:
             answer = await self._session.call(Request(OpCode.READ_CHILDREN, body, self._full, is_repeatable=True))
         except NoNode:

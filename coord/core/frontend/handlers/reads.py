@@ -20,7 +20,7 @@ from coord.core.frontend.events import ClientEvent, ReplyTooLong
 from coord.core.frontend.handlers.changes import ChangesHandler
 from coord.core.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
 from coord.core.frontend.operations import Operation, ReplySize
-from coord.core.frontend.pages import Page, children_with_data, range_of
+from coord.core.frontend.pages import MAX_PAGE_CHARACTERS, MAX_PAGE_ITEMS, Page, page_by_name
 from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
 from coord.core.frontend.request import BODY, Caller, LimitExceeded, explained
 from coord.core.frontend.view import TreeView, View
@@ -32,9 +32,8 @@ from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import (
+    ChildrenData,
     ChildrenPageRequest,
-    ChildrenRange,
-    ChildrenRangeRequest,
     LeaseInfoRequest,
     LeaseListRequest,
     ReadChangesRequest,
@@ -154,7 +153,6 @@ class ReadHandler:
             OpCode.GET_CHILDREN: partial(self._list, has_stat=False),
             OpCode.GET_CHILDREN2: partial(self._list, has_stat=True),
             OpCode.CHILDREN_PAGE: self._list_page,
-            OpCode.CHILDREN_RANGE: self._list_range,
             OpCode.READ_CHILDREN: self._read_children,
             OpCode.TURN: self._turn,
             OpCode.FIRST_CONTENDER: self._first_contender,
@@ -198,9 +196,18 @@ class ReadHandler:
             return len(znode.data or b"")
         if size is ReplySize.ACL:
             return memory_of(znode.acl)
-        if size is ReplySize.SUBTREE:
-            return _weigh_page(znode.child_count, self._machine.tree.sizes.below(path).data_bytes)
+        if size is ReplySize.PAGE_OF_NAMES:
+            return _weigh_page(min(znode.child_count, MAX_PAGE_ITEMS), 0)
+        if size is ReplySize.PAGE_WITH_DATA:
+            return self._weigh_page_with_data(path, znode.child_count)
         return znode.child_count * _NAME_BYTES if znode.child_count <= MAX_QUEUED_CHILDREN else MAX_QUEUED_BYTES
+
+    def _weigh_page_with_data(self, path: str, children: int) -> int:
+        """Weigh one page if the children are sorted. Otherwise weigh all children, because the read must sort them."""
+        tree = self._machine.tree
+        items = min(children, MAX_PAGE_ITEMS) if tree.child_indexes.is_sorted(path) else children
+        longest_page = max(MAX_PAGE_CHARACTERS, self._view.longest_data())
+        return _weigh_page(items, min(tree.sizes.below(path).data_bytes, longest_page))
 
     def _weigh_changes(self, request: ReadChangesRequest) -> int:
         """Weigh the changes of all paths, because the page examines them all."""
@@ -298,37 +305,18 @@ class ReadHandler:
             return self._error(xid, found)
         return self._ok(xid, self._view.list_page(Page(self._machine, caller), path, found, request.before))
 
-    def _list_range(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
-        request = ChildrenRangeRequest.decode(frame, BODY)
-        return self._try_range(caller, xid, request) or self._list_range_later(caller, xid, request)
-
-    def _list_range_later(self, caller: Caller, xid: int, request: ChildrenRangeRequest) -> ReplySteps:
-        while (reply := self._try_range(caller, xid, request)) is None:
-            yield None
-        return reply
-
-    def _try_range(self, caller: Caller, xid: int, request: ChildrenRangeRequest) -> bytes | None:
-        """Return the reply, or None if the children are not sorted yet."""
-        path, tree = request.path or "/", self._machine.tree
-        found = self._look_up(caller, path, READ)
-        if isinstance(found, Code):
-            return self._error(xid, found)
-        if found.children and (path not in tree.znodes or found.children is not tree.znodes[path].children):
-            result = ChildrenRange([], is_cut=True)  # the index lacks the unmerged children of a CRDT znode
-        elif (children := tree.child_indexes.find(path, found.children or ())) is None:
-            return None
-        else:
-            result = range_of(children, request)
-        return self._ok(xid, result)
-
     def _read_children(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
         request, tree = ReadChildrenRequest.decode(frame, BODY), self._machine.tree
         path = request.path or "/"
-        while (parent := tree.znodes.get(path)) is not None:
+        find = self._view.find if request.omits_data else tree.znodes.get
+        while (parent := find(path)) is not None:
             if not permits(parent.acl, READ, caller.identities):
                 return self._error(xid, Code.NO_AUTH)
+            if parent.children and (path not in tree.znodes or parent.children is not tree.znodes[path].children):
+                # The index lacks the unmerged children of a CRDT znode.
+                return self._ok(xid, ChildrenData([], [], [], has_more=True))
             if (children := tree.child_indexes.find(path, parent.children or ())) is not None:
-                return self._ok(xid, children_with_data(children, request, tree.znodes, caller))
+                return self._ok(xid, page_by_name(children, request, tree.znodes, caller))
             yield None
         return self._error(xid, Code.NO_NODE)
 
@@ -421,7 +409,9 @@ class ReadHandler:
     def _turn(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request, contenders = TurnRequest.decode(frame, BODY), self._machine.tree.contenders
         if not self._is_tree:
-            raise explained(caller, "a lock needs one order of all writes, and this subtree has none")
+            raise explained(
+                caller, "a lock needs one order of all writes, and CRDT znodes have none: choose another path"
+            )
         if not caller.has_session or (place := contenders.find(caller.session, request.prefix)) is None:
             return self._error(xid, Code.NO_NODE)
         znode = self._machine.znodes[place.path]

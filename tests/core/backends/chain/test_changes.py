@@ -32,7 +32,7 @@ def test_page_of_children_waits_for_the_tail() -> None:
     send_set(head, b"new")
     world.pass_time(0.2)
 
-    middle.request(OpCode.READ_CHILDREN, ReadChildrenRequest("/c", ""))
+    middle.request(OpCode.READ_CHILDREN, ReadChildrenRequest("/c", "", False))
     world.settle()
     assert not middle.frames
     heal(world)
