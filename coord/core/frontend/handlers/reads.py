@@ -114,9 +114,6 @@ _PAGE_BYTES: Final = MAX_QUEUED_BYTES // 128
 _ITEM_BYTES: Final = 128
 """Typical length of an item in a page, without its data."""
 
-_NAME_BYTES: Final = 32
-"""Typical length of a child's name in a listing."""
-
 _SMALL_DATA: Final[Annotated[int, Limit(smallest=1)]] = 1024
 """While no znode has more data than this, reads after a write are weighed without looking up their znodes."""
 
@@ -200,7 +197,10 @@ class ReadHandler:
             return _weigh_page(min(znode.child_count, MAX_PAGE_ITEMS), 0)
         if size is ReplySize.PAGE_WITH_DATA:
             return self._weigh_page_with_data(path, znode.child_count)
-        return znode.child_count * _NAME_BYTES if znode.child_count <= MAX_QUEUED_CHILDREN else MAX_QUEUED_BYTES
+        if znode.child_count > MAX_QUEUED_CHILDREN:
+            return MAX_QUEUED_BYTES
+        sample = next(iter(znode.children or ()), path)  # siblings usually have names of a similar length
+        return znode.child_count * (LENGTH.size + len(sample) - len(path))
 
     def _weigh_page_with_data(self, path: str, children: int) -> int:
         """Weigh one page if the children are sorted. Otherwise weigh all children, because the read must sort them."""
