@@ -168,12 +168,12 @@ def test_listings_of_long_names_behind_a_write_wait_instead_of_closing_the_conne
     world = World()
     client = world.client()
     client.connect()
-    for number in range(200):
-        client.ask(OpCode.CREATE, CreateRequest(f"/{number:0250}", b"", OPEN, 0))
+    for path in "/a", *(f"/a/{number:0250}" for number in range(200)):
+        client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))
 
     client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1), 0)
     for xid in range(1, 120):
-        client.request(OpCode.GET_CHILDREN, GetChildrenRequest("/", False), xid)
+        client.request(OpCode.GET_CHILDREN, GetChildrenRequest("/a", False), xid)
     world.settle()
 
     assert [client.take()[::2] for _ in range(120)] == [(xid, 0) for xid in range(120)]
