@@ -57,7 +57,7 @@ async def test_policy_is_kept_while_a_server_may_have_writes(tmp_path: Path) -> 
                 assert await cut_off.crdt.counter("/visits").add(5) == 5
 
             refused = await coord(shell, "policy", "clear", "/visits")
-            assert refused.code == ExitCode.CANNOT
+            assert refused.code == ExitCode.NO
             assert re.search(f"(a member|member {alone}) may have writes that are not merged yet", refused.stderr)
             assert await client.crdt.counter("/visits").add(7) == 7
 

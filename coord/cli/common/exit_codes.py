@@ -35,7 +35,7 @@ class ExitCode(IntEnum):
 EXIT_CODES: Final = """\
 0    Done.
 1    The answer is no: no such znode, lease or session, it exists already, it has another version, it is not empty,
-     the lock was not acquired in time, the backup is damaged, the directory has unexpected contents, the history
+     a wait, as for a lock, has timed out, the backup is damaged, the directory has unexpected contents, the history
      does not reach back far enough, or the cluster was restored or replaced.
 2    Invalid command line, profile or TLS file.
 3    No server could be reached, or the connection was lost. The message says "outcome unknown" if a write may have
