@@ -5,7 +5,7 @@ round trip. The clients are connected to the leader, so the way of a write from 
 """
 
 import re
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -24,27 +24,12 @@ from coord_protocol.address import Address
 from coord_protocol.records import ACL, Permission
 from tests.client.inline_server import InlineServer, Link
 from tests.client.records import Total, add
+from tests.client.slow_links import ROUND_TRIP, connect, world
 
-ROUND_TRIP = 0.2
-"""Seconds from the leader to a follower and back."""
+__all__ = ["world"]
 
 REFERENCE = Path(coord.__file__).parent / "docs/reference/recipes.md"
 PROMISED = {name: int(count) for name, count in re.findall(r"(?m)^\| (.+) \| (\d) \|$", REFERENCE.read_text())}
-
-
-@pytest.fixture
-async def world() -> AsyncIterator[SimulatedWorld]:
-    async with coord.simulated() as world:
-        for server in world.servers:
-            if server != world.leader:
-                world.delay(server, ROUND_TRIP / 2)
-        yield world
-
-
-async def connect(world: SimulatedWorld) -> Client:
-    client = await world.connect(servers=[await world.wait_for_leader()])
-    await client.exists("/")  # the reply follows the write that names the session
-    return client
 
 
 @contextmanager

@@ -15,7 +15,7 @@ import trio
 
 from coord import SimulatedWorld
 from coord_client import Client, Create, Delete, Set
-from tests.client.test_round_trips import ROUND_TRIP, connect, world
+from tests.client.slow_links import ROUND_TRIP, connect, world
 
 __all__ = ["world"]
 

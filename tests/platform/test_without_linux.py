@@ -49,7 +49,7 @@ for package in map(importlib.import_module, ["coord_protocol", "coord_client"]):
         importlib.import_module(module.name)
 
 import anyio
-from coord.admin import Admin
+from coord.admin import Admin, NotOperator
 from coord_client import connect, fencing, sync
 
 async def operate():

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import copy_context
 from math import inf
-from typing import Final
+from typing import ClassVar, Final
 
 import anyio
 import anyio.lowlevel
@@ -70,10 +70,10 @@ class Grant:
     Any thread may call `check`, `should_stop`, `remaining` and `fence`.
     """
 
-    _is_job = False
+    _is_job: ClassVar[bool] = False
     """Whether the grant is the item of a queue. During a planned stop, only a job may begin another job."""
 
-    _is_lease = False
+    _is_lease: ClassVar[bool] = False
     """Whether keep-alives extend the grant, and not the pings of the session."""
 
     def __init__(
