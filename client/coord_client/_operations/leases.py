@@ -106,6 +106,7 @@ class Lease(Grant):
         self._is_detached = False
 
     def release(self) -> None:
+        """Begin a planned stop of the lease's `with` block, without waiting. The block's end revokes the lease."""
         self._client.session.require_own_loop()
         self._stop()
 

@@ -110,6 +110,7 @@ class Held(Grant):
         node.changed.add_callback(lambda event: self._lose(f"another client changed its znode: {event.type.name}"))
 
     def release(self) -> None:
+        """Begin a planned stop of the `with` block, without waiting. After `acquire`, the grant ends at once."""
         self._client.session.require_own_loop()
         if self._block is not None:
             self._stop()

@@ -566,7 +566,8 @@ class Held(Grant):
     name: str
     znode: str
 
-    def release(self) -> None: ...
+    def release(self) -> None:
+        """Begin a planned stop of the `with` block, without waiting. After `acquire`, the grant ends at once."""
 
 class Item(Grant, Generic[V]):
     """An item that this client holds. A job that returns counts as finished, and its item is consumed.
@@ -624,7 +625,9 @@ class Lease(Grant):
     name: str
     ttl: float
 
-    def release(self) -> None: ...
+    def release(self) -> None:
+        """Begin a planned stop of the lease's `with` block, without waiting. The block's end revokes the lease."""
+
     def detach(self) -> LeaseKey:
         """Keep the lease at the end of the scope, and return its key.
 
