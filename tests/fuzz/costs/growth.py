@@ -37,7 +37,8 @@ class Exemption(NamedTuple):
 
 EXEMPTIONS: Final = (
     Exemption("snapshot", STATES, "its effect is a copy of the whole state; only operators may, and it runs in steps"),
-    Exemption("leaseInfo with znodes", ["ephemerals"], "the reply is a page of the znodes of that session"),
+    Exemption("leaseInfo with znodes", ["ephemerals", "contenders"], "the reply is a page of that session's znodes"),
+    Exemption("getEphemerals", ["contenders"], "the reply has all znodes of the session, which owns many contenders"),
     Exemption("leaseList", ["leases"], "the reply is a page of these leases"),
     Exemption("status", ["connections"], "it adds up two counters of each connection: 1 ms at the limit of 10,000"),
     *(

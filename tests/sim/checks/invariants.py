@@ -533,6 +533,8 @@ def _check_departed(machine: Machine) -> None:
 def _check_numbering(replica: Replica) -> None:
     """Check that the state knows the applied commands of a member. Otherwise it ignores all further ones."""
     member, machine, applied = replica.member, replica.machine, replica.context.command_queue.applied
+    if machine.members.membership.index > machine.applied_index:
+        return  # the turn has ended inside of a configuration entry; the member notices its return at that entry's end
     if applied and member not in machine.origins and member in machine.members.membership.configuration.members:
         raise Violation(
             "a member numbers its commands as the state expects",
