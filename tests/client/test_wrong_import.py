@@ -63,7 +63,7 @@ async def test_work_of_the_other_kind_is_refused_before_a_grant_is_taken(threads
                 runner.running(print)
     for runner in runners(threads):
         for call in runner.run, runner.running:
-            with pytest.raises(TypeError, match="use coord_client,"):
+            with pytest.raises(TypeError, match=r"needs coord_client\.connect"):
                 call(do_nothing)
 
 
