@@ -7,6 +7,7 @@ import signal
 import sys
 import threading
 import time
+import weakref
 from _thread import interrupt_main
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -43,7 +44,8 @@ def interrupted_at(point: int, *, spared: str = "") -> Iterator[list[str]]:
     """Raise `TimeIsUp` at one of the points where Python runs signal handlers, and swallow it. Yields its place.
 
     These points are the start of a function, unless it is named `spared`, and the return of a function in C.
-    Finalizers are spared too, because Python ignores their exceptions.
+    Finalizers are spared too, because Python ignores their exceptions. It also ignores an exception in the callback of
+    a weak reference, which runs in whichever thread drops the last reference. The action then runs to its end.
     """
     numbers, places, ours = itertools.count(), [], ("__exit__", "interrupted_at")
 
@@ -55,6 +57,11 @@ def interrupted_at(point: int, *, spared: str = "") -> Iterator[list[str]]:
             places.append(f"{event} in {code.co_qualname}, line {frame.f_lineno}")
             raise TimeIsUp
 
+    def on_ignored(ignored: "sys.UnraisableHookArgs") -> None:
+        if ignored.exc_type is not TimeIsUp:
+            report(ignored)
+
+    report, sys.unraisablehook = sys.unraisablehook, on_ignored
     gc.disable()  # an exception in a finalizer would not reach the action
     with suppress(TimeIsUp):
         sys.setprofile(profile)
@@ -63,6 +70,19 @@ def interrupted_at(point: int, *, spared: str = "") -> Iterator[list[str]]:
         finally:
             sys.setprofile(None)
             gc.enable()
+            sys.unraisablehook = report
+
+
+def test_interruption_of_a_weak_reference_callback_is_ignored() -> None:
+    """`threading` has such a callback for each thread. Another thread decides when the last reference is dropped."""
+    only = [threading.Event()]
+    members = weakref.WeakSet(only)
+
+    with interrupted_at(0) as places:
+        del only[0]
+
+    assert "_remove" in places[0]
+    assert not list(members)
 
 
 def try_each_point(action: Callable[[], object], is_free: Callable[[], bool], *, spared: str = "") -> None:
