@@ -91,7 +91,7 @@ _FLAGS: Final = frozenset(CreateMode)
 _TTL_FLAGS: Final = frozenset({CreateMode.PERSISTENT_WITH_TTL, CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL})
 
 Operation = tuple[OpCode, Record]
-Result = tuple[OpCode, Record | None]
+Result = tuple[int, Record | None]
 
 
 def iterate_multi_request(frame: bytes, offset: int) -> Iterator[Operation]:
@@ -143,7 +143,7 @@ def _normalize_create(opcode: OpCode, create: CreateRequest | CreateTTLRequest) 
 
 def encode_multi_request(operations: Iterable[Operation]) -> bytes:
     """Return the body of a multi or multiRead."""
-    return b"".join([*(_HEADER.pack(opcode, False, -1) + record.encode() for opcode, record in operations), END])
+    return b"".join([_HEADER.pack(opcode, False, -1) + record.encode() for opcode, record in operations]) + END
 
 
 def encode_result(opcode: int, body: bytes = b"") -> bytes:
@@ -186,10 +186,10 @@ def iterate_multi_response(frame: bytes, offset: int) -> Iterator[Result]:
             raise MarshallingError(detail=f"a result of a multi has the unknown type {opcode}")
         record = _RESULTS[opcode]
         if record is None:
-            yield OpCode(opcode), None
+            yield opcode, None
         else:
             result, offset = record.decode_from(frame, offset)
-            yield OpCode(opcode), result
+            yield opcode, result
 
 
 def find_failure(results: Sequence[Result]) -> tuple[int, int] | None:

@@ -149,8 +149,10 @@ def cleaning_up() -> Iterator[None]:
     The caller must continue an unfinished clean-up in the background. It does so in a `finally` clause, because no
     shield stops a cancellation by asyncio.
     """
-    seconds = 0.0 if is_cancelled_by_asyncio() else anyio.current_effective_deadline() - anyio.current_time()
-    with outside_of_blocks(), anyio.move_on_after(min(max(seconds, SHORTEST_CLEAN_UP), LONGEST_CLEAN_UP), shield=True):
+    now = anyio.current_time()
+    end = now if is_cancelled_by_asyncio() else anyio.current_effective_deadline()
+    deadline = min(max(end, now + SHORTEST_CLEAN_UP), now + LONGEST_CLEAN_UP)
+    with outside_of_blocks(), anyio.CancelScope(deadline=deadline, shield=True):
         yield
 
 

@@ -98,7 +98,6 @@ class Grant:
         self._has_woken = False
         """Whether the stop has ended a `sleep`."""
         self._is_reported = False
-        self._changed = new_event()
         self._observers: list[Callable[[], object]] = []
         self._scope: anyio.CancelScope | AsyncioScope | None = None
         """Scope of the work; None while no work runs inside of `_cancelling`."""
@@ -213,8 +212,14 @@ class Grant:
     async def _wait_until(self, condition: Callable[[], object]) -> None:
         """Wait for a condition that changes only with a transition, and that is true once the grant has ended."""
         while not condition():
-            with anyio.CancelScope(deadline=self._life.lost_at):
-                await self._changed.wait()
+            await self._wait_for_transition(self._life.lost_at)
+
+    async def _wait_for_transition(self, deadline: float) -> bool:
+        """Wait for the next transition. Return False if there is none until `deadline`."""
+        changed = new_event()
+        with self._observing(changed.set), anyio.CancelScope(deadline=deadline) as timer:
+            await changed.wait()
+        return not timer.cancelled_caught
 
     @contextmanager
     def _observing(self, callback: Callable[[], object]) -> Iterator[None]:
@@ -265,8 +270,6 @@ class Grant:
                 scope.cancel()
             elif life.is_cancelled:
                 scope.cancel_once() if isinstance(scope, AsyncioScope) else scope.cancel()
-        self._changed.set()
-        self._changed = new_event()
         for callback in self._observers.copy():
             callback()
 
@@ -303,9 +306,7 @@ class Grant:
         """Act as the timer of a block on trio."""
         with watching:
             while self.lost is None:
-                with anyio.CancelScope(deadline=self._due_at) as timer:
-                    await self._changed.wait()
-                if timer.cancelled_caught:
+                if not await self._wait_for_transition(self._due_at):
                     self._on_transition()
             self._on_transition()
             await anyio.sleep_until(self._end_of_clean_up() + OVERDUE_AFTER)

@@ -36,25 +36,20 @@ def running_trio() -> ModuleType | None:
     A program on asyncio or threads may have imported any version of trio, so this function requires nothing of trio.
     """
     trio = sys.modules.get("trio")
-    if trio is None:
-        return None
     try:
-        trio.lowlevel.current_trio_token()
-    except RuntimeError:  # trio does not run in this thread
+        return trio if trio is not None and trio.lowlevel.in_trio_run() else None
+    except AttributeError:  # trio is older than 0.29, or another thread is still importing it
         return None
-    except AttributeError:  # trio is older than 0.15, or another thread is still importing it
-        return None
-    return trio
 
 
 def check_event_loop() -> None:
     """Raise `RuntimeError` if the running event loop is a trio that anyio does not support."""
-    trio = running_trio()
-    if trio is not None and tuple(map(int, trio.__version__.split(".")[:2])) < OLDEST_TRIO:
-        oldest = ".".join(map(str, OLDEST_TRIO))
-        raise RuntimeError(
-            f"the client cannot run on trio {trio.__version__}; upgrade it with `pip install 'trio>={oldest}'`"
-        )
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        if (trio := sys.modules.get("trio")) and tuple(map(int, trio.__version__.split(".")[:2])) < OLDEST_TRIO:
+            remedy = f"upgrade it with `pip install 'trio>={'.'.join(map(str, OLDEST_TRIO))}'`"
+            raise RuntimeError(f"the client cannot run on trio {trio.__version__}; {remedy}") from None
 
 
 def current_task() -> object:
@@ -95,10 +90,8 @@ def event_class() -> type[Event]:
 
     Not `anyio.Event`: every request waits for an event, and the wrapper costs 4 µs on trio and 6 µs on asyncio per use.
     """
-    if (trio := running_trio()) is not None:
-        event: type[Event] = trio.Event
-        return event
-    return asyncio.Event
+    trio = running_trio()
+    return asyncio.Event if trio is None else trio.Event
 
 
 def loop_getter() -> Callable[[], object]:

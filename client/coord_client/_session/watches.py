@@ -12,7 +12,7 @@ A watch that resumes from a zxid reports each change, and needs a coord server. 
 from __future__ import annotations
 
 from collections.abc import Callable
-from enum import Enum, auto
+from enum import IntEnum, auto
 from typing import NamedTuple
 
 from coord_client._runtime.callbacks import call_application, call_listener
@@ -37,7 +37,7 @@ class WatchEvent(NamedTuple):
     """zxid of the change; -1 from ZooKeeper before 3.9, which does not send it."""
 
 
-class WatchKind(Enum):
+class WatchKind(IntEnum):
     """Kinds of one-shot watches, as in setWatches2."""
 
     DATA = auto()
@@ -56,7 +56,7 @@ _FIRES: dict[EventType, tuple[WatchKind, ...]] = {
 class Watch:
     """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
 
-    __slots__ = ("_callbacks", "_event", "_failure", "_fired", "_forget", "_is_cancelled", "_require_answer")
+    __slots__ = ("_armed", "_callbacks", "_event", "_failure", "_fired", "_is_cancelled", "_require_answer")
 
     def __init__(self, require_answer: RequireAnswer | None = None) -> None:
         self._require_answer = require_answer
@@ -66,8 +66,8 @@ class Watch:
         self._event: WatchEvent | None = None
         self._failure: Exception | None = None
         self._callbacks: list[Callable[[WatchEvent], None]] = []
-        self._forget: Callable[[Watch], None] | None = None
-        """Removes this object from `Watches`; None until the server has set the watch."""
+        self._armed: tuple[dict[str, list[Watch]], str] | None = None
+        """Table of `Watches` and path under which this object is registered; None while it is not."""
         self._is_cancelled = False
 
     async def wait(self, timeout: float | None = None) -> WatchEvent:
@@ -121,8 +121,12 @@ class Watch:
         """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
         self._is_cancelled, self._callbacks = True, []
         self._wake()
-        if self._forget is not None:
-            self._forget(self)
+        if self._armed is not None:
+            (by_path, path), self._armed = self._armed, None
+            if self in (armed := by_path.get(path, [])):
+                armed.remove(self)
+                if not armed:
+                    del by_path[path]
 
     def _fire(self, event: WatchEvent) -> None:
         """Report the event to the waiting task and to the callbacks."""
@@ -228,15 +232,6 @@ def end_early(watch: Watch, zxid: int) -> None:
 
 
 def _arm(by_path: dict[str, list[Watch]], path: str, watch: Watch) -> None:
-    if watch.is_cancelled:
-        return
-    by_path.setdefault(path, []).append(watch)
-
-    def forget(watch: Watch) -> None:
-        armed = by_path.get(path, [])
-        if watch in armed:
-            armed.remove(watch)
-            if not armed:
-                del by_path[path]
-
-    watch._forget = forget
+    if not watch._is_cancelled:
+        by_path.setdefault(path, []).append(watch)
+        watch._armed = by_path, path

@@ -29,6 +29,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
+from math import inf
 from types import TracebackType
 from typing import Any, Final, Generic, TypeVar
 
@@ -311,7 +312,7 @@ class Lockable(Generic[H]):
     async def _acquire(self, timeout: float | None) -> H:
         require_margin(self._client, self.margin)
         require_free_permit(self._client, self.path, self._permits)
-        end = anyio.current_time() + seconds_of(timeout)
+        end = inf if timeout is None else anyio.current_time() + seconds_of(timeout)
         await anyio.lowlevel.checkpoint_if_cancelled()  # a cancelled caller creates no znode
         node = OwnContender(self._client, self.path, self._kind, self.name)
         held, user = None, new_event()

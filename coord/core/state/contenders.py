@@ -23,7 +23,6 @@ class Place(NamedTuple):
     number: int
     path: str
     permits: int
-    owner: int
 
     @property
     def prefix(self) -> str:
@@ -37,7 +36,9 @@ class Contenders:
     def __init__(self) -> None:
         self._queues: SortedList[Place] = SortedList()
         self._by_permits: SortedList[tuple[int, Place]] = SortedList()
-        self._by_owner: SortedList[tuple[int, str]] = SortedList()
+        """Contenders that can hold a lock together with others."""
+        self._by_prefix: dict[tuple[int, str], dict[str, Place]] = {}
+        """Contenders by their owner and `Place.prefix`, and then by their path."""
         self._waiting: SortedDict[Place, int] = SortedDict()
         """Connection of each contender that waits at this member. The connection may be closed. Not replicated."""
         self.removed: list[Place] = []
@@ -45,28 +46,33 @@ class Contenders:
 
     def add(self, path: str, owner: int) -> None:
         """Add a znode that was created, restored or loaded, if it is a contender."""
-        if (place := _place_of(path, owner)) is not None:
+        if (parsed := parse_contender(path)) is not None:
+            place = Place(parent_of(path), parsed[0], path, parsed[1])
             self._queues.add(place)
-            self._by_permits.add((place.permits, place))
-            self._by_owner.add((owner, path))
+            self._by_prefix.setdefault((owner, path[:-SEQUENCE_DIGITS]), {})[path] = place
+            if place.permits > 1:
+                self._by_permits.add((place.permits, place))
 
     def remove(self, path: str, owner: int) -> None:
         """Remove a deleted znode, if it is a contender."""
-        if (place := _place_of(path, owner)) is not None:
-            self._queues.discard(place)
-            self._by_permits.discard((place.permits, place))
-            self._by_owner.discard((owner, path))
+        key = owner, path[:-SEQUENCE_DIGITS]
+        if (places := self._by_prefix.get(key)) and (place := places.pop(path, None)):
+            self._queues.remove(place)
+            if not places:
+                del self._by_prefix[key]
+            if place.permits > 1:
+                self._by_permits.remove((place.permits, place))
             if self._waiting:
                 self.removed.append(place)
 
     def find(self, owner: int, prefix: str) -> Place | None:
-        """Return the contender of the session `owner` whose path is `prefix` and a sequence number, or None."""
-        _, path = next(self._by_owner.irange((owner, prefix + "0"), (owner, prefix + ":")), (owner, ""))
-        return _place_of(path, owner) if path[:-SEQUENCE_DIGITS] == prefix else None
+        """Return a contender of the session `owner` whose path is `prefix` and a sequence number, or None."""
+        places = self._by_prefix.get((owner, prefix))
+        return next(iter(places.values())) if places else None
 
     def first(self, lock: str) -> Place | None:
         """Return the first contender of a lock, or None."""
-        return _first_of(lock, self._queues.irange(_start_of(lock)))
+        return _first_of(lock, self._queues)
 
     def is_holder(self, place: Place) -> bool:
         """Return whether all contenders before `place` have its number of permits, and are fewer than that number."""
@@ -94,23 +100,16 @@ class Contenders:
             yield None
         for lock in locks:
             # The holders are the beginning of the queue, so the search ends at the first contender that still waits.
-            while (first := _first_of(lock, self._waiting.irange(_start_of(lock)))) is not None and self.is_holder(
-                first
-            ):
+            while (first := _first_of(lock, self._waiting)) is not None and self.is_holder(first):
                 yield first, self._waiting.pop(first)
             yield None
 
 
-def _place_of(path: str, owner: int) -> Place | None:
-    parsed = parse_contender(path)
-    return None if parsed is None else Place(parent_of(path), parsed[0], path, parsed[1], owner)
-
-
 def _start_of(lock: str) -> Place:
     """Return a place before all contenders of a lock."""
-    return Place(lock, -MAX_SEQUENCE, "", 0, 0)
+    return Place(lock, -MAX_SEQUENCE, "", 0)
 
 
-def _first_of(lock: str, places: Iterator[Place]) -> Place | None:
-    place = next(places, None)
+def _first_of(lock: str, places: "SortedList[Place] | SortedDict[Place, int]") -> Place | None:
+    place = next(places.irange(_start_of(lock)), None)
     return place if place is not None and place.lock == lock else None

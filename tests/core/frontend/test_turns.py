@@ -135,7 +135,7 @@ def test_server_forgets_waiting_contenders_that_leave() -> None:
     waiting.request(OpCode.CLOSE_SESSION)
     holder.world.settle()
 
-    assert (len(index._waiting), len(index._queues), len(index._by_owner), index.removed) == (0, 1, 1, [])
+    assert (len(index._waiting), len(index._queues), len(index._by_prefix), index.removed) == (0, 1, 1, [])
 
 
 def test_snapshot_has_the_queues() -> None:
