@@ -11,8 +11,8 @@ import trio
 from hypothesis import HealthCheck, settings
 
 import coord
-from coord.core.state.commands import CONTAINER, CommandKind
-from coord.core.state.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
+from coord.core.state.log.commands import CONTAINER, CommandKind
+from coord.core.state.log.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
 from coord.platform import IS_UNIX
 from coord.platform.descriptors import raise_limit_of_files
 from coord.server.configuration.environment import VARIABLES

@@ -10,11 +10,11 @@ from coord.backup.errors import BootstrapError
 from coord.backup.validation import DroppedItem, check_possible, validate
 from coord.core.raft.membership import Configuration, MemberInfo
 from coord.core.raft.types import MAX_NUMBER, EntryBatch, LogId, MemberId
-from coord.core.state.commands import UnreadableLog
+from coord.core.state.log.commands import UnreadableLog
 from coord.core.state.machine import Machine, Origin, Outcome
 from coord.core.state.restore import NoCluster, RestoredCluster, restore_cluster
 from coord.core.state.snapshots import DamagedState, Loader, freeze
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.watches import Watches
 from coord.server.storage.bootstrap import bootstrap_directory
 from coord.server.storage.files import Files
 from coord.server.storage.identity import Identity

@@ -23,17 +23,17 @@ from msgspec.structs import replace
 
 from coord.backup.errors import BootstrapError
 from coord.core.config import LARGEST_FRAME_BYTES
-from coord.core.crdt.entries import Value, is_value_of
 from coord.core.raft.types import MAX_NUMBER
-from coord.core.state import system
-from coord.core.state.acl import CLOSED, SUPER, is_storable, shared
-from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
+from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.machine import Machine
-from coord.core.state.policies import is_policy_path, policy_in
-from coord.core.state.quotas import STATS
 from coord.core.state.restore import INDEX_JUMP
-from coord.core.state.tree import CONFIG_PATH, ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
-from coord.core.state.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, Znode
+from coord.core.state.subtrees.crdt.entries import Value, is_value_of
+from coord.core.state.subtrees.policies import is_policy_path, policy_in
+from coord.core.state.znodes import system
+from coord.core.state.znodes.acl import CLOSED, SUPER, is_storable, shared
+from coord.core.state.znodes.quotas import STATS
+from coord.core.state.znodes.tree import CONFIG_PATH, ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
+from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, is_valid_path, parent_of

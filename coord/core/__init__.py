@@ -4,15 +4,12 @@
 `assembly.build_server`. Each module imports only modules below it:
 
     assembly       builds a server from the other parts
-    audit          pairs requests with their replies for the audit log, and slows down clients that flood that log
-    audit_records  the content of the audit log
-    backends/      the policies of subtrees: linearizable reads, chains and CRDTs
+    features/      the parts that the assembly plugs in: kinds of subtrees, the history's files, and the audit log
     replica/       the turn of a member, which connects Raft, the state machine and the frontend
     frontend/      ZooKeeper's protocol: connections, sessions, requests and replies
     config         the settings of the core
     state/         the state machine: znodes, sessions, leases, ACLs, quotas and watches
     raft/          consensus
-    crdt/          the data types of CRDT subtrees
     durations      percentiles of measured times
     status         the JSON document about a server and its cluster, which `coord.admin` reads
     proofs         Merkle proofs about the log, which `coord.admin` verifies

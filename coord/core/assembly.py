@@ -8,23 +8,22 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from coord.core.audit import Auditor
-from coord.core.backends.chain.backend import ChainBackend
-from coord.core.backends.chain.member import ChainMember
-from coord.core.backends.crdt.backend import CrdtBackend
-from coord.core.backends.crdt.deltas import DeltaStore
-from coord.core.backends.crdt.departures import Departures
-from coord.core.backends.crdt.exchange import Exchange
-from coord.core.backends.linearizable import LinearizableBackend
-from coord.core.backends.notifier import Notifier
 from coord.core.config import ReplicaConfig
-from coord.core.frontend.backend import Backend
+from coord.core.features.archive.archive import Archive
+from coord.core.features.audit.audit import Auditor
+from coord.core.features.chain.backend import ChainBackend
+from coord.core.features.chain.member import ChainMember
+from coord.core.features.crdt.backend import CrdtBackend
+from coord.core.features.crdt.deltas import DeltaStore
+from coord.core.features.crdt.departures import Departures
+from coord.core.features.crdt.exchange import Exchange
+from coord.core.features.linearizable import LinearizableBackend
+from coord.core.features.notifier import Notifier
 from coord.core.frontend.frontend import Features, Frontend, FrontendContext
-from coord.core.frontend.router import Mounts
+from coord.core.frontend.subtrees.backend import Backend
+from coord.core.frontend.subtrees.router import Mounts
 from coord.core.frontend.visibility import Viewer
 from coord.core.raft import Stored
-from coord.core.replica.archive import Archive
-from coord.core.replica.closed_root import ClosedRootCheck
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.environment import Environment
 from coord.core.replica.handlers.backups import BackupRequests
@@ -38,10 +37,11 @@ from coord.core.replica.integrity.state_comparison import StateComparison
 from coord.core.replica.leadership.priorities import Priorities
 from coord.core.replica.leadership.tasks import LeaderTasks
 from coord.core.replica.replica import Replica
+from coord.core.replica.reporting.closed_root import ClosedRootCheck
 from coord.core.replica.round_trips import RoundTrips
 from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
-from coord.core.state.policies import SubtreeKind
+from coord.core.state.subtrees.policies import SubtreeKind
 from coord.core.status import ServerStatus
 from coord_protocol.requests import OpCode
 

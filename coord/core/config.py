@@ -10,10 +10,10 @@ from typing import Annotated, Any, Final
 from coord.core.limits import Limit
 from coord.core.raft.config import Config as RaftConfig
 from coord.core.raft.types import BATCH_OVERHEAD_BYTES
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.history.change_history import MEMORY_BYTES
-from coord.core.state.tree import MAX_STATE_BYTES
-from coord.core.state.watches import MAX_WATCH_BYTES
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.znodes.tree import MAX_STATE_BYTES
+from coord.core.state.znodes.watches import MAX_WATCH_BYTES
 from coord.core.status import OperatorSocketAddress, SettingWarning
 
 MAX_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1_048_575
@@ -216,7 +216,7 @@ class ReplicaConfig:
     """`host:port` at which coord's tools connect to this server; shown in the status."""
 
     publishes_client_address: bool = False
-    """Whether `client_address` is also shown in /zookeeper/config (`coord.core.state.configuration`)."""
+    """Whether `client_address` is also shown in /zookeeper/config (`coord.core.state.cluster.configuration`)."""
 
     peer_address: str = ""
     """`host:port` at which other members connect to this server. Empty in a cluster of one."""

@@ -14,8 +14,8 @@ from coord.core.raft.types import LogId, MemberId
 from coord.core.state.machine import Machine
 from coord.core.state.restore import INDEX_JUMP, RestoredCluster
 from coord.core.state.snapshots import Loader
-from coord.core.state.watches import Watches
-from coord.core.state.znode import NEAR_OVERFLOW
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import NEAR_OVERFLOW
 from coord.server.storage.errors import DirectoryNotEmpty
 from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.store import Store

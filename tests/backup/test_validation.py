@@ -16,13 +16,13 @@ from coord.backup.errors import BootstrapError
 from coord.backup.validation import validate
 from coord.backup.verification import verify
 from coord.cli.recovery.restore import restore
-from coord.core.crdt.delta import Delta, DeltaId
-from coord.core.crdt.entries import Element, Entry, Highest, Sum, Text
-from coord.core.state import commands
-from coord.core.state.commands import CommandKind
+from coord.core.state.log import commands
+from coord.core.state.log.commands import CommandKind
 from coord.core.state.machine import Created
-from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
 from coord.core.state.snapshots import HEAD, LEASES, ZNODES
+from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
+from coord.core.state.subtrees.crdt.entries import Element, Entry, Highest, Sum, Text
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord.server.storage.files import RealFiles
 from coord_protocol.policies import POLICY_PATH
 from tests.backup.building import OldCluster, new_member

@@ -10,8 +10,8 @@ import pytest
 import coord
 from coord.admin import operators
 from coord.cli import COMMANDS, main
-from coord.core.state.acl import digest_of
-from coord.core.state.command_bodies import MAX_META_BYTES
+from coord.core.state.log.command_bodies import MAX_META_BYTES
+from coord.core.state.znodes.acl import digest_of
 from coord_client import ACL, Create
 from coord_client._session import connection
 from coord_client.sync import Client, connect

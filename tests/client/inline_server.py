@@ -21,9 +21,9 @@ from typing import Final, NamedTuple
 import anyio
 
 from coord.core.config import HistorySettings
-from coord.core.state.leases import Lease
-from coord.core.state.members import ClusterIdentity
-from coord.core.state.znode import Znode
+from coord.core.state.cluster.members import ClusterIdentity
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION, EndLeaseRequest

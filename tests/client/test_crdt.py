@@ -9,7 +9,7 @@ import trio
 import coord
 from coord import SimulatedWorld
 from coord.admin import Admin, Policy
-from coord.core.backends.crdt.backend import CrdtBackend
+from coord.core.features.crdt.backend import CrdtBackend
 from coord.testing.local.cluster import LocalCluster
 from coord.testing.local.ports import free_ports
 from coord_client import (

@@ -3,8 +3,8 @@
 from typing import Final
 
 from coord.core.replica.inputs import DiskSpaceChanged
-from coord.core.state.acl import digest_of
-from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.state.znodes.acl import digest_of
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_protocol.errors import Code
 from coord_protocol.records import ACL, Permission
 from tests.conformance.exemptions import Exemption

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from coord.core.raft.types import MemberId
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.frames import REPLY_HEADER
 from coord_protocol.jute import Record

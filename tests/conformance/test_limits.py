@@ -3,8 +3,8 @@
 import pytest
 
 from coord.core.config import MAX_FRAME_BYTES
-from coord.core.state.acl import OPEN
-from coord.core.state.watches import WATCH_BYTES
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.watches import WATCH_BYTES
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH
 from coord_protocol.requests import ANY_VERSION, CreateRequest, ExistsRequest, ExistsResponse, OpCode, SetDataRequest

@@ -1,6 +1,6 @@
 """Claims, and the operations that only a multi has, follow the ACLs, quotas and limits, and have audit records."""
 
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     ANY_ZXID,

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.core.state.acl import OPEN
-from coord.core.state.quotas import QUOTA_PATH, STATS
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.quotas import QUOTA_PATH, STATS
 from coord_protocol.errors import Code
 from coord_protocol.requests import CreateRequest, OpCode
 from tests.conformance.conditions import set_quota

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.replica.inputs import Persisted
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import policy_path
@@ -24,7 +24,7 @@ from coord_protocol.requests import (
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Session, Stage
-from tests.core.backends.chain.world import intercept
+from tests.core.features.chain.world import intercept
 
 
 def test_client_reads_its_own_writes_and_all_members_agree(stage: Stage, kind: Kind) -> None:

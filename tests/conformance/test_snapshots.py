@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.replica.events import SnapshotInstalled
+from coord.core.replica.reporting.events import SnapshotInstalled
 from coord_protocol.errors import Code
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage

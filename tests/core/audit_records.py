@@ -1,7 +1,7 @@
 """Read the audit records of a `World`."""
 
-from coord.core.audit_records import Fields
-from coord.core.replica.events import Audited
+from coord.core.features.audit.records import Fields
+from coord.core.replica.reporting.events import Audited
 from tests.core.world import World
 
 

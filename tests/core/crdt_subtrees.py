@@ -3,7 +3,7 @@
 from typing import Any
 
 from coord.core.raft.types import MemberId
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import (

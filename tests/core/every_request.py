@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from itertools import product
 from typing import Any, get_args, get_origin
 
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.extensions import (
     HistoryScope,
     LeaseInfoRequest,

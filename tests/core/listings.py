@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from coord.core.frontend.handlers.listings import Listing
-from coord.core.state.acl import OPEN
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.requests import GetChildrenResponse
 
 

@@ -2,7 +2,7 @@
 
 from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
 from coord.core.raft.types import MemberId
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.requests import CreateRequest, CreateResponse, OpCode
 from tests.core.world import Client, World
 

@@ -1,6 +1,6 @@
 """Requests of a client with extensions, for a `World`: numbered writes, recalls and claims."""
 
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.extensions import EXTENSIONS_VERSION, EnsurePathRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request

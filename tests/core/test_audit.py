@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.core import audit
+from coord.core.features.audit import audit
 from coord.core.frontend.dispatcher import LONG_MULTI_BYTES
 from coord.core.frontend.operations import OPERATIONS
 from coord.core.raft.types import MemberId
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
     ChangeMembersRequest,

@@ -5,10 +5,10 @@ from itertools import count, pairwise
 
 import pytest
 
-from coord.core import audit
+from coord.core.features.audit import audit
 from coord.core.frontend.connection import SLOT_BYTES
-from coord.core.replica.events import Audited
-from coord.core.state.acl import MAX_ID_LENGTH, OPEN
+from coord.core.replica.reporting.events import Audited
+from coord.core.state.znodes.acl import MAX_ID_LENGTH, OPEN
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember, LeaseGrantRequest, NameSessionRequest
 from coord_protocol.frames import PING_XID, REQUEST_HEADER, frame
 from coord_protocol.jute import Record

@@ -1,6 +1,6 @@
 """Clients of a `World` that log in, and create znodes with ACLs."""
 
-from coord.core.state.acl import OPEN, Acl
+from coord.core.state.znodes.acl import OPEN, Acl
 from coord_protocol.errors import Code
 from coord_protocol.requests import AuthPacket, CreateRequest, OpCode
 from tests.core.world import Client, World

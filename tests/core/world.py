@@ -14,16 +14,16 @@ from coord.core.config import Limits, ReplicaConfig, SnapshotSettings, TimingSet
 from coord.core.frontend.connection import Connection
 from coord.core.frontend.events import RequestFailed
 from coord.core.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
-from coord.core.frontend.logins import LoginSecrets
+from coord.core.frontend.sessions.logins import LoginSecrets
 from coord.core.raft.config import DEFAULT_PRIORITY, Config
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import MemberId
 from coord.core.replica.environment import Environment
-from coord.core.replica.events import Event
 from coord.core.replica.inputs import FromPeer, Input, Persisted
 from coord.core.replica.messages import PeerMessage
 from coord.core.replica.replica import Replica
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.replica.reporting.events import Event
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
 from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode

@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from coord.core.config import RETAINED_LOG_BYTES, SNAPSHOT_LOG_BYTES, HistorySettings, Limits
-from coord.core.state import acl, command_bodies, leases, system
 from coord.core.state.history.change_history import MEMORY_BYTES
+from coord.core.state.log import command_bodies
+from coord.core.state.sessions import leases
+from coord.core.state.znodes import acl, system
 from coord.server.network.admission import MAX_HANDSHAKES
 from coord.testing.local.ports import free_ports
 from coord_protocol import multi, paths, policies, records

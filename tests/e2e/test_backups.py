@@ -13,7 +13,7 @@ from coord.admin.operators import as_operator
 from coord.backup.backup_file import Backup, Draft
 from coord.backup.download import Report, back_up
 from coord.core.raft.types import MemberId
-from coord.core.state.acl import digest_of
+from coord.core.state.znodes.acl import digest_of
 from coord.server.storage.files import StoppedFiles
 from coord.server.storage.recovery import recover
 from coord.testing.local.cluster import LocalCluster, running

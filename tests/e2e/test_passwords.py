@@ -14,7 +14,7 @@ from kazoo.security import make_digest_acl_credential
 
 from coord.admin import Admin
 from coord.admin.four_letter_words import ask
-from coord.core.state.acl import digest_of
+from coord.core.state.znodes.acl import digest_of
 from coord.server.monitoring.four_letter_words import WORDS
 from coord.testing.local.ports import free_ports
 from coord_client import ACL, Client, CoordError, connect

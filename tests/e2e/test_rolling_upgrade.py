@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from coord.admin import Admin
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.testing.local.cluster import LocalCluster
 from coord.testing.local.ports import free_ports
 from coord_client import connect
@@ -25,7 +25,7 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 
 NEXT_LEVEL: Final = LATEST_FEATURE_LEVEL + 1
 NEXT_RELEASE: Final = f"""
-from coord.core.state import feature_levels
+from coord.core.state.log import feature_levels
 feature_levels.LATEST_FEATURE_LEVEL = {NEXT_LEVEL}
 feature_levels.FEATURE_LEVELS[feature_levels.LATEST_FEATURE_LEVEL] = feature_levels.FeatureLevel("for tests")
 """
@@ -111,7 +111,7 @@ async def test_upgrade_from_last_release(tmp_path: Path) -> None:
     command = [
         sys.executable,
         "-c",
-        "from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL; print(LATEST_FEATURE_LEVEL)",
+        "from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL; print(LATEST_FEATURE_LEVEL)",
     ]
     level = int(subprocess.run(command, env={**os.environ, **earlier}, capture_output=True, check=True).stdout)
     await upgrade_one_by_one(tmp_path / "data", earlier, {}, (level, LATEST_FEATURE_LEVEL))

@@ -11,7 +11,7 @@ import trio
 
 from coord.admin import Admin
 from coord.admin.four_letter_words import ask
-from coord.core.state.acl import digest_of
+from coord.core.state.znodes.acl import digest_of
 from coord.server.monitoring.four_letter_words import WORDS
 from coord.server.monitoring.http import PATHS
 from coord.testing.local.cluster import running

@@ -1,7 +1,7 @@
 """Hostile values in every field of every command.
 
 Each seed creates a machine with some znodes, quotas, items, sessions and leases, and applies 40 commands. Some are made
-by the functions of `coord.core.state.commands` with values that a client may choose; others are valid commands with
+by the functions of `coord.core.state.log.commands` with values that a client may choose; others are valid commands with
 damaged bytes or with a changed msgpack structure, as a member may forward them. Every command that the leader admits
 must be applied without an error and within MAX_SECONDS. A second machine, which restarts from a snapshot, must reach
 the same state.
@@ -17,17 +17,17 @@ import msgspec
 
 from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
-from coord.core.state import commands
-from coord.core.state.admission import InvalidCommand, admit
-from coord.core.state.chain import LeaseRequest
-from coord.core.state.command_bodies import Add, CheckChildren, Claim, Settle
-from coord.core.state.commands import BODIES, HEAD, LIKE_CREATE, ONLY_IN_MULTI, OPCODE, CommandKind
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.cluster.members import Joining, MembersChange
+from coord.core.state.log import commands
+from coord.core.state.log.admission import InvalidCommand, admit
+from coord.core.state.log.command_bodies import Add, CheckChildren, Claim, Settle
+from coord.core.state.log.commands import BODIES, HEAD, LIKE_CREATE, ONLY_IN_MULTI, OPCODE, CommandKind
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.log.origins import CLUSTER_SENDER
 from coord.core.state.machine import Machine, Origin
-from coord.core.state.members import Joining, MembersChange
-from coord.core.state.origins import CLUSTER_SENDER
 from coord.core.state.snapshots import Loader, freeze
-from coord.core.state.watches import Watches
+from coord.core.state.subtrees.chain import LeaseRequest
+from coord.core.state.znodes.watches import Watches
 from coord_protocol.errors import MarshallingError
 from coord_protocol.queues import Settlement
 from tests.core.state.invariants import check_invariants

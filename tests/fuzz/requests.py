@@ -8,7 +8,7 @@ from random import Random
 from time import thread_time
 from typing import Any, Final, get_args, get_origin
 
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.extensions import EXTENSIONS_VERSION, EnsurePathRequest, OptionalAcls, OptionalDataType
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.jute import Counted, Fixed, Record

@@ -7,11 +7,10 @@ import msgspec
 import pytest
 
 from coord.core.raft.types import MemberId
-from coord.core.state import commands
-from coord.core.state.acl import MAX_ID_LENGTH
-from coord.core.state.admission import InvalidCommand
-from coord.core.state.chain import MAX_DURATION_MS, LeaseRequest
-from coord.core.state.command_bodies import (
+from coord.core.state.cluster.members import Joining, MembersChange
+from coord.core.state.log import commands
+from coord.core.state.log.admission import InvalidCommand
+from coord.core.state.log.command_bodies import (
     MAX_LEASE_TTL_MS,
     MAX_META_BYTES,
     MAX_NAME_LENGTH,
@@ -20,9 +19,10 @@ from coord.core.state.command_bodies import (
     Claim,
     Settle,
 )
-from coord.core.state.commands import BODIES, HEAD, CommandKind
-from coord.core.state.members import Joining, MembersChange
-from coord.core.state.znode import MAX_ZNODE_TTL_MS
+from coord.core.state.log.commands import BODIES, HEAD, CommandKind
+from coord.core.state.subtrees.chain import MAX_DURATION_MS, LeaseRequest
+from coord.core.state.znodes.acl import MAX_ID_LENGTH
+from coord.core.state.znodes.znode import MAX_ZNODE_TTL_MS
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
 from coord_protocol.queues import MAX_TEXT_LENGTH, Settlement

@@ -7,13 +7,13 @@ import pytest
 
 from coord.core.frontend import connections
 from coord.core.frontend.events import LimitReached
-from coord.core.frontend.view import TreeView
+from coord.core.frontend.subtrees.view import TreeView
 from coord.core.raft.types import Index
-from coord.core.state import commands
-from coord.core.state.commands import CommandKind
-from coord.core.state.leases import Leases
-from coord.core.state.policies import Policies
-from coord.core.state.tree import Tree
+from coord.core.state.log import commands
+from coord.core.state.log.commands import CommandKind
+from coord.core.state.sessions.leases import Leases
+from coord.core.state.subtrees.policies import Policies
+from coord.core.state.znodes.tree import Tree
 from coord_protocol.policies import SubtreeConsistency
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode
 from tests.fuzz.costs.growth import EXEMPTIONS, check_random_costs, find_growth, probes_for

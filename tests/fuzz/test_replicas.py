@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import ReplicaMessage
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, GetDataRequest, OpCode, SetDataRequest

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from coord.core.config import Limits
-from coord.core.state.acl import digest_of
 from coord.core.state.history.change_history import MAX_BACKLOG_BYTES
-from coord.core.state.leases import MAX_SESSIONS_BYTES
+from coord.core.state.sessions.leases import MAX_SESSIONS_BYTES
+from coord.core.state.znodes.acl import digest_of
 from coord.version import __version__
 from coord_client import ACL, Create, Set
 from coord_client.renewal import tls_files

@@ -10,7 +10,7 @@ import pytest
 
 import coord
 from coord.cli import COMMANDS, NEED_UNIX
-from coord.core.state.acl import digest_of
+from coord.core.state.znodes.acl import digest_of
 from coord_client import sync
 from tests.cli.commands import ON_A_TERMINAL, Shell, Terminal
 from tests.packaging.processes import new_network

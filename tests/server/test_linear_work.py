@@ -19,9 +19,10 @@ from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow import output
 from coord.core.frontend.handlers.listings import MAX_ENCODED, Listings
 from coord.core.frontend.inputs import ConnectionId
-from coord.core.state import commands, leases
+from coord.core.state.log import commands
+from coord.core.state.sessions import leases
 from coord.core.state.snapshots import freeze
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.watches import Watches
 from coord.server.network.admission import Admission
 from coord.server.network.clients import ClientSockets
 from coord.server.network.hub import InputQueue, SocketHub

@@ -11,7 +11,7 @@ from coord.core.frontend.inputs import ConnectionId
 from coord.core.frontend.request import Caller
 from coord.core.raft.membership import Configuration
 from coord.core.raft.types import Integrity, MemberId
-from coord.core.state.members import Members
+from coord.core.state.cluster.members import Members
 from coord.server.storage.store import Store
 from coord.testing.sim.cluster import SimulatedCluster
 from coord.testing.sim.servers.disk import DiskImage

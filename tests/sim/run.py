@@ -23,11 +23,11 @@ from typing import NamedTuple
 
 import trio
 
-from coord.core.backends.crdt import exchange
-from coord.core.frontend.command_queue import CommandQueue
+from coord.core.features.crdt import exchange
+from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.raft.types import Integrity, MemberId
-from coord.core.state.commands import CannotApply
-from coord.core.state.znode import CONTAINER_EXPIRY, Znode
+from coord.core.state.log.commands import CannotApply
+from coord.core.state.znodes.znode import CONTAINER_EXPIRY, Znode
 from coord.testing.sim.hosts import Host
 from coord.testing.sim.profile import LEASE_DRIFT
 from coord.testing.sim.servers.server import Server

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.state.machine import Machine
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.watches import Watches
 from coord.testing.sim.violation import Violation
 from tests.sim.checks.change_sets import WatchModel
 from tests.sim.checks.committed import Committed

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.crdt.delta import Addition, Additions, Delta, DeltaId, MergedAdditions
-from coord.core.crdt.entries import Sum
+from coord.core.state.subtrees.crdt.delta import Addition, Additions, Delta, DeltaId, MergedAdditions
+from coord.core.state.subtrees.crdt.entries import Sum
 from tests.sim import scenarios
 from tests.sim.checks.merges import Merges
 from tests.sim.faults.kinds import CrashAfterHeal

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 import coord
-from coord.core.backends.crdt import deltas, exchange
+from coord.core.features.crdt import deltas, exchange
 from tests.sim.generator.limits import HARNESS, PRODUCTION, SCALED, SIMULATED, SMALLEST, applied, holders_of
 from tests.sim.generator.swarm import draw
 from tests.sim.run import run_seed

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.watches import Watches
 from tests.sim.bugs import BUGS
 from tests.sim.bugs.registry import Patch
 from tests.sim.bugs.search import SearchFailed, search

@@ -8,12 +8,12 @@ from random import Random
 import pytest
 import trio
 
-from coord.core.backends.crdt.exchange import MAX_PART_BYTES
 from coord.core.config import PIECE_BYTES, TimingSettings
-from coord.core.crdt.delta import DeltaChanges, DeltaId
-from coord.core.crdt.entries import Element
+from coord.core.features.crdt.exchange import MAX_PART_BYTES
 from coord.core.raft.types import MemberId
 from coord.core.replica.replica import Replica
+from coord.core.state.subtrees.crdt.delta import DeltaChanges, DeltaId
+from coord.core.state.subtrees.crdt.entries import Element
 from coord.core.status import HistoryCopy
 from coord.testing.sim.cluster import SimulatedCluster
 from coord.testing.sim.network.links import NetworkProfile

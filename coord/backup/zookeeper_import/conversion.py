@@ -17,13 +17,13 @@ from coord.backup.bootstrap import machine_without_clients
 from coord.backup.errors import BootstrapError
 from coord.backup.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, is_session, ttl_of
 from coord.core.raft.types import Index, LogId, Term
-from coord.core.state.leases import Lease
+from coord.core.state.cluster.members import ClusterIdentity
 from coord.core.state.machine import Machine
-from coord.core.state.members import ClusterIdentity
 from coord.core.state.replicated_state import ReplicatedState
-from coord.core.state.sizes import Sizes
-from coord.core.state.tree import ROOT, SYSTEM_PATHS, Tree
-from coord.core.state.znode import CONTAINER_EXPIRY, NO_EXPIRY, Expiry, Znode
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.sizes import Sizes
+from coord.core.state.znodes.tree import ROOT, SYSTEM_PATHS, Tree
+from coord.core.state.znodes.znode import CONTAINER_EXPIRY, NO_EXPIRY, Expiry, Znode
 from coord.server.storage.records import LOG_HASH_BYTES
 from coord_protocol.paths import parent_of
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from coord.backup.errors import BootstrapError
 from coord.backup.zookeeper_import.files import LoadedTree, ServerFiles
-from coord.core.state.tree import CONFIG_PATH
+from coord.core.state.znodes.tree import CONFIG_PATH
 from coord_protocol.address import Address
 
 _SERVER_LINE: Final = re.compile(r"^server\.(\d+)=\[?([^|\s]+?)\]?:\d+:(\d+)(?=[|:;\s]|$)(.*)", re.MULTILINE)

@@ -7,7 +7,7 @@ offset of damage matters.
 from struct import Struct
 from typing import Final
 
-from coord.core.state.acl import without_passwords
+from coord.core.state.znodes.acl import without_passwords
 from coord_protocol.errors import MarshallingError
 from coord_protocol.records import ACL, decode_acls
 

@@ -16,8 +16,8 @@ from struct import Struct
 from typing import Final, Self
 from zlib import crc32
 
-from coord.core.state.acl import OPEN, Acl
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.acl import OPEN, Acl
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.paths import parent_of
 
 CONTAINER: Final = -(1 << 63)

@@ -22,7 +22,7 @@ from zlib import adler32
 
 from coord.backup.zookeeper_import.jute import Fields, MalformedFile
 from coord.backup.zookeeper_import.old_tree import OldTree, OldZnode
-from coord.core.state.acl import OPEN, Acl, shared
+from coord.core.state.znodes.acl import OPEN, Acl, shared
 
 MAGIC: Final = b"ZKSN"
 VERSION: Final = 2

@@ -25,7 +25,7 @@ from coord.core.config import MAX_FRAME_BYTES
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.types import MemberId
 from coord.core.state.machine import Machine
-from coord.core.state.znode import MAX_INT32
+from coord.core.state.znodes.znode import MAX_INT32
 from coord.server.configuration.loading import parse_members
 from coord.server.configuration.settings import ConfigError
 from coord.server.storage.bootstrap import reserve_directory

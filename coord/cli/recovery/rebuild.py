@@ -15,7 +15,7 @@ from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options, policy_warnings
 from coord.cli.recovery.options import directories_argument
-from coord.core.backends.crdt.deltas import unmerged_paths
+from coord.core.features.crdt.deltas import unmerged_paths
 from coord.core.raft.types import MemberId
 from coord.core.state.machine import Machine
 from coord.server.storage.files import StoppedFiles

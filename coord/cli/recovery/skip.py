@@ -10,7 +10,7 @@ from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
 from coord.cli.recovery.options import directories_argument
-from coord.core.state.commands import describe
+from coord.core.state.log.commands import describe
 from coord.server.storage.files import RealFiles
 from coord.server.storage.identity import read_identity
 from coord.server.storage.recovery import LogRecovery

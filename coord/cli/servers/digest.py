@@ -5,7 +5,7 @@ import sys
 
 import click
 
-from coord.core.state.acl import digest_of
+from coord.core.state.znodes.acl import digest_of
 
 
 @click.command()

@@ -13,7 +13,7 @@ import trio
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
 from coord.cli.common.parameters import Duration, Size
 from coord.core.config import Bytes, Seconds
-from coord.core.state.commands import CannotApply, UnreadableLog
+from coord.core.state.log.commands import CannotApply, UnreadableLog
 from coord.core.state.snapshots import DamagedState
 from coord.server.configuration.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.configuration.keys import FORMS, KEYS

@@ -33,7 +33,7 @@ from coord.cli.setup.folder import (
     replace_file,
 )
 from coord.cli.znodes.quota import LIMIT, NO_USAGE, SIZE, limits_text
-from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Create
 from coord_client._profiles.values import check_servers, parse_acl
 from coord_client._runtime.concurrency import for_each

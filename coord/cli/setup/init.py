@@ -29,7 +29,7 @@ from coord.cli.setup.folder import (
     toml,
 )
 from coord.core.raft.membership import MAX_MEMBER_ID
-from coord.core.state.acl import digest_of
+from coord.core.state.znodes.acl import digest_of
 from coord.server.configuration.settings import DEFAULT_CLIENT_ADDRESS
 from coord_protocol.address import MAX_PORT, Address
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.subtrees.changes import Difference
 from coord.cli.subtrees.document import Content
-from coord.core.crdt.entries import ENTRY_OF, Unsupported, Value, Write, is_value_of
+from coord.core.state.subtrees.crdt.entries import ENTRY_OF, Unsupported, Value, Write, is_value_of
 from coord_client import OPEN_ACL_UNSAFE, Client
 from coord_client.crdt import send
 from coord_protocol.errors import ExtensionError, NoNode

@@ -10,7 +10,7 @@ from coord.admin.history.scanning import OnStep, all_paths, scan
 from coord.admin.history.undoing import read_znodes
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.progress import Tally
-from coord.core.state.acl import ADMIN, permits
+from coord.core.state.znodes.acl import ADMIN, permits
 from coord_client import Client
 from coord_protocol.errors import NoAuth, NoNode
 

@@ -12,7 +12,7 @@ from coord.cli.common.progress import Tally
 from coord.cli.subtrees.changes import Difference
 from coord.cli.subtrees.crdts import check_default_acl
 from coord.cli.subtrees.document import Content
-from coord.core.state.acl import is_admissible
+from coord.core.state.znodes.acl import is_admissible
 from coord_client import ACL, Check, Client
 from coord_protocol.errors import Code, NoAuth, NoNode, RequestTooLarge, error_for
 from coord_protocol.extensions import RaiseSequenceRequest

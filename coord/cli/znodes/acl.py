@@ -10,7 +10,7 @@ from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import VERSION
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument
-from coord.core.state.acl import digest_of, fix_up
+from coord.core.state.znodes.acl import digest_of, fix_up
 from coord_client import ACL, Client, Stat
 from coord_protocol.requests import ANY_VERSION
 

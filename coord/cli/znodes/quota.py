@@ -1,6 +1,6 @@
 """`coord quota`: set, list and clear the limits of subtrees.
 
-A quota is stored in the same system znodes as zkCli uses; see `coord.core.state.quotas`.
+A quota is stored in the same system znodes as zkCli uses; see `coord.core.state.znodes.quotas`.
 """
 
 import json
@@ -16,7 +16,7 @@ from coord.cli.common.parameters import Size
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.cli.common.znode_paths import path_argument
-from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
 from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Op, Set
 from coord_protocol.errors import NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import parent_of

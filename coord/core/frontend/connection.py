@@ -158,10 +158,11 @@ class Slot(msgspec.Struct, eq=False):
     `ReplicaConfig.max_outstanding_bytes` limits these writes."""
 
     read: Operation | None = None
-    """Type of the request if it is a read, whose reply may have to wait at a gate (`coord.core.frontend.gates`)."""
+    """Type of the request if it is a read, whose reply may have to wait at a gate
+    (`coord.core.frontend.subtrees.gates`)."""
 
     backend: object = None
-    """The `coord.core.frontend.backend.Backend` that serves this write. None for all other requests."""
+    """The `coord.core.frontend.subtrees.backend.Backend` that serves this write. None for all other requests."""
 
     on_current: Callable[[], None] | None = None
     """Callback of a request that waits until this server's state is current: see `ReplyQueue.when_current`."""

@@ -1,7 +1,7 @@
 """The table of this server's connections: it opens and closes them, and sends them their watch events.
 
-Sessions are replicated (`coord.core.state.leases`). The state in this module is local: which clients are connected to
-this server, with which session, and which znodes they watch.
+Sessions are replicated (`coord.core.state.sessions.leases`). The state in this module is local: which clients are
+connected to this server, with which session, and which znodes they watch.
 """
 
 from collections import OrderedDict
@@ -13,9 +13,9 @@ from coord.core.frontend.connection import Connection, HeldCommand, Pause, Phase
 from coord.core.frontend.events import ClientEvent, LimitReached, LoginFailed, RequestFailed
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.inputs import ConnectionId
-from coord.core.state.acl import READ, Acl, permits
 from coord.core.state.machine import Machine
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.acl import READ, Acl, permits
+from coord.core.state.znodes.watches import Watches
 from coord_protocol.requests import ConnectRequest
 
 MAX_EVENTS = 400_000

@@ -13,8 +13,6 @@ from struct import error as struct_error
 from typing import Annotated, Final
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.backend import Backend, ReadPlan
-from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import (
     BLOCKED,
     FAST,
@@ -35,14 +33,16 @@ from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.flow.reply_queue import REFUSALS
 from coord.core.frontend.handlers.control import ConnectionHandler
 from coord.core.frontend.handlers.writes import WriteHandler
-from coord.core.frontend.mounted import MountedRequests
 from coord.core.frontend.operations import OPERATIONS, Kind, Operation
 from coord.core.frontend.reply import Handler, Reply, ReplyContext
 from coord.core.frontend.request import Caller, Request
-from coord.core.frontend.router import LONG_READ_BYTES, Router
 from coord.core.frontend.sessions.keep_alives import KeepAlives
+from coord.core.frontend.subtrees.backend import Backend, ReadPlan
+from coord.core.frontend.subtrees.mounted import MountedRequests
+from coord.core.frontend.subtrees.router import LONG_READ_BYTES, Router
+from coord.core.frontend.turn.clock import TurnClock
 from coord.core.limits import Limit
-from coord.core.state import commands
+from coord.core.state.log import commands
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, WriteNumber, split_numbered

@@ -16,12 +16,8 @@ from dataclasses import dataclass, field
 from typing import assert_never
 
 from coord.core.config import ReplicaConfig
-from coord.core.frontend.budget import Budget
-from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.connection import Connection, Phase
 from coord.core.frontend.connections import Connections
-from coord.core.frontend.consumers import ConsumerWakeups
 from coord.core.frontend.dispatcher import Dispatcher, Handlers
 from coord.core.frontend.events import ClientEvent
 from coord.core.frontend.flow.backlog import Backlog
@@ -31,9 +27,9 @@ from coord.core.frontend.flow.listener_pauses import ListenerPauses
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.flow.reply_queue import ReplyQueue
-from coord.core.frontend.gates import Gates, OutputBarrier
 from coord.core.frontend.handlers.authentication import Authentication
 from coord.core.frontend.handlers.claims import claim_handler
+from coord.core.frontend.handlers.consumers import ConsumerWakeups
 from coord.core.frontend.handlers.control import ControlRequests
 from coord.core.frontend.handlers.leases import LeaseWrites
 from coord.core.frontend.handlers.reads import ReadHandler
@@ -47,16 +43,20 @@ from coord.core.frontend.inputs import (
     Replies,
     TokenChecked,
 )
-from coord.core.frontend.logins import LoginSecrets
-from coord.core.frontend.mounted import MountedRequests
-from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.frontend.reply import Handler, ReplyContext, RequestListener
-from coord.core.frontend.router import Mounts, Router
 from coord.core.frontend.sessions.deadlines import ClientDeadlines
 from coord.core.frontend.sessions.handshakes import Handshakes
 from coord.core.frontend.sessions.keep_alives import KeepAlives
+from coord.core.frontend.sessions.logins import LoginSecrets
 from coord.core.frontend.sessions.read_only import ReadOnlyMode
-from coord.core.frontend.view import TreeView, View
+from coord.core.frontend.subtrees.gates import Gates, OutputBarrier
+from coord.core.frontend.subtrees.mounted import MountedRequests
+from coord.core.frontend.subtrees.router import Mounts, Router
+from coord.core.frontend.subtrees.view import TreeView, View
+from coord.core.frontend.turn.budget import Budget
+from coord.core.frontend.turn.clock import TurnClock
+from coord.core.frontend.turn.command_queue import CommandQueue
+from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.state.machine import Machine
 from coord_protocol.requests import OpCode
 

@@ -11,7 +11,7 @@ from enum import Enum, auto
 from typing import Final
 
 from coord.core.frontend.request import BODY
-from coord.core.state.acl import ADMIN, CREATE, DELETE, WRITE
+from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, WRITE
 from coord_protocol import extensions, numbering, queues, requests, turns
 from coord_protocol.errors import MarshallingError
 from coord_protocol.jute import Record
@@ -199,7 +199,7 @@ _ROWS: Final = (
     _read(OpCode.CHECK_WATCHES, requests.CheckWatchesRequest, reply_size=ReplySize.SMALL),
     Operation(OpCode.SET_WATCHES, Kind.CONTROL, requests.SetWatches, runs_alone=True, works_without_quorum=True),
     Operation(OpCode.SET_WATCHES2, Kind.CONTROL, requests.SetWatches2, runs_alone=True, works_without_quorum=True),
-    # Without a quorum, a server cannot know which changes it may show (`coord.core.frontend.gates`).
+    # Without a quorum, a server cannot know which changes it may show (`coord.core.frontend.subtrees.gates`).
     _read_below(OpCode.READ_CHANGES, extensions.ReadChangesRequest, ReplySize.CHANGES),
     _read_below(OpCode.READ_CHILDREN, extensions.ReadChildrenRequest, ReplySize.PAGE_WITH_DATA),
     _read_below(OpCode.READ_HISTORY, extensions.ReadHistoryRequest, ReplySize.UNKNOWN),

@@ -13,12 +13,12 @@ from typing import Annotated, Any, Final
 from coord.core.frontend.request import Caller
 from coord.core.frontend.visibility import Viewer
 from coord.core.limits import Limit
-from coord.core.state.acl import READ, permits
-from coord.core.state.leases import Lease
 from coord.core.state.machine import Machine
-from coord.core.state.sorted_children import SortedChildren
-from coord.core.state.tree import ROOT
-from coord.core.state.znode import Znode
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.acl import READ, permits
+from coord.core.state.znodes.sorted_children import SortedChildren
+from coord.core.state.znodes.tree import ROOT
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.extensions import (
     HIDDEN_MZXID,
     ChildrenData,

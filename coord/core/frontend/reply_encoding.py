@@ -10,8 +10,8 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from coord.core.state.outcomes import Created, MultiDone, MultiFailed, Outcome, Recalled
-from coord.core.state.reply_bodies import encoded_path, multi_body
-from coord.core.state.znode import Znode
+from coord.core.state.sessions.reply_bodies import encoded_path, multi_body
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ExtensionFailure
 from coord_protocol.numbering import RecalledOutcome, RecallResponse

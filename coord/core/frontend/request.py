@@ -5,7 +5,7 @@ from typing import Final
 import msgspec
 
 from coord.core.frontend.inputs import ConnectionId
-from coord.core.state.acl import Identity
+from coord.core.state.znodes.acl import Identity
 from coord_protocol.errors import Code
 from coord_protocol.numbering import WriteNumber
 

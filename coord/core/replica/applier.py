@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import takewhile
 from typing import Annotated, Final
 
-from coord.core.frontend.budget import Budget
+from coord.core.frontend.turn.budget import Budget
 from coord.core.limits import Limit
 from coord.core.raft.types import EntryBatch
 from coord.core.replica.integrity.state_comparison import StateComparison

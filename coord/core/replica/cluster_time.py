@@ -21,7 +21,7 @@ entry believes its wall clock, unless that clock is behind the log.
 from math import inf
 from typing import Annotated, Final
 
-from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.turn.clock import TurnClock
 from coord.core.limits import Limit
 from coord.core.state.machine import Machine
 

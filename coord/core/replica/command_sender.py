@@ -1,7 +1,7 @@
 """Passes the commands of this member's clients to the leader, and sends them again whenever they may have been lost.
 
 If this member is the leader, it gives the commands to its own `Proposer`, together with the commands that the other
-members forward. `coord.core.frontend.command_queue` explains why a command that is sent twice is applied once.
+members forward. `coord.core.frontend.turn.command_queue` explains why a command that is sent twice is applied once.
 
 Commands that are not applied in time may still be on a slow link, where repetitions would pile up. So the member first
 asks for a read index. This *probe* travels behind the commands, which are sent again only after its answer.
@@ -15,24 +15,24 @@ from math import inf
 from typing import Annotated, Final, NamedTuple
 
 from coord.core.config import ReplicaConfig
-from coord.core.frontend.budget import Budget
-from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.command_queue import CommandQueue
-from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.frontend.sessions.passwords import SECRET_BYTES
+from coord.core.frontend.turn.budget import Budget
+from coord.core.frontend.turn.clock import TurnClock
+from coord.core.frontend.turn.command_queue import CommandQueue
+from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.limits import Limit
 from coord.core.raft import EntryBatch, Index, MalformedMessage, MemberId, Raft
 from coord.core.replica.cluster_time import ClusterTime, LeaderTime
 from coord.core.replica.environment import Environment
-from coord.core.replica.events import ContentRefused, PeerRefused
+from coord.core.replica.integrity.restart import AddedAgain
 from coord.core.replica.leadership.proposer import Proposer
 from coord.core.replica.messages import Forward
-from coord.core.replica.restart import AddedAgain
+from coord.core.replica.reporting.events import ContentRefused, PeerRefused
 from coord.core.replica.subsystem import Schedule
-from coord.core.state import commands
-from coord.core.state.admission import InvalidCommand, admit
+from coord.core.state.log import commands
+from coord.core.state.log.admission import InvalidCommand, admit
+from coord.core.state.log.origins import CLUSTER_SENDER
 from coord.core.state.machine import Machine, Origin
-from coord.core.state.origins import CLUSTER_SENDER
 
 MAX_EARLY_BLOCKS: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of blocks from other members that a new leader keeps until it can propose. Further blocks are dropped, and

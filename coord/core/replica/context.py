@@ -9,22 +9,22 @@ from msgspec.structs import replace
 
 from coord.core.config import ReplicaConfig
 from coord.core.durations import Durations
-from coord.core.frontend.budget import Budget
-from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.command_queue import CommandQueue
-from coord.core.frontend.read_index import ReadIndexWaiters
+from coord.core.frontend.turn.budget import Budget
+from coord.core.frontend.turn.clock import TurnClock
+from coord.core.frontend.turn.command_queue import CommandQueue
+from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.raft import Raft, Stored
 from coord.core.raft.types import BEGINNING
 from coord.core.replica.command_sender import CommandSender
 from coord.core.replica.environment import Environment
-from coord.core.replica.reporter import Reporter
+from coord.core.replica.reporting.reporter import Reporter
 from coord.core.replica.snapshots.installer import SnapshotInstaller
 from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.core.replica.subsystem import Outbox, Schedule
 from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.snapshots import Loader
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.watches import Watches
 
 
 class ReplicaContext:

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from coord.core.frontend.logins import LoginSecrets
+from coord.core.frontend.sessions.logins import LoginSecrets
 from coord.core.raft.types import MemberId
-from coord.core.replica.events import Event
-from coord.core.state.leases import EndedLease
+from coord.core.replica.reporting.events import Event
+from coord.core.state.sessions.leases import EndedLease
 from coord.core.status import CertificateStatus, SecurityStatus
 
 

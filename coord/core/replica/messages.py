@@ -7,12 +7,12 @@ from typing import Annotated, Final, TypeAlias, get_args
 
 from msgspec import Meta
 
-from coord.core.crdt.delta import DeltaId, DeltaPart
 from coord.core.limits import Limit
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.messages import Append, Message
 from coord.core.raft.types import MAX_BATCH_BYTES, Index, LogId, MemberId, Number, WireStruct
-from coord.core.state.members import MAX_MEMBERS
+from coord.core.state.cluster.members import MAX_MEMBERS
+from coord.core.state.subtrees.crdt.delta import DeltaId, DeltaPart
 
 MAX_CHUNK_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1 << 20
 """Four times the requested length; limits the memory that another member can make us use."""
@@ -121,7 +121,7 @@ class Pong(WireStruct, frozen=True, tag=75):
 
 
 class Deltas(WireStruct, frozen=True, gc=True, tag=76):
-    """Changes of CRDT deltas that the receiver lacks (`coord.core.backends.crdt.exchange`)."""
+    """Changes of CRDT deltas that the receiver lacks (`coord.core.features.crdt.exchange`)."""
 
     writer: _Writer
     """Name of the sender's process."""
@@ -140,7 +140,7 @@ class Deltas(WireStruct, frozen=True, gc=True, tag=76):
 
 class ChainReport(WireStruct, frozen=True, tag=77):
     """Tells the other members how far the sender has applied and stored the log
-    (`coord.core.backends.chain.member`)."""
+    (`coord.core.features.chain.member`)."""
 
     index: Number
     """Index up to which the sender has applied and stored the log."""
@@ -149,7 +149,7 @@ class ChainReport(WireStruct, frozen=True, tag=77):
 
 
 class RelayedAppend(WireStruct, frozen=True, tag=78):
-    """An Append of the leader that travels down the chain (`coord.core.backends.chain.relay`)."""
+    """An Append of the leader that travels down the chain (`coord.core.features.chain.relay`)."""
 
     append: Append
     route: Annotated[tuple[_Member, ...], Meta(max_length=MAX_MEMBERS)]
@@ -157,7 +157,7 @@ class RelayedAppend(WireStruct, frozen=True, tag=78):
 
 
 class FetchHistory(WireStruct, frozen=True, tag=79):
-    """Asks for a part of the history's file that precedes a position (`coord.core.replica.backfill`)."""
+    """Asks for a part of the history's file that precedes a position (`coord.core.features.archive.backfill`)."""
 
     zxid: Number
     skip: Number

@@ -40,7 +40,6 @@ from coord.core.replica.disk_requests import (
     SnapshotSaved,
     SnapshotWritten,
 )
-from coord.core.replica.events import PeerRefused
 from coord.core.replica.inputs import (
     DataLost,
     DiskSpaceChanged,
@@ -57,7 +56,8 @@ from coord.core.replica.inputs import (
 )
 from coord.core.replica.integrity.state_comparison import StateComparison
 from coord.core.replica.messages import REPLICA_MESSAGES, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
-from coord.core.replica.status import StatusCollector, role_of
+from coord.core.replica.reporting.events import PeerRefused
+from coord.core.replica.reporting.status import StatusCollector, role_of
 from coord.core.replica.subsystem import Subsystem, Subsystems
 from coord.core.state.machine import Origin
 from coord.core.status import Role, ServerStatus

@@ -14,7 +14,7 @@ from math import inf
 from types import MappingProxyType
 from typing import Any, Final, Protocol
 
-from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.turn.clock import TurnClock
 from coord.core.raft import MemberId
 from coord.core.replica.disk_requests import DiskRequest
 from coord.core.replica.messages import PeerMessage, ReplicaMessage

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.extensions import EXTENSIONS_PATH
 
 DIGEST_BYTES: Final = 16

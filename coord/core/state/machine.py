@@ -29,14 +29,15 @@ from types import GeneratorType
 
 from msgspec.structs import replace
 
-from coord.core.crdt.delta import decode_delta
 from coord.core.raft.membership import Membership, decode_configuration
 from coord.core.raft.types import EntryBatch, MemberId
-from coord.core.state import command_bodies as bodies
-from coord.core.state import queue_operations
-from coord.core.state.acl import SUPER, Identity
-from coord.core.state.chain import Chain, LeaseRequest
-from coord.core.state.commands import (
+from coord.core.state.cluster.configuration import Addresses, configuration_text
+from coord.core.state.cluster.members import ClusterIdentity, Members, MembersChange, encode_members
+from coord.core.state.digest import StateDigest
+from coord.core.state.history.change_history import MEMORY_BYTES, ChangeHistory
+from coord.core.state.history.recorder import Recorder
+from coord.core.state.log import command_bodies as bodies
+from coord.core.state.log.commands import (
     BATCH_HEAD,
     BLOCK_HEAD,
     FIRST_WITHOUT_SESSION,
@@ -54,16 +55,8 @@ from coord.core.state.commands import (
     decode_set_acl,
     decode_set_data,
 )
-from coord.core.state.configuration import Addresses, configuration_text
-from coord.core.state.digest import StateDigest
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
-from coord.core.state.history.change_history import MEMORY_BYTES, ChangeHistory
-from coord.core.state.history.recorder import Recorder
-from coord.core.state.leases import NEVER_MS, ZNODES_NAMED, EndedLease, EndReason, Lease, Leases, Session
-from coord.core.state.members import ClusterIdentity, Members, MembersChange, encode_members
-from coord.core.state.merging import HandOver, Merging
-from coord.core.state.multi import apply_multi
-from coord.core.state.origins import LastApplied, Origin
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
+from coord.core.state.log.origins import LastApplied, Origin
 from coord.core.state.outcomes import (
     MAX_EVENTS_PER_STEP,
     READ_LEASE_REFUSED,
@@ -76,15 +69,22 @@ from coord.core.state.outcomes import (
     Recalled,
     Steps,
 )
-from coord.core.state.remembered import Remembered
+from coord.core.state.queues import queue_operations
 from coord.core.state.replicated_state import ReplicatedState
-from coord.core.state.reply_bodies import body_fits, body_of
-from coord.core.state.system import is_system_path
-from coord.core.state.transaction import Transaction
-from coord.core.state.tree import CONFIG_PATH, ROOT, Tree
-from coord.core.state.watches import Watches
-from coord.core.state.znode import Znode
-from coord.core.state.znode_operations import create, delete, set_acl, set_data
+from coord.core.state.sessions.leases import NEVER_MS, ZNODES_NAMED, EndedLease, EndReason, Lease, Leases, Session
+from coord.core.state.sessions.remembered import Remembered
+from coord.core.state.sessions.reply_bodies import body_fits, body_of
+from coord.core.state.subtrees.chain import Chain, LeaseRequest
+from coord.core.state.subtrees.crdt.delta import decode_delta
+from coord.core.state.subtrees.merging import HandOver, Merging
+from coord.core.state.znodes.acl import SUPER, Identity
+from coord.core.state.znodes.multi import apply_multi
+from coord.core.state.znodes.system import is_system_path
+from coord.core.state.znodes.transaction import Transaction
+from coord.core.state.znodes.tree import CONFIG_PATH, ROOT, Tree
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import Znode
+from coord.core.state.znodes.znode_operations import create, delete, set_acl, set_data
 from coord_protocol.errors import Code, CoordError
 from coord_protocol.extensions import LEASE_ENDED
 from coord_protocol.paths import parent_of
@@ -106,7 +106,7 @@ OnOutcome = Callable[[int, Outcome], None]
 
 Handler = Callable[[bytes, int, int, Session, int, int, int], Outcome | Steps]
 """Applies a command of a session. Arguments: data of the entry batch, start and end of the command's body in that data,
-session, zxid, and the fields `number` and `path_length` of the command's head (`coord.core.state.commands`)."""
+session, zxid, and the fields `number` and `path_length` of the command's head (`coord.core.state.log.commands`)."""
 
 HandlerWithoutSession = Callable[[bytes, int, int, int], Outcome | Steps]
 """Applies a command without a session. Arguments: data of the entry batch, start and end of the command's body in that

@@ -22,13 +22,13 @@ from typing import Annotated, Final
 import msgspec
 
 from coord.core.limits import Limit
-from coord.core.state.leases import Lease
-from coord.core.state.remembered import Remembered
-from coord.core.state.znode import Znode
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.sessions.remembered import Remembered
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 
 READ_LEASE_REFUSED: Final = Code.STALE_STATE
-"""Outcome of a refused request for a read lease (`coord.core.state.chain`). No client receives it."""
+"""Outcome of a refused request for a read lease (`coord.core.state.subtrees.chain`). No client receives it."""
 
 
 class Created(msgspec.Struct, frozen=True, gc=False):

@@ -2,13 +2,13 @@
 
 from dataclasses import dataclass, field
 
-from coord.core.state.chain import Chain
-from coord.core.state.feature_levels import FIRST_FEATURE_LEVEL
-from coord.core.state.leases import Leases
-from coord.core.state.members import ClusterIdentity, Members
-from coord.core.state.merging import Merging
-from coord.core.state.origins import LastApplied
-from coord.core.state.tree import Tree
+from coord.core.state.cluster.members import ClusterIdentity, Members
+from coord.core.state.log.feature_levels import FIRST_FEATURE_LEVEL
+from coord.core.state.log.origins import LastApplied
+from coord.core.state.sessions.leases import Leases
+from coord.core.state.subtrees.chain import Chain
+from coord.core.state.subtrees.merging import Merging
+from coord.core.state.znodes.tree import Tree
 
 
 @dataclass(slots=True)

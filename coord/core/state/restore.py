@@ -25,12 +25,12 @@ from msgspec.structs import replace
 
 from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.types import MAX_NUMBER, EntryBatch, Index, LogId, Term
-from coord.core.state import commands
-from coord.core.state.chain import Chain
+from coord.core.state.cluster.members import ClusterIdentity, Members
+from coord.core.state.log import commands
+from coord.core.state.log.origins import CLUSTER_SENDER
 from coord.core.state.machine import Machine, Origin, Outcome
-from coord.core.state.members import ClusterIdentity, Members
-from coord.core.state.origins import CLUSTER_SENDER
-from coord.core.state.znode import MAX_INT32, NEAR_OVERFLOW
+from coord.core.state.subtrees.chain import Chain
+from coord.core.state.znodes.znode import MAX_INT32, NEAR_OVERFLOW
 from coord_protocol.paths import MAX_SEQUENCE
 
 INDEX_JUMP = 1 << 40

@@ -8,8 +8,8 @@ apply anything meanwhile. The view is then encoded piece by piece, while the mac
 A piece is one msgpack array that starts with its kind. Znodes are stored as columns, which costs half as much as rows:
 
     0  HEAD    level, applied_index, clock_ms, time_ms, cluster or nil, members, origins, leases, znodes (how many),
-               the state of `coord.core.state.merging`, the chain, the limit of the state, the ids of the imported
-               sessions, step_zxid, step_ms
+               the state of `coord.core.state.subtrees.merging`, the chain, the limit of the state, the ids of the
+               imported sessions, step_zxid, step_ms
     1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, remembered outcomes, znodes in order, their
                numbers, znodes_made] …
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
@@ -31,21 +31,21 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec.structs import force_setattr
 
-from coord.core.crdt.entries import Value, is_value_of
 from coord.core.limits import Limit
-from coord.core.state.acl import Acl, Identity, shared
-from coord.core.state.chain import Chain
-from coord.core.state.command_bodies import Int64
-from coord.core.state.feature_levels import FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, NewerFeatureLevel
-from coord.core.state.leases import Lease
+from coord.core.state.cluster.members import ClusterIdentity, Members, decode_members, encode_members
+from coord.core.state.log.command_bodies import Int64
+from coord.core.state.log.feature_levels import FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, NewerFeatureLevel
+from coord.core.state.log.origins import LastApplied
 from coord.core.state.machine import Machine
-from coord.core.state.members import ClusterIdentity, Members, decode_members, encode_members
-from coord.core.state.origins import LastApplied
-from coord.core.state.remembered import Remembered
 from coord.core.state.replicated_state import ReplicatedState
-from coord.core.state.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
-from coord.core.state.tree import ROOT, SYSTEM_PATHS
-from coord.core.state.znode import AUTOMATIC_EXPIRY, MAX_INT32, MAX_ZNODE_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.sessions.remembered import Remembered
+from coord.core.state.subtrees.chain import Chain
+from coord.core.state.subtrees.crdt.entries import Value, is_value_of
+from coord.core.state.znodes.acl import Acl, Identity, shared
+from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
+from coord.core.state.znodes.tree import ROOT, SYSTEM_PATHS
+from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, MAX_INT32, MAX_ZNODE_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of

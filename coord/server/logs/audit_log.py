@@ -3,8 +3,9 @@
 The main loop encodes the records, and a thread writes them, so the main loop never waits for this file. The thread does
 not encode: while a thread computes, each system call of the main loop waits 5 ms for the interpreter's lock.
 
-While the disk is slow, `coord.core.audit` slows down the clients that cause the records. No client waits for a disk
-that has failed or stalled. Records are then dropped above `MAX_UNWRITTEN_BYTES`, and a later record has their number.
+While the disk is slow, `coord.core.features.audit.audit` slows down the clients that cause the records. No client waits
+for a disk that has failed or stalled. Records are then dropped above `MAX_UNWRITTEN_BYTES`, and a later record has
+their number.
 
 The path is checked before each write, so the file can be renamed, deleted or truncated without a signal.
 """
@@ -21,15 +22,17 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
-from coord.core.audit_records import Fields, record_of_end
-from coord.core.replica.events import Audited
-from coord.core.state.leases import EndedLease
+from coord.core.features.audit.records import Fields, record_of_end
+from coord.core.replica.reporting.events import Audited
+from coord.core.state.sessions.leases import EndedLease
 from coord.server.configuration.settings import ConfigError
 from coord.server.logs.log_lines import timestamp
 
 log = logging.getLogger("coord.server")
 
-MAX_UNWRITTEN_BYTES: Final = 32 * 1024 * 1024  # 100,000 small records; twice `coord.core.audit.FULL_BYTES`
+MAX_UNWRITTEN_BYTES: Final = (
+    32 * 1024 * 1024
+)  # 100,000 small records; twice `coord.core.features.audit.audit.FULL_BYTES`
 TAKEN_BYTES: Final = 512 * 1024  # length of the lines that the thread writes between two checks of the path
 WRITE_BYTES: Final = 64 * 1024  # length of one write: even a slow disk completes it within `STALL_TIMEOUT`
 WRITE_PAUSE: Final = 0.05  # seconds for which the thread collects records

@@ -27,7 +27,8 @@ from coord.core.raft.ready import (
     Voted,
 )
 from coord.core.raft.types import Integrity, Term
-from coord.core.replica.events import (
+from coord.core.replica.inputs import DiskSpaceChanged
+from coord.core.replica.reporting.events import (
     ClusterKnown,
     ContentRefused,
     DiskFull,
@@ -40,10 +41,9 @@ from coord.core.replica.events import (
     SnapshotInstalled,
     SnapshotTaken,
 )
-from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.state.alerts import CounterNearOverflow, SoftQuotaPassed, WritesRefused
-from coord.core.state.feature_levels import FEATURE_LEVELS
-from coord.core.state.leases import EndedLease, EndReason
+from coord.core.state.log.feature_levels import FEATURE_LEVELS
+from coord.core.state.sessions.leases import EndedLease, EndReason
 from coord.server.configuration.settings import Settings
 from coord.server.logs.log_lines import BULK, timestamp
 from coord.server.logs.membership_log import MembershipLog

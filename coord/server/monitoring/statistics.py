@@ -19,7 +19,7 @@ from typing import Any, Protocol, TypeVar
 
 from coord.core.durations import Durations
 from coord.core.frontend.visibility import Viewer
-from coord.core.state.watches import WatchCount
+from coord.core.state.znodes.watches import WatchCount
 from coord.core.status import DurationStatistics, Part, RequestCounts, ServerStatus
 from coord.version import __version__
 
@@ -240,7 +240,7 @@ class Health:
     """Whether the last write to the audit log has failed or stalled."""
 
     znodes_near_overflow: int = 0
-    """Number of znodes that have used up half of a counter's range (`coord.core.state.znode.NEAR_OVERFLOW`)."""
+    """Number of znodes that have used up half of a counter's range (`coord.core.state.znodes.znode.NEAR_OVERFLOW`)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,9 +1,9 @@
 """Build this member's data for handshakes with other members."""
 
 from coord.core.raft.types import Integrity, MemberId
+from coord.core.replica.integrity.stored_incarnations import StoredIncarnations
 from coord.core.replica.replica import Replica
-from coord.core.replica.stored_incarnations import StoredIncarnations
-from coord.core.state.configuration import NOTHING_ANNOUNCED
+from coord.core.state.cluster.configuration import NOTHING_ANNOUNCED
 from coord.server.peers.handshake import HandshakeState, KnownData
 from coord.server.storage.store import Store
 

@@ -1,8 +1,8 @@
 """Settings that leave a server unprotected, or that look like protection and give none.
 
 A server logs these warnings, and has them in its status, where `coord doctor` reads them. Two cases need more than the
-settings of one server. `coord.core.replica.closed_root` reports a root that is open despite `closed_root`, and
-`coord doctor` compares the members by `SecurityStatus.settings`.
+settings of one server. `coord.core.replica.reporting.closed_root` reports a root that is open despite `closed_root`,
+and `coord doctor` compares the members by `SecurityStatus.settings`.
 
 A combination that is never safe is refused instead (`coord.server.security.member_cas`).
 """

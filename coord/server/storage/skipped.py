@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from coord.core.raft.types import EntryBatch
-from coord.core.state.commands import BATCH_HEAD, command_at, without_command
+from coord.core.state.log.commands import BATCH_HEAD, command_at, without_command
 from coord.server.storage.errors import DamagedFile
 from coord.server.storage.files import Files, ReadableFiles, replace_file
 

@@ -18,7 +18,7 @@ from coord.core.raft.config import Config as RaftConfig
 from coord.core.raft.membership import MemberInfo
 from coord.core.raft.types import MemberId
 from coord.core.state.history.change_history import MEMORY_BYTES
-from coord.core.state.watches import MAX_WATCH_BYTES
+from coord.core.state.znodes.watches import MAX_WATCH_BYTES
 from coord.server.storage.store import Store
 from coord.testing.sim.environment import SimulatedEnvironment
 from coord.testing.sim.hosts import Host, client_address_of

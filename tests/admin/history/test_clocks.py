@@ -10,9 +10,9 @@ import trio
 import coord
 from coord.admin import Admin
 from coord.admin.history.results import time_of
+from coord.core.features.archive.archive import CHECK_INTERVAL
 from coord.core.raft.types import MemberId
 from coord.core.replica import cluster_time
-from coord.core.replica.archive import CHECK_INTERVAL
 from coord.core.replica.replica import Replica
 from coord.testing.sim.cluster import MAX_WALL_ERROR_MS, WALL_START_MS
 from coord.testing.sim.simulated import SimulatedWorld

@@ -9,9 +9,9 @@ import trio
 
 import coord
 from coord.admin import Admin
+from coord.core.features.archive.archive import Archive
+from coord.core.features.archive.backfill import MAX_COPY_WAIT
 from coord.core.raft.types import MemberId
-from coord.core.replica.archive import Archive
-from coord.core.replica.backfill import MAX_COPY_WAIT
 from coord.testing.sim.simulated import SimulatedWorld
 from coord_client import Client, HistoryCompacted
 

@@ -1,7 +1,7 @@
 """Build trees as the import reads them from ZooKeeper's files."""
 
 from coord.backup.zookeeper_import.old_tree import OldTree, OldZnode
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 
 FINGERPRINT = bytes(32)
 

@@ -12,7 +12,7 @@ from coord.backup.zookeeper_import.old_tree import CONTAINER, OldTree, owner_for
 from coord.cli.recovery.bootstrap import BootstrapPlan
 from coord.core.state.machine import Machine
 from coord.core.state.restore import RestoredCluster
-from coord.core.state.znode import CONTAINER_EXPIRY
+from coord.core.state.znodes.znode import CONTAINER_EXPIRY
 from coord.server.storage.files import RealFiles
 from tests.backup.building import new_member
 from tests.backup.zookeeper_import.old_trees import FINGERPRINT, old, tree_with

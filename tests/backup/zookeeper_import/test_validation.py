@@ -14,11 +14,11 @@ from coord.backup.zookeeper_import.conversion import convert
 from coord.backup.zookeeper_import.old_tree import CONTAINER, OldZnode, owner_for
 from coord.cli.recovery.migrate import migrate
 from coord.core.config import LARGEST_FRAME_BYTES
-from coord.core.state import system
-from coord.core.state.acl import ADMIN, READ, SUPER, Acl, permits
 from coord.core.state.machine import Machine
-from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
-from coord.core.state.tree import CONFIG_PATH, Tree
+from coord.core.state.znodes import system
+from coord.core.state.znodes.acl import ADMIN, READ, SUPER, Acl, permits
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.state.znodes.tree import CONFIG_PATH, Tree
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, POLICY_PATH
@@ -240,7 +240,7 @@ def test_import_warns_of_a_quota_that_its_znodes_fill_without_data(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """In ZooKeeper, a limit on bytes allows any number of empty znodes."""
-    monkeypatch.setattr("coord.core.state.quotas.BASE_OVERHEAD_BYTES", 0)
+    monkeypatch.setattr("coord.core.state.znodes.quotas.BASE_OVERHEAD_BYTES", 0)
     snapshot = SnapshotFile()
     for path in ("/", "/zookeeper", "/app", "/app/a", QUOTA_PATH, QUOTA):
         snapshot.znode(path, b"")

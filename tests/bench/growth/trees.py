@@ -6,12 +6,12 @@ from typing import Final
 from coord.backup.bootstrap import PIECE_BYTES, PIECE_ZNODES, NewMember, machine_without_clients
 from coord.core.frontend.sessions.passwords import SECRET_BYTES
 from coord.core.raft.types import BEGINNING, MemberId
-from coord.core.state.acl import OPEN
-from coord.core.state.members import ClusterIdentity
+from coord.core.state.cluster.members import ClusterIdentity
 from coord.core.state.restore import restore_cluster
 from coord.core.state.snapshots import freeze
-from coord.core.state.tree import Tree
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.tree import Tree
+from coord.core.state.znodes.znode import Znode
 from coord.server.storage.bootstrap import bootstrap_directory
 from coord.server.storage.files import RealFiles
 from coord.server.storage.identity import Identity

@@ -6,7 +6,7 @@ import pytest
 
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import EntryBatch, Index, MemberId
-from coord.core.state import commands
+from coord.core.state.log import commands
 from coord.server.storage.files import RealFiles
 from coord.server.storage.store import Store
 from coord.testing.local.ports import free_ports

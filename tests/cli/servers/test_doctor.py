@@ -17,7 +17,7 @@ from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad
 from coord.cli.servers.doctor.machine import check_data, evaluate_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
-from coord.core.state.acl import open_entry
+from coord.core.state.znodes.acl import open_entry
 from coord.core.status import DurationStatistics, HistoryCopy, HistoryStatus, Role
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports

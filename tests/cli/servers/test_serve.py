@@ -10,7 +10,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
-from coord.core.state.acl import digest_of
+from coord.core.state.znodes.acl import digest_of
 from coord.server.configuration.environment import VARIABLES
 from coord.server.configuration.keys import FORMS, KEYS
 from coord.server.configuration.loading import load_settings

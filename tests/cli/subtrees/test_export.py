@@ -9,7 +9,7 @@ import pytest
 from coord.cli.subtrees import commands
 from coord.cli.subtrees.changes import find_deletions
 from coord.cli.subtrees.document import parse_document
-from coord.core.state.acl import digest_of
+from coord.core.state.znodes.acl import digest_of
 from coord_client import ACL, OPEN_ACL_UNSAFE
 from coord_client.sync import Client, connect
 from tests.cli.commands import Ended, Shell

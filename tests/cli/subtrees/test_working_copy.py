@@ -14,7 +14,7 @@ from kazoo.client import KazooClient
 import coord
 from coord.admin import Admin
 from coord.admin.history import scanning
-from coord.core.state.acl import MAX_ID_LENGTH, digest_of
+from coord.core.state.znodes.acl import MAX_ID_LENGTH, digest_of
 from coord_client import ACL, LockLost, Set
 from coord_client.sync import Client, connect
 from coord_protocol.errors import NoAuth

@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from coord.admin import Admin
-from coord.core.state.leases import grace_ms
+from coord.core.state.sessions.leases import grace_ms
 from coord_client import Client, LeaseKey, Set
 from coord_protocol.errors import (
     Code,

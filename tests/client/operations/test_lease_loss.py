@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from coord.admin import Admin
-from coord.core.state.leases import grace_ms
+from coord.core.state.sessions.leases import grace_ms
 from coord.core.status import OperatorSocketAddress, encode_json
 from coord_client import Client, Lease
 from coord_protocol.errors import (

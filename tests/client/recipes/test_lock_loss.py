@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
-from coord.core.state.leases import grace_ms
+from coord.core.state.sessions.leases import grace_ms
 from coord_client import Client, Held, Lock, Set
 from coord_protocol.errors import (
     LockLost,

@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 import coord
-from coord.core.state.leases import grace_ms
+from coord.core.state.sessions.leases import grace_ms
 from coord_client import ACL, Client, Create, Delete, Item, Queue, Set
 from coord_protocol.errors import (
     BadVersion,

@@ -4,7 +4,7 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from coord.core.state.leases import grace_ms
+from coord.core.state.sessions.leases import grace_ms
 from coord_client import SessionState
 from coord_client._connecting import open_client
 from coord_protocol.address import Address

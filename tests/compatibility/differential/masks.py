@@ -10,7 +10,7 @@ order        children, ephemerals and identities, also in ACLs, are sorted, beca
 import time
 from typing import Any, Final
 
-from coord.core.state.quotas import QUOTA_PATH
+from coord.core.state.znodes.quotas import QUOTA_PATH
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.jute import Record
 from coord_protocol.multi import decode_multi_response

@@ -1,7 +1,7 @@
 """A state machine with the CRDT subtree /m."""
 
-from coord.core.state import commands
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.log import commands
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.policies import POLICY_PATH, DataType
 from tests.core.state.world import HERE, MachineWorld
 

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.core.crdt.delta import MAX_CLIENTS, Addition, Additions, Delta, DeltaId, MergedAdditions
-from coord.core.crdt.entries import ENTRY_OF, Entry, Write
-from coord.core.state import commands
-from coord.core.state.commands import CommandKind
+from coord.core.state.log import commands
+from coord.core.state.log.commands import CommandKind
+from coord.core.state.subtrees.crdt.delta import MAX_CLIENTS, Addition, Additions, Delta, DeltaId, MergedAdditions
+from coord.core.state.subtrees.crdt.entries import ENTRY_OF, Entry, Write
 from coord_protocol.policies import DataType
 from tests.core.crdt.building import world_of
 

@@ -6,7 +6,7 @@ import pytest
 
 from coord.core.frontend.events import LoginFailed
 from coord.core.frontend.operations import OPERATIONS
-from coord.core.state.acl import SUPER, digest_of
+from coord.core.state.znodes.acl import SUPER, digest_of
 from coord_protocol.digest_md5 import InvalidProof, parse
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record

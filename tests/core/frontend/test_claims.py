@@ -6,8 +6,8 @@ from typing import Final
 import pytest
 
 from coord.core.frontend.connection import MAX_LARGE_BYTES
-from coord.core.frontend.consumers import CLAIM_TIMEOUT
-from coord.core.state.acl import OPEN
+from coord.core.frontend.handlers.consumers import CLAIM_TIMEOUT
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import AddRequest, CheckChildrenRequest
 from coord_protocol.paths import MAX_DEPTH, parent_of

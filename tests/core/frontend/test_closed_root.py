@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 
 from coord.core.raft.types import MemberId
-from coord.core.replica.events import RootOpen
-from coord.core.state.acl import OPEN, READ_ONLY
-from coord.core.state.tree import CLOSED_ROOT
+from coord.core.replica.reporting.events import RootOpen
+from coord.core.state.znodes.acl import OPEN, READ_ONLY
+from coord.core.state.znodes.tree import CLOSED_ROOT
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import AuthPacket, CreateRequest, GetChildrenRequest, OpCode, SetACLRequest
-from tests.core.backends.chain.world import joined
+from tests.core.features.chain.world import joined
 from tests.core.world import Client, World
 from tests.passwords import SUPER_DIGEST
 

@@ -12,11 +12,11 @@ from coord.core.frontend.sessions.keep_alives import MAX_PINGS
 from coord.core.raft import Raft
 from coord.core.raft.types import Index, MemberId
 from coord.core.replica.replica import Replica
-from coord.core.state import commands
-from coord.core.state.acl import OPEN
-from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
-from coord.core.state.leases import LEASE_BYTES, MAX_IDENTITIES
-from coord.core.state.watches import WATCH_BYTES
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
+from coord.core.state.sessions.leases import LEASE_BYTES, MAX_IDENTITIES
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.watches import WATCH_BYTES
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
@@ -229,8 +229,8 @@ def test_number_of_answered_pings_per_tick_is_limited() -> None:
 
 
 def test_command_refused_by_the_leader_is_answered_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader of another release may not know the command (`coord.core.state.admission`). A refused keep-alive extends
-    no session."""
+    """A leader of another release may not know the command (`coord.core.state.log.admission`). A refused keep-alive
+    extends no session."""
     client = connected(World(), version=EXTENSIONS_VERSION)
     monkeypatch.setattr(commands, "lease_grant", lambda session, epoch, *_: commands.refused(session, epoch))
     assert granted(client) == Code.BAD_ARGUMENTS
@@ -345,7 +345,7 @@ def test_request_with_a_too_long_answer_is_refused(opcode: OpCode) -> None:
     assert limits_reached(world) == [f"limits.max_frame_bytes = {MAX_FRAME_BYTES}"]
 
 
-LIMITS = "coord.core.state.leases"
+LIMITS = "coord.core.state.sessions.leases"
 
 
 def granted(client: Client, name: str = "", meta: bytes = b"") -> int:

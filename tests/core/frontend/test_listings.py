@@ -17,7 +17,7 @@ from coord.core.frontend.handlers.listings import (
     Listings,
     encode_names,
 )
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.znode import Znode
 from tests.core.listings import children_of, listed, parent
 from tests.tiers import seeds
 

@@ -4,9 +4,9 @@ from itertools import count
 
 import pytest
 
-from coord.core.frontend.router import Route, Router
+from coord.core.frontend.subtrees.router import Route, Router
 from coord.core.replica import command_sender
-from coord.core.state import admission
+from coord.core.state.log import admission
 from coord_protocol.errors import Code
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure

@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 
 from coord.core.frontend.handlers import listings, reads
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
 from coord_protocol.multi import decode_multi_response, encode_multi_request

@@ -1,7 +1,7 @@
 """Rules that hold for the requests of every backend, also if a request is refused or a policy lasts only a moment."""
 
 from coord.core.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.multi import encode_multi_request
@@ -16,8 +16,8 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from tests.core.backends.chain.world import create, create_subtree
 from tests.core.crdt_subtrees import ADD_ONE, crdt_world, joined, write
+from tests.core.features.chain.world import create, create_subtree
 from tests.core.world import TIMEOUT_MS, World
 
 CHAIN_POLICY = CreateRequest(policy_path("/c"), b"kind=chain", OPEN, 0)

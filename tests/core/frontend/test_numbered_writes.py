@@ -7,9 +7,9 @@ import pytest
 
 from coord.core.frontend.connection import MAX_LARGE_BYTES
 from coord.core.raft.types import MemberId
-from coord.core.replica.events import SnapshotInstalled
 from coord.core.replica.inputs import DiskSpaceChanged
-from coord.core.state.acl import OPEN
+from coord.core.replica.reporting.events import SnapshotInstalled
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol import extensions
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseGrantRequest, LeaseGrantResponse
@@ -26,8 +26,8 @@ from coord_protocol.requests import (
     SetACLRequest,
     SetDataRequest,
 )
-from tests.core.backends.chain import world as chain
 from tests.core.crdt_subtrees import agreed, crdt_world
+from tests.core.features.chain import world as chain
 from tests.core.sdk_requests import Request, SdkSession, claiming, ensuring, multi, numbered, putting
 from tests.core.users import connected
 from tests.core.world import World

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from coord.core.frontend.events import LimitReached
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord.testing.sim.timing.clock import RandomStopwatch
 from coord_protocol.extensions import ChildrenPageRequest, ReadChangesRequest, ReadChildrenRequest
 from coord_protocol.frames import REQUEST_HEADER, frame

@@ -6,8 +6,8 @@ from typing import Final
 import pytest
 
 from coord.core.frontend import pages, visibility
-from coord.core.replica.status import MAX_SUBTREES
-from coord.core.state.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH
+from coord.core.replica.reporting.status import MAX_SUBTREES
+from coord.core.state.log.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     FIRST_EXTENSION,

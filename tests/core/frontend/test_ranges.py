@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from coord.core.frontend import pages
-from coord.core.state import sorted_children
+from coord.core.state.znodes import sorted_children
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     HIDDEN_MZXID,

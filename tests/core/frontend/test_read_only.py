@@ -7,8 +7,8 @@ import pytest
 
 from coord.core.frontend.connection import MAX_LARGE_BYTES
 from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
-from coord.core.state.acl import OPEN
-from coord.core.state.leases import MAX_IDENTITIES
+from coord.core.state.sessions.leases import MAX_IDENTITIES
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseGrantRequest, LeaseListRequest
 from coord_protocol.multi import encode_multi_request

@@ -6,7 +6,7 @@ from coord.core.frontend.events import FrameTooLong
 from coord.core.frontend.inputs import Received
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import Persisted
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord.core.status import RequestCounts, Role, ServerStatus, decode_status
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.state.acl import OPEN
+from coord.core.state.znodes.acl import OPEN
 from coord.core.status import ServerStatus, decode_status
 from coord_protocol.errors import Code
 from coord_protocol.extensions import STATUS_ONLY_VERSION, StatusRequest, StatusResponse

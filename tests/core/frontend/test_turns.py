@@ -6,8 +6,8 @@ from typing import Final
 import pytest
 
 from coord.core.state import machine
-from coord.core.state.acl import OPEN
 from coord.core.state.snapshots import Loader, freeze
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, EventType, WatcherEvent
@@ -19,7 +19,7 @@ from coord_protocol.turns import (
     TurnRequest,
     TurnResponse,
 )
-from tests.core.backends.chain import world as chain
+from tests.core.features.chain import world as chain
 from tests.core.users import connected, create
 from tests.core.world import Client, World
 

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from coord.core.state.acl import OPEN, digest_of
+from coord.core.state.znodes.acl import OPEN, digest_of
 from coord.core.status import ServerStatus, decode_status
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseInfo, LeaseInfoRequest, NameSessionRequest, StatusRequest, StatusResponse

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from coord.core.frontend.handlers.writes import MultiRules, write_handlers
 from coord.core.frontend.inputs import ConnectionId
 from coord.core.frontend.request import BODY, Caller
-from coord.core.state import commands
+from coord.core.state.log import commands
 from coord_protocol.errors import MarshallingError
 from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE

@@ -6,13 +6,14 @@ from zlib import crc32
 
 import pytest
 
+from coord.core.features.archive import archive, backfill
 from coord.core.raft.types import MemberId
-from coord.core.replica import archive, backfill, cluster_time
+from coord.core.replica import cluster_time
 from coord.core.replica.disk_requests import HistoryRead, ReadHistory, WriteHistory
-from coord.core.replica.events import HistoryShortened, PeerRefused
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import FetchHistory, HistoryPart
 from coord.core.replica.replica import Replica
+from coord.core.replica.reporting.events import HistoryShortened, PeerRefused
 from coord.core.state.history import change_history, last_acls
 from coord.core.state.history.files import compress, decompress, encode_head
 from coord.core.status import HistoryCopy

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.turn.clock import TurnClock
 from coord.core.replica.cluster_time import ClusterTime
 from coord.core.state.machine import Machine
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.watches import Watches
 
 
 @pytest.mark.parametrize(("term", "step_zxid", "now_ms"), [(1, 0, 3_605_000), (2, 0, 5000), (1, 7, 5000)])

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from coord.core.raft.types import Index, LogId, MemberId, Term
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.integrity.log_comparison import LogComparison
+from coord.core.replica.integrity.restart import MemberDiverged
 from coord.core.replica.integrity.state_comparison import StateComparison
 from coord.core.replica.messages import LogHashed, StateDiffers
 from coord.core.replica.replica import Replica
-from coord.core.replica.restart import MemberDiverged
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest
 from tests.core.world import World

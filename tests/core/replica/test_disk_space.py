@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.core.replica.events import DiskFull, SnapshotTaken
 from coord.core.replica.inputs import DiskSpaceChanged
+from coord.core.replica.reporting.events import DiskFull, SnapshotTaken
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import OPEN_ACL_UNSAFE

@@ -6,10 +6,10 @@ import pytest
 
 from coord.core.raft import Configuration, HardState, Stored
 from coord.core.raft.types import Index, LogId, MemberId
-from coord.core.replica.events import FeatureLevelRaised
+from coord.core.replica.reporting.events import FeatureLevelRaised
 from coord.core.replica.subsystem import SHORTEST_PAUSE
-from coord.core.state import commands
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
+from coord.core.state.log import commands
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
 from coord.core.state.restore import restore_cluster
 from coord.core.state.snapshots import freeze
 from coord.core.status import FeatureLevelStatus

@@ -5,7 +5,7 @@ import pytest
 
 from coord.core.raft.leader import Leader
 from coord.core.raft.messages import AppendReply
-from coord.core.state import commands
+from coord.core.state.log import commands
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ConsistencyCheck, FreshnessRequest
 from coord_protocol.requests import GetDataRequest, GetDataResponse, OpCode, SetDataRequest, SyncRequest

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from coord.core.raft.leader import Leader
 from coord.core.raft.progress import Progress
 from coord.core.raft.types import MemberId
-from coord.core.replica.events import MembersKnown
 from coord.core.replica.inputs import Removed
+from coord.core.replica.integrity.restart import AddedAgain
 from coord.core.replica.leadership.membership_changes import CATCH_UP_TIMEOUT_FACTOR, _NewMember
-from coord.core.replica.restart import AddedAgain
+from coord.core.replica.reporting.events import MembersKnown
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     STATUS_ONLY_VERSION,

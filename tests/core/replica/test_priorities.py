@@ -10,10 +10,10 @@ from coord.core.raft import MemberId
 from coord.core.raft.messages import TimeoutNow
 from coord.core.raft.ready import BecameLeader, TransferAborted, TransferStarted
 from coord.core.raft.types import Integrity
-from coord.core.replica.events import HigherPriorityFound
 from coord.core.replica.inputs import DiskSpaceChanged, PeerLost, PeerUp, TransferLeadership
 from coord.core.replica.leadership import priorities
 from coord.core.replica.messages import PeerMessage, PriorityReport
+from coord.core.replica.reporting.events import HigherPriorityFound
 from coord_protocol.errors import Code
 from coord_protocol.extensions import JoiningMember, TransferLeadershipRequest
 from coord_protocol.requests import OpCode

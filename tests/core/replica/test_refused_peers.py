@@ -2,13 +2,13 @@
 
 import pytest
 
-from coord.core.crdt.delta import DeltaChanges, DeltaId, DeltaPart
-from coord.core.crdt.entries import Element
 from coord.core.raft.messages import NewerTerm
 from coord.core.raft.types import MAX_NUMBER, MemberId, Term
-from coord.core.replica.events import PeerRefused
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import Deltas, Forward, PeerMessage
+from coord.core.replica.reporting.events import PeerRefused
+from coord.core.state.subtrees.crdt.delta import DeltaChanges, DeltaId, DeltaPart
+from coord.core.state.subtrees.crdt.entries import Element
 from tests.core.world import World
 
 

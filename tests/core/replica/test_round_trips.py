@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.frontend.read_index import RETRY_AFTER
+from coord.core.frontend.turn.read_index import RETRY_AFTER
 from coord.core.raft.types import Index, MemberId
 from coord.core.replica.round_trips import LOST_AFTER, MAX_SAMPLE_AGE
 from tests.core.slow_world import SlowWorld

@@ -10,14 +10,14 @@ from coord.core.raft.log import Log
 from coord.core.raft.messages import OfferSnapshot
 from coord.core.raft.types import Index, LogId, MemberId, Round, Term
 from coord.core.replica.disk_requests import BeginReceive, DiskRequest, SnapshotReceived
-from coord.core.replica.events import ContentRefused, SnapshotInstalled, SnapshotTaken
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import FetchSnapshot, SnapshotChunk
+from coord.core.replica.reporting.events import ContentRefused, SnapshotInstalled, SnapshotTaken
 from coord.core.replica.snapshots.installer import REFUSAL_PAUSE, SnapshotInstaller
 from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.core.state import snapshots as tree_snapshots
 from coord.core.state.machine import Machine
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.watches import Watches
 from coord_protocol.extensions import SnapshotRequest, SnapshotResponse
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import (

@@ -1,7 +1,7 @@
 """The limit of the state is the leader's setting, and all members enforce it."""
 
-from coord.core.state import commands
 from coord.core.state.alerts import WritesRefused
+from coord.core.state.log import commands
 from coord_protocol.errors import Code
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode

@@ -3,15 +3,15 @@
 import pytest
 
 from coord.core.raft import MemberId
-from coord.core.replica.status import MAX_SUBTREES
-from coord.core.state import commands
-from coord.core.state.acl import OPEN
+from coord.core.replica.reporting.status import MAX_SUBTREES
+from coord.core.state.log import commands
+from coord.core.state.znodes.acl import OPEN
 from coord.core.status import SubtreeStatus
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, OpCode
-from tests.core.backends.chain.world import chain_world, order
 from tests.core.crdt_subtrees import crdt_world, cut_off, joined, reconnected, write
+from tests.core.features.chain.world import chain_world, order
 from tests.core.world import World
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from coord.core.frontend.flow import output
 from coord.core.replica import applier
-from coord.core.state import watches as tree_watches
-from coord.core.state.acl import OPEN
 from coord.core.state.outcomes import STEP
+from coord.core.state.znodes import watches as tree_watches
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseGrantRequest
 from coord_protocol.multi import encode_multi_request

@@ -1,13 +1,13 @@
 """Invariants that must hold after every entry batch, for any commands."""
 
 from coord.core.state.machine import Machine
-from coord.core.state.policies import Policies
-from coord.core.state.queue_index import QueueIndex
-from coord.core.state.quotas import QUOTA_PATH, STATS, Quotas, parse_quota
-from coord.core.state.sizes import Sizes
-from coord.core.state.system import has_meaning, is_system_path
-from coord.core.state.tree import SYSTEM_PATHS
-from coord.core.state.znode import Znode
+from coord.core.state.queues.queue_index import QueueIndex
+from coord.core.state.subtrees.policies import Policies
+from coord.core.state.znodes.quotas import QUOTA_PATH, STATS, Quotas, parse_quota
+from coord.core.state.znodes.sizes import Sizes
+from coord.core.state.znodes.system import has_meaning, is_system_path
+from coord.core.state.znodes.tree import SYSTEM_PATHS
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import POLICY_PATH

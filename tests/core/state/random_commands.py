@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, TypeVar
 
-from coord.core.state import commands
+from coord.core.state.log import commands
 from tests.core.state.model import QUOTAS, SYSTEM, Model
 
 Command = tuple[Any, ...]

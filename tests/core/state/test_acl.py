@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from coord.core.state import commands
-from coord.core.state.acl import (
+from coord.core.state.log import commands
+from coord.core.state.znodes.acl import (
     ADMIN,
     MAX_ID_LENGTH,
     OPEN,
@@ -18,7 +18,7 @@ from coord.core.state.acl import (
     permits,
     shown_to,
 )
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES
 from tests.core.state.world import ANYONE, AclList, Client, MachineWorld

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.core.state import commands
-from coord.core.state.command_bodies import CheckChildren
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import CheckChildren
 from coord.core.state.machine import MultiDone, MultiFailed
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import ANY_ZXID, MAX_CHECKED_CHILDREN

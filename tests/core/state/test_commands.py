@@ -5,13 +5,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.core.state import commands
-from coord.core.state.chain import LeaseRequest
-from coord.core.state.command_bodies import Add, Claim, Settle
-from coord.core.state.commands import CommandKind
+from coord.core.state.cluster.members import Joining, MembersChange
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import Add, Claim, Settle
+from coord.core.state.log.commands import CommandKind
 from coord.core.state.machine import Created, Machine
-from coord.core.state.members import Joining, MembersChange
-from coord.core.state.watches import Watches
+from coord.core.state.subtrees.chain import LeaseRequest
+from coord.core.state.znodes.watches import Watches
 from coord_protocol.queues import Settlement
 from tests.core.state.world import ANYONE, HERE, MachineWorld, batch_of
 
@@ -101,7 +101,7 @@ HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
 )
 def test_encoding_on_disk_does_not_change(command: bytes, expected: str) -> None:
     """Commands in the log are versioned. If one of these encodings must change, see
-    `coord.core.state.feature_levels`."""
+    `coord.core.state.log.feature_levels`."""
     assert command == bytes.fromhex(expected)
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.raft.membership import Configuration, MemberInfo, Membership
 from coord.core.raft.types import Index, MemberId
-from coord.core.state.configuration import Addresses, configuration_text
+from coord.core.state.cluster.configuration import Addresses, configuration_text
 
 A, B = MemberId(1), MemberId(2)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from coord.core.state.machine import Created
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.znode import Znode
 from tests.core.state.workload import play
 from tests.core.state.world import MachineWorld
 
@@ -81,7 +81,7 @@ def test_znode_with_100_bytes_takes_less_than_500() -> None:
 
 
 def _create_many(world: MachineWorld, session: int, znodes: int) -> None:
-    from coord.core.state import commands
+    from coord.core.state.log import commands
     from tests.core.state.world import ANYONE, HERE, batch_of
 
     for i in range(znodes):

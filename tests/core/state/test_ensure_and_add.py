@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.core.state import commands
-from coord.core.state.acl import CREATE, READ, WRITE
+from coord.core.state.log import commands
 from coord.core.state.outcomes import MultiDone, MultiFailed
-from coord.core.state.quotas import LIMITS, QUOTA_PATH
-from coord.core.state.znode import AUTOMATIC_EXPIRY, NO_EXPIRY
+from coord.core.state.znodes.acl import CREATE, READ, WRITE
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH
+from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY
 from coord_protocol.errors import Code
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
 from coord_protocol.paths import MAX_DEPTH

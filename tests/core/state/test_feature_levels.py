@@ -6,9 +6,10 @@ import pytest
 
 from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
-from coord.core.state import commands
-from coord.core.state.commands import CommandKind
-from coord.core.state.feature_levels import (
+from coord.core.state.cluster.members import Joining, MembersChange
+from coord.core.state.log import commands
+from coord.core.state.log.commands import CommandKind
+from coord.core.state.log.feature_levels import (
     FEATURE_LEVELS,
     FIRST_FEATURE_LEVEL,
     LATEST_FEATURE_LEVEL,
@@ -16,7 +17,6 @@ from coord.core.state.feature_levels import (
     NewerFeatureLevel,
 )
 from coord.core.state.machine import Machine
-from coord.core.state.members import Joining, MembersChange
 from coord.core.state.outcomes import Created, MultiFailed
 from coord.core.state.snapshots import Loader, freeze
 from coord.version import __version__

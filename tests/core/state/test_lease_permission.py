@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.core.state import commands
-from coord.core.state.acl import READ_ONLY, SUPER
-from coord.core.state.leases import Lease
+from coord.core.state.log import commands
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.acl import READ_ONLY, SUPER
 from coord_protocol.errors import Code
 from tests.core.state.world import ANYONE, AclList, Client, MachineWorld
 

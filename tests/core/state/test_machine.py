@@ -5,14 +5,14 @@ from msgspec.structs import replace
 
 from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
-from coord.core.state import commands
-from coord.core.state.commands import UnreadableLog
-from coord.core.state.configuration import Addresses
+from coord.core.state.cluster.configuration import Addresses
+from coord.core.state.cluster.members import ClusterIdentity
+from coord.core.state.log import commands
+from coord.core.state.log.commands import UnreadableLog
+from coord.core.state.log.origins import LastApplied
 from coord.core.state.machine import Machine, Origin, Outcome
-from coord.core.state.members import ClusterIdentity
-from coord.core.state.origins import LastApplied
-from coord.core.state.watches import Watches
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.records import EventType
 from tests.core.state.world import ANYONE, EPHEMERAL, HERE, MachineWorld, batch_of
 

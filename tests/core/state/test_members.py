@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.raft.membership import MAX_MEMBER_ID, Configuration, MemberInfo, Membership
 from coord.core.raft.types import Index, MemberId
-from coord.core.state.members import Joining, Members, MembersChange, decode_members, encode_members
+from coord.core.state.cluster.members import Joining, Members, MembersChange, decode_members, encode_members
 
 ONE, TWO, THREE, FOUR = map(MemberId, (1, 2, 3, 4))
 

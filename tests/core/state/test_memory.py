@@ -10,15 +10,16 @@ from itertools import count
 
 import pytest
 
-from coord.core.state import commands, quotas
-from coord.core.state.acl import MAX_ID_LENGTH, SUPER
 from coord.core.state.alerts import WritesRefused
-from coord.core.state.commands import CommandKind
+from coord.core.state.log import commands
+from coord.core.state.log.commands import CommandKind
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Created, MultiDone
-from coord.core.state.quotas import parse_quota
 from coord.core.state.snapshots import freeze
-from coord.core.state.znode import Znode
+from coord.core.state.znodes import quotas
+from coord.core.state.znodes.acl import MAX_ID_LENGTH, SUPER
+from coord.core.state.znodes.quotas import parse_quota
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from tests.core.state.world import (
     ANYONE,

@@ -10,12 +10,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.core.raft.types import MemberId
-from coord.core.state import commands
-from coord.core.state.acl import Acl
-from coord.core.state.leases import Lease
+from coord.core.state.log import commands
 from coord.core.state.machine import Created, Machine, MultiDone, MultiFailed, Origin, Outcome
-from coord.core.state.watches import Watches
-from coord.core.state.znode import Znode
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.acl import Acl
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
 from tests.core.state.invariants import check_invariants

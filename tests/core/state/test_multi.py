@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.core.state import commands
-from coord.core.state.leases import Lease
+from coord.core.state.log import commands
 from coord.core.state.machine import Created, MultiDone, MultiFailed, Outcome
-from coord.core.state.znode import Znode
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
 from tests.core.state.world import (

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.core.state import commands
+from coord.core.state.log import commands
 from coord.core.state.machine import Created, Machine
 from coord.core.state.snapshots import Loader, freeze
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.watches import Watches
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
 from tests.core.state.world import CONTAINER, SEQUENTIAL_TTL, TTL, Client, MachineWorld, creating

@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from coord.core.state.outcomes import MultiFailed
-from coord.core.state.policies import Policies, SubtreeKind
 from coord.core.state.snapshots import Loader, freeze
-from coord.core.state.znode import Znode
+from coord.core.state.subtrees.policies import Policies, SubtreeKind
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH, parse_policy, subtrees_containing
 from tests.core.state.world import Client, MachineWorld, creating, setting
@@ -142,7 +142,7 @@ def test_policies_are_not_searched_for_paths_that_no_znode_has(
         searched.append(path)
         return subtrees_containing(path)
 
-    monkeypatch.setattr("coord.core.state.policies.subtrees_containing", record)
+    monkeypatch.setattr("coord.core.state.subtrees.policies.subtrees_containing", record)
 
     assert not any(needs_quorum(world, path) for path in ("/" * 1_000_000, "/config/" + "a" * 1_000_000, "/a" * 1000))
     assert needs_quorum(world, "/config/a")

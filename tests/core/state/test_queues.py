@@ -6,11 +6,12 @@ from typing import Final
 
 import pytest
 
-from coord.core.state import commands, snapshots
-from coord.core.state.acl import CREATE, DELETE, READ
-from coord.core.state.command_bodies import Claim
+from coord.core.state import snapshots
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import Claim
 from coord.core.state.outcomes import Claimed, Created, MultiDone, MultiFailed, Outcome
-from coord.core.state.quotas import LIMITS, QUOTA_PATH
+from coord.core.state.znodes.acl import CREATE, DELETE, READ
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, MAX_SEQUENCE, parent_of
 from coord_protocol.policies import policy_path

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.state import commands
+from coord.core.state.log import commands
 from coord.core.state.machine import MultiDone, MultiFailed
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_SEQUENCE

@@ -2,11 +2,12 @@
 
 import pytest
 
-from coord.core.state import commands, remembered
-from coord.core.state.acl import SUPER
-from coord.core.state.command_bodies import Claim
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import Claim
 from coord.core.state.outcomes import Created, MultiDone, Outcome, Recalled
-from coord.core.state.reply_bodies import body_fits
+from coord.core.state.sessions import remembered
+from coord.core.state.sessions.reply_bodies import body_fits
+from coord.core.state.znodes.acl import SUPER
 from coord_protocol.errors import Code
 from coord_protocol.numbering import MAX_PENDING_WRITES, OUTCOME_BYTES, SMALL_OUTCOMES_BYTES
 from coord_protocol.requests import OpCode

@@ -7,12 +7,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.core.state import commands
-from coord.core.state import leases as tree_leases
-from coord.core.state.leases import MAX_GRACE_MS, Lease, grace_ms
+from coord.core.state.log import commands
 from coord.core.state.machine import Created
 from coord.core.state.outcomes import STEP
-from coord.core.state.znode import Znode
+from coord.core.state.sessions import leases as tree_leases
+from coord.core.state.sessions.leases import MAX_GRACE_MS, Lease, grace_ms
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.records import EventType

@@ -2,10 +2,12 @@
 
 import pytest
 
-from coord.core.state import commands, sizes, snapshots
+from coord.core.state import snapshots
+from coord.core.state.log import commands
 from coord.core.state.outcomes import STEP
-from coord.core.state.sizes import MAX_PENDING_PARENTS, ZNODE, Sizes
 from coord.core.state.snapshots import Loader, freeze
+from coord.core.state.znodes import sizes
+from coord.core.state.znodes.sizes import MAX_PENDING_PARENTS, ZNODE, Sizes
 from coord_protocol.paths import parent_of
 from tests.core.state.invariants import check_invariants
 from tests.core.state.world import ANYONE, EPHEMERAL, MachineWorld

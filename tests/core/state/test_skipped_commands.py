@@ -1,6 +1,6 @@
 """Removing one command from an entry batch keeps the indexes of all others."""
 
-from coord.core.state import commands
+from coord.core.state.log import commands
 
 
 def test_command_is_replaced_by_one_without_effect() -> None:

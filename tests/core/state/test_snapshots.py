@@ -6,12 +6,13 @@ from random import Random
 import pytest
 
 from coord.core.raft.types import EntryBatch, MemberId
-from coord.core.state import commands, snapshots
-from coord.core.state.acl import OPEN
-from coord.core.state.leases import Lease
+from coord.core.state import snapshots
+from coord.core.state.log import commands
 from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.sessions.leases import Lease
 from coord.core.state.snapshots import DamagedState, FrozenState, Loader, freeze
-from coord.core.state.watches import Watches
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.watches import Watches
 from tests.core.state.model import Model
 from tests.core.state.random_commands import RandomCommands, encoded
 from tests.core.state.world import ANYONE, MachineWorld, batch_of, creating, deleting

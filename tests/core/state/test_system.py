@@ -4,11 +4,12 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.core.state import commands, system
-from coord.core.state.acl import ADMIN, SUPER
-from coord.core.state.commands import AUTOMATIC, CommandKind
+from coord.core.state.log import commands
+from coord.core.state.log.commands import AUTOMATIC, CommandKind
 from coord.core.state.outcomes import Created, MultiFailed, Outcome
-from coord.core.state.znode import Znode
+from coord.core.state.znodes import system
+from coord.core.state.znodes.acl import ADMIN, SUPER
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH
 from coord_protocol.records import EventType

@@ -5,11 +5,11 @@ from itertools import pairwise
 
 import pytest
 
-from coord.core.state import commands
-from coord.core.state import watches as tree_watches
-from coord.core.state.acl import OPEN, Acl
+from coord.core.state.log import commands
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP
-from coord.core.state.watches import RESERVED_WATCH_BYTES, WATCH_BYTES, TooManyWatches, WatchCount, Watches
+from coord.core.state.znodes import watches as tree_watches
+from coord.core.state.znodes.acl import OPEN, Acl
+from coord.core.state.znodes.watches import RESERVED_WATCH_BYTES, WATCH_BYTES, TooManyWatches, WatchCount, Watches
 from coord_protocol.records import EventType
 from coord_protocol.requests import WatcherType
 from tests.core.state.world import ANYONE, EPHEMERAL, HERE, PERSISTENT, Client, MachineWorld, batch_of
@@ -211,7 +211,7 @@ def test_event_has_zxid_and_acl_of_change(world: MachineWorld, client: Client) -
 
 def test_event_comes_before_reply(world: MachineWorld, client: Client) -> None:
     """A client must get the event before any reply that reveals the change, including the reply to the writer."""
-    from coord.core.state import commands
+    from coord.core.state.log import commands
     from tests.core.state.world import HERE, batch_of
 
     world.watches.add_data(ME, "/a")

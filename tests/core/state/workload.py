@@ -6,11 +6,11 @@ The output must be the same for every PYTHONHASHSEED.
 from random import Random
 
 from coord.core.raft.types import MemberId
-from coord.core.state import commands
-from coord.core.state.acl import Acl
-from coord.core.state.leases import Lease
+from coord.core.state.log import commands
 from coord.core.state.machine import Machine, Origin, Outcome
-from coord.core.state.watches import Watches
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.acl import Acl
+from coord.core.state.znodes.watches import Watches
 from tests.core.state.world import batch_of
 
 ANYONE = [(31, "world", "anyone")]

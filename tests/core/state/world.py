@@ -5,15 +5,15 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
-from coord.core.state import commands
-from coord.core.state.acl import Acl
-from coord.core.state.command_bodies import Add, Claim, Settle
-from coord.core.state.commands import CommandKind
-from coord.core.state.leases import Lease
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import Add, Claim, Settle
+from coord.core.state.log.commands import CommandKind
 from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.sessions.leases import Lease
 from coord.core.state.snapshots import Loader, freeze
-from coord.core.state.watches import Watches
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.acl import Acl
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.queues import Settlement
 from coord_protocol.records import STAT_STRUCT, EventType, Stat
 from tests.core.state.invariants import check_invariants

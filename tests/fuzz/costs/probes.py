@@ -9,16 +9,16 @@ from itertools import islice
 from random import Random
 from typing import Final
 
-from coord.core.crdt.delta import Delta, DeltaId
-from coord.core.crdt.entries import Sum
 from coord.core.replica.leadership.tasks import MAX_CHECKED_ZNODES, ZnodeExpiry
-from coord.core.state import commands
-from coord.core.state.chain import LeaseRequest
-from coord.core.state.commands import CommandKind
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
-from coord.core.state.leases import Lease
+from coord.core.state.log import commands
+from coord.core.state.log.commands import CommandKind
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.outcomes import Claimed, MultiFailed
-from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.subtrees.chain import LeaseRequest
+from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
+from coord.core.state.subtrees.crdt.entries import Sum
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_protocol import extensions, numbering, queues, requests, turns
 from coord_protocol.errors import Code
 from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure

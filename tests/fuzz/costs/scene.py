@@ -8,12 +8,12 @@ from itertools import count
 from typing import Final
 
 from coord.core.replica.leadership.tasks import MAX_CHECKED_ZNODES
-from coord.core.replica.status import MAX_SUBTREES
-from coord.core.state import commands
-from coord.core.state.command_bodies import MAX_LEASE_TTL_MS, Claim
-from coord.core.state.leases import Lease
+from coord.core.replica.reporting.status import MAX_SUBTREES
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS, Claim
 from coord.core.state.outcomes import MultiFailed, Outcome
-from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.jute import Record

@@ -6,13 +6,13 @@ from functools import partial
 from itertools import cycle, islice
 from typing import Final
 
-from coord.core.crdt.delta import Delta, DeltaId
-from coord.core.crdt.entries import Element
-from coord.core.state import commands
-from coord.core.state.acl import MAX_ID_LENGTH
-from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
-from coord.core.state.commands import CommandKind
-from coord.core.state.leases import Lease
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
+from coord.core.state.log.commands import CommandKind
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
+from coord.core.state.subtrees.crdt.entries import Element
+from coord.core.state.znodes.acl import MAX_ID_LENGTH
 from coord_protocol.errors import Code
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.numbering import MAX_PENDING_WRITES

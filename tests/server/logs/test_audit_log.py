@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from coord.core.replica.events import Audited
+from coord.core.replica.reporting.events import Audited
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.logs import audit_log
 from coord.server.logs.audit_log import AuditLog

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.core.state.leases import EndedLease, EndReason, Lease
+from coord.core.state.sessions.leases import EndedLease, EndReason, Lease
 from coord.server.logs.event_lines import log_end
 from coord.server.logs.log_lines import MAX_SIMILAR, OneLine
 from coord.testing.local.cluster import running

@@ -4,8 +4,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from coord.core.frontend.visibility import Viewer
-from coord.core.state.tree import Tree
-from coord.core.state.watches import WatchCount
+from coord.core.state.znodes.tree import Tree
+from coord.core.state.znodes.watches import WatchCount
 from coord.core.status import MemberStatus, Part, Role
 from coord.server.configuration.settings import Settings
 from coord.server.monitor import _configuration

@@ -7,7 +7,7 @@ import urllib.request
 import trio
 import trio.testing
 
-from coord.core.state.acl import digest_of
+from coord.core.state.znodes.acl import digest_of
 
 SUPER_DIGEST = digest_of(b"super:test")
 

@@ -3,10 +3,10 @@ within the limits of the decoder."""
 
 from hypothesis import strategies as st
 
-from coord.core.crdt.delta import Addition, Additions, DeltaChanges, DeltaId, DeltaPart
-from coord.core.crdt.entries import Element, Entry, Highest, Sum, Text
 from coord.core.raft.types import MAX_NUMBER
 from coord.core.replica.messages import ChainReport, Deltas, Ping, Pong, PriorityReport, RelayedAppend, ReplicaMessage
+from coord.core.state.subtrees.crdt.delta import Addition, Additions, DeltaChanges, DeltaId, DeltaPart
+from coord.core.state.subtrees.crdt.entries import Element, Entry, Highest, Sum, Text
 from tests.core.raft.strategies import appends
 
 NUMBERS = st.integers(0, 3) | st.integers(0, (1 << 62) - 1)

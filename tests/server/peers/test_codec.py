@@ -13,7 +13,7 @@ from coord.core.raft import MalformedMessage
 from coord.core.raft.messages import NewerTerm
 from coord.core.raft.types import MAX_BATCHES, MAX_NUMBER, Term
 from coord.core.replica.messages import MAX_CHUNK_BYTES, MAX_DELTAS, PeerMessage
-from coord.core.state.members import MAX_MEMBERS
+from coord.core.state.cluster.members import MAX_MEMBERS
 from coord.server.peers.codec import MAX_MESSAGES, decode_frame, encode_frame
 from coord_protocol.frames import FrameSplitter
 from tests.fuzz.damage import NOISE, damaged

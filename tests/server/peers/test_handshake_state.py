@@ -10,7 +10,7 @@ from coord.core.assembly import build_server
 from coord.core.raft import Configuration, Index, MemberInfo, Membership, Stored
 from coord.core.raft.types import HardState, MemberId
 from coord.core.replica.environment import Environment
-from coord.core.replica.stored_incarnations import StoredIncarnations
+from coord.core.replica.integrity.stored_incarnations import StoredIncarnations
 from coord.server.peers.handshake_state import handshake_state_of
 from coord.server.storage.store import Store
 from tests.core.world import World

@@ -5,7 +5,7 @@ import pytest
 from coord.core.raft.types import Index
 from coord.core.replica.command_sender import CommandSender
 from coord.core.replica.messages import MAX_CHUNK_BYTES, Forward
-from coord.core.replica.pacing import Pace
+from coord.core.replica.snapshots.pacing import Pace
 from coord.testing.sim.network.links import NetworkProfile
 from tests.sim.bugs.registry import bug
 from tests.sim.checks.bandwidth import REPETITIONS

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.core.frontend.budget import Budget
-from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.flow import output
-from coord.core.frontend.read_index import ReadIndexWaiters
+from coord.core.frontend.turn.budget import Budget
+from coord.core.frontend.turn.command_queue import CommandQueue
+from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.raft.log import Log
 from coord.core.replica.leadership.proposer import Proposer
 from coord.core.replica.snapshots.writer import SnapshotWriter

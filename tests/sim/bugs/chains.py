@@ -1,7 +1,7 @@
-"""Bugs of the chain (`coord.core.backends.chain`): its gates, its read leases and its stable index.
+"""Bugs of the chain (`coord.core.features.chain`): its gates, its read leases and its stable index.
 
 The relay has no bugs here. If it fails, the next renewal of a lease makes the leader send the entries itself, so only
-time is lost. `tests.core.backends.chain.test_relay` checks that time.
+time is lost. `tests.core.features.chain.test_relay` checks that time.
 """
 
 from collections.abc import Callable
@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from coord.core.backends.chain.backend import ChainBackend
-from coord.core.backends.chain.member import ChainMember
-from coord.core.frontend.backend import ReadPlan
+from coord.core.features.chain.backend import ChainBackend
+from coord.core.features.chain.member import ChainMember
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.reply_queue import ReplyQueue
-from coord.core.frontend.gates import NO_GATE, Gates
-from coord.core.state.chain import Chain, LeaseRequest
+from coord.core.frontend.subtrees.backend import ReadPlan
+from coord.core.frontend.subtrees.gates import NO_GATE, Gates
 from coord.core.state.outcomes import Outcome
+from coord.core.state.subtrees.chain import Chain, LeaseRequest
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.checks.chain import READS, REPORTED, SHOWN, STABLE

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from coord.core.frontend.read_index import ReadIndexWaiters
+from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.raft import Raft
 from coord.core.raft.candidate import Candidate
 from coord.core.raft.follower import Follower
@@ -15,7 +15,7 @@ from coord.core.raft.messages import VoteReply
 from coord.core.raft.quorum import agreed
 from coord.core.raft.reads import ForwardedReads, ReadRounds
 from coord.core.raft.types import Round
-from coord.core.state.policies import Policies
+from coord.core.state.subtrees.policies import Policies
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
 

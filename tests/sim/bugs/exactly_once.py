@@ -5,13 +5,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from coord.core.backends.crdt.backend import CrdtBackend
+from coord.core.features.crdt.backend import CrdtBackend
 from coord.core.frontend.request import Request as ServerRequest
 from coord.core.state import machine, snapshots
-from coord.core.state.leases import Lease
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Outcome
-from coord.core.state.remembered import OutcomeMemory, Remembered, SessionOutcomes
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.sessions.remembered import OutcomeMemory, Remembered, SessionOutcomes
 from coord_client._session.connection import Connection
 from coord_client._session.request import Request, RequestState
 from coord_client._session.writes import HeldWrites, WriteNumbers

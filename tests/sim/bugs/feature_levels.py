@@ -7,7 +7,7 @@ import pytest
 
 from coord.core.replica.command_sender import CommandSender
 from coord.core.replica.leadership.tasks import Upgrades
-from coord.core.state.feature_levels import FeatureLevels
+from coord.core.state.log.feature_levels import FeatureLevels
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.bugs.snapshots import forget_when_adopting

@@ -12,7 +12,7 @@ from coord.core.raft.membership import Configuration
 from coord.core.raft.types import Index
 from coord.core.replica.command_sender import CommandSender
 from coord.core.replica.leadership.membership_changes import MembershipChanges
-from coord.core.state.members import Members
+from coord.core.state.cluster.members import Members
 from coord.server.peers.handshake import HandshakeState
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
@@ -160,7 +160,7 @@ def configuration_is_deleted_with_the_log(patch: pytest.MonkeyPatch) -> None:
 
 
 def _let_single_server_grow(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("coord.core.state.members._find_only_voter", lambda present, voters, learners: "")
+    patch.setattr("coord.core.state.cluster.members._find_only_voter", lambda present, voters, learners: "")
 
 
 @bug(scenarios.FIRST_SERVER_IS_REINSTALLED, "Election Safety")

@@ -6,14 +6,14 @@ from collections.abc import Generator
 import msgspec
 import pytest
 
-from coord.core.backends.crdt import backend, deltas
-from coord.core.backends.crdt.backend import CrdtBackend
-from coord.core.backends.crdt.deltas import DeltaStore
-from coord.core.backends.crdt.exchange import Exchange, _Peer
-from coord.core.crdt.delta import Delta, DeltaChanges, DeltaId, MergedAdditions
-from coord.core.crdt.entries import IsMerged, Sum, Text, Texts, Value
-from coord.core.state.merging import Merging
-from coord.core.state.policies import Policies
+from coord.core.features.crdt import backend, deltas
+from coord.core.features.crdt.backend import CrdtBackend
+from coord.core.features.crdt.deltas import DeltaStore
+from coord.core.features.crdt.exchange import Exchange, _Peer
+from coord.core.state.subtrees.crdt.delta import Delta, DeltaChanges, DeltaId, MergedAdditions
+from coord.core.state.subtrees.crdt.entries import IsMerged, Sum, Text, Texts, Value
+from coord.core.state.subtrees.merging import Merging
+from coord.core.state.subtrees.policies import Policies
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
 

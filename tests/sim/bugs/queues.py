@@ -4,12 +4,12 @@ from collections.abc import Mapping
 
 import pytest
 
-from coord.core.frontend.consumers import ConsumerWakeups
-from coord.core.state import queue_index, queue_operations
-from coord.core.state.command_bodies import Settle
-from coord.core.state.queue_index import QueueIndex
-from coord.core.state.transaction import Transaction
-from coord.core.state.znode import Znode
+from coord.core.frontend.handlers.consumers import ConsumerWakeups
+from coord.core.state.log.command_bodies import Settle
+from coord.core.state.queues import queue_index, queue_operations
+from coord.core.state.queues.queue_index import QueueIndex
+from coord.core.state.znodes.transaction import Transaction
+from coord.core.state.znodes.znode import Znode
 from coord_client.recipes.queue._claims import Claims
 from coord_protocol.errors import Code
 from coord_protocol.queues import Settlement

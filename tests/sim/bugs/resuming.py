@@ -9,14 +9,14 @@ import pytest
 
 from coord.admin import PastZnode
 from coord.admin.history.pages import Bound
+from coord.core.features.archive import archive
 from coord.core.frontend.handlers import changes
-from coord.core.replica import archive
 from coord.core.replica.cluster_time import ClusterTime, LeaderTime
 from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.recorder import Recorder
-from coord.core.state.transaction import Transaction
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.transaction import Transaction
+from coord.core.state.znodes.znode import Znode
 from coord_client._operations.changes import HistoryCursor, TransactionReader
 from coord_client._session.request import Request
 from coord_client._session.watches import Watch, Watches

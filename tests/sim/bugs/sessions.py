@@ -20,10 +20,10 @@ from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.frontend.sessions.read_only import ReadOnlyMode
 from coord.core.replica.command_sender import CommandSender
 from coord.core.replica.leadership.proposer import Proposer
-from coord.core.state import commands
-from coord.core.state.command_bodies import EndLease
-from coord.core.state.leases import Lease, Leases
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import EndLease
 from coord.core.state.machine import Machine
+from coord.core.state.sessions.leases import Lease, Leases
 from coord_protocol.frames import PING_XID
 from coord_protocol.paths import parent_of
 from coord_protocol.requests import ConnectRequest

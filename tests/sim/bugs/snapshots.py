@@ -6,8 +6,8 @@ from weakref import WeakKeyDictionary
 import pytest
 from msgspec.structs import replace
 
-from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.frontend import Frontend
+from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.raft import Raft
 from coord.core.raft.leader import Leader
 from coord.core.replica.disk_requests import CutLog

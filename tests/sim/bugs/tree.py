@@ -8,14 +8,15 @@ from msgspec.structs import replace
 
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.handlers import reads
-from coord.core.state import machine, znode_operations
+from coord.core.state import machine
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Created
-from coord.core.state.transaction import Transaction
-from coord.core.state.tree import Tree
-from coord.core.state.watches import Watches
-from coord.core.state.znode import Znode
-from coord.core.state.znode_operations import create, set_data
+from coord.core.state.znodes import znode_operations
+from coord.core.state.znodes.transaction import Transaction
+from coord.core.state.znodes.tree import Tree
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import Znode
+from coord.core.state.znodes.znode_operations import create, set_data
 from coord_protocol.errors import Code
 from coord_protocol.jute import encode_texts
 from coord_protocol.requests import WatcherType

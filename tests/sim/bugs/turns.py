@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from coord.core.state import contenders
-from coord.core.state.contenders import Contenders, Place
+from coord.core.state.znodes import contenders
+from coord.core.state.znodes.contenders import Contenders, Place
 from coord_client._session.watches import Watches
 from coord_protocol.records import EventType
 from coord_protocol.turns import UNLIMITED, parse_contender

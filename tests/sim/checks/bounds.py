@@ -21,10 +21,10 @@ from typing import Final
 import msgspec
 
 from coord.core.assembly import ServerParts
-from coord.core.audit import MAX_HELD_BYTES
-from coord.core.backends.crdt.backend import CrdtBackend
 from coord.core.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
-from coord.core.crdt import delta
+from coord.core.features.archive.archive import FILE_BYTES, Archive
+from coord.core.features.audit.audit import MAX_HELD_BYTES
+from coord.core.features.crdt.backend import CrdtBackend
 from coord.core.frontend.connection import MAX_UNSENT_BYTES
 from coord.core.frontend.flow.output import MAX_CHUNKS
 from coord.core.frontend.handlers.listings import MAX_CACHED_BYTES
@@ -33,18 +33,18 @@ from coord.core.raft import Persist
 from coord.core.raft.log import COMMITTED, Log
 from coord.core.raft.messages import Append
 from coord.core.raft.types import MAX_BATCHES, EntryBatch, MemberId
-from coord.core.replica.archive import FILE_BYTES, Archive
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import DiskRequest, WritePiece
 from coord.core.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, PeerMessage, RelayedAppend
 from coord.core.replica.replica import Replica
 from coord.core.replica.snapshots.installer import SnapshotInstaller
-from coord.core.state.commands import MAX_BLOCK_BYTES
 from coord.core.state.history.change_history import MAX_BACKLOG_BYTES, MAX_CACHED_FILES, SEGMENT_BYTES
+from coord.core.state.log.commands import MAX_BLOCK_BYTES
 from coord.core.state.machine import Machine
-from coord.core.state.policies import Policies
 from coord.core.state.snapshots import FrozenState
-from coord.core.state.znode import Znode
+from coord.core.state.subtrees.crdt import delta
+from coord.core.state.subtrees.policies import Policies
+from coord.core.state.znodes.znode import Znode
 from coord.server.peers.codec import MAX_PEER_FRAME_BYTES
 from coord.server.storage.records import BATCH_HEAD, MAGIC, SECTOR_BYTES, LogRecord, RecordKind, decode_records
 from coord.testing.sim.servers.disk import DiskImage

@@ -1,4 +1,4 @@
-"""Invariants of chain subtrees (`coord.core.backends.chain`), across all servers.
+"""Invariants of chain subtrees (`coord.core.features.chain`), across all servers.
 
     leases   When a client is sent a chain change, each process with a valid read lease has applied that change.
              The same holds when any process takes an index to be stable, and for a member that reports an index.

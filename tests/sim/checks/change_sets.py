@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from math import inf
 from operator import attrgetter
 
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.znode import Znode
 from coord.testing.sim.violation import Violation
 from coord_client._operations.changes import ChangeSet, ZnodeEvent
 from coord_protocol.records import EventType, Permission

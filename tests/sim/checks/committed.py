@@ -11,11 +11,11 @@ from typing import Any, NamedTuple
 from unittest.mock import ANY
 
 from coord.core.raft.types import EntryBatch
-from coord.core.state.commands import BATCH_HEAD
+from coord.core.state.log.commands import BATCH_HEAD
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import MultiFailed, Outcome
-from coord.core.state.watches import Watches
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import Znode
 from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType

@@ -11,11 +11,11 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from coord.core.state.commands import NUMBERS
-from coord.core.state.leases import Session as StoredSession
+from coord.core.state.log.commands import NUMBERS
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Steps
-from coord.core.state.reply_bodies import body_of
+from coord.core.state.sessions.leases import Session as StoredSession
+from coord.core.state.sessions.reply_bodies import body_of
 from coord.testing.sim.hosts import Host
 from coord.testing.sim.violation import Violation
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState

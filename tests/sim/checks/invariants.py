@@ -39,15 +39,15 @@ from coord.core.replica.disk_requests import (
 from coord.core.replica.inputs import ReplicaReady
 from coord.core.replica.messages import ChainReport, Deltas, PeerMessage
 from coord.core.replica.replica import Replica
+from coord.core.state.cluster.members import Members
 from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.history.files import FileHead
-from coord.core.state.leases import EndReason, Lease
 from coord.core.state.machine import Machine, OnOutcome, Origin
-from coord.core.state.members import Members
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, Outcome, Steps
-from coord.core.state.policies import Policies
 from coord.core.state.replicated_state import ReplicatedState
-from coord.core.state.znode import Znode
+from coord.core.state.sessions.leases import EndReason, Lease
+from coord.core.state.subtrees.policies import Policies
+from coord.core.state.znodes.znode import Znode
 from coord.server.storage.errors import DamagedDirectory
 from coord.server.storage.store import Store
 from coord.testing.sim.servers.disk import VirtualFiles

@@ -9,7 +9,7 @@ expired in time.
 from dataclasses import dataclass, field
 
 from coord.core.raft.types import Index, Term
-from coord.core.state.commands import BATCH_HEAD
+from coord.core.state.log.commands import BATCH_HEAD
 from coord.testing.sim.servers.server import Server
 from coord.testing.sim.violation import Violation
 

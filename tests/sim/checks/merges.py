@@ -1,4 +1,4 @@
-"""Checks each merge of a delta (`coord.core.crdt`).
+"""Checks each merge of a delta (`coord.core.state.subtrees.crdt`).
 
     copies      the leader proposes the delta of another process only when all members have reported their copies
     additions   the state remembers each merged addition until the client reports that it has the reply
@@ -8,15 +8,15 @@ The final values (`tests.sim.programs.tally`) show a broken rule only if further
 """
 
 from coord.core.assembly import ServerParts
-from coord.core.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
 from coord.core.raft.types import MemberId
 from coord.core.replica.messages import Deltas
 from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.history.recorder import Recorder
-from coord.core.state.leases import Leases
 from coord.core.state.outcomes import Steps
-from coord.core.state.tree import Tree
-from coord.core.state.watches import Watches
+from coord.core.state.sessions.leases import Leases
+from coord.core.state.subtrees.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
+from coord.core.state.znodes.tree import Tree
+from coord.core.state.znodes.watches import Watches
 from coord.testing.sim.violation import Violation
 
 

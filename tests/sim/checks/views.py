@@ -2,10 +2,10 @@
 
 from typing import NamedTuple
 
-from coord.core.backends.chain.backend import ChainBackend
+from coord.core.features.chain.backend import ChainBackend
 from coord.core.frontend.connections import Connections
-from coord.core.frontend.gates import Gates
 from coord.core.frontend.inputs import ConnectionId
+from coord.core.frontend.subtrees.gates import Gates
 from coord.core.raft.types import MemberId
 from coord.core.replica.replica import Replica
 from coord.core.state.machine import Machine

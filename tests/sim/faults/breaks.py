@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from coord.core.raft.types import EntryBatch, MemberId
-from coord.core.state.commands import BATCH_HEAD, BLOCK_HEAD, HEAD, NUMBERS, CommandKind
+from coord.core.state.log.commands import BATCH_HEAD, BLOCK_HEAD, HEAD, NUMBERS, CommandKind
 from coord.testing.sim.hosts import Host
 from coord_client._session.request import Request
 from coord_client._session.session import Session

@@ -8,7 +8,7 @@ is injected.
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from tests.sim.faults.moves import Move
 
 NEXT_FEATURE_LEVEL = LATEST_FEATURE_LEVEL + 1

@@ -8,7 +8,7 @@ import trio
 
 from coord.admin import Admin, Gap, Moment
 from coord.admin.history.results import MILLISECOND, time_of
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.znode import Znode
 from coord.testing.sim.violation import Violation
 from coord_protocol.errors import HistoryCompacted, NoAuth
 from coord_protocol.records import OPEN_ACL_UNSAFE, EventType

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
 
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.znode import Znode
 from coord.testing.sim.hosts import Host
 from coord_client import Client
 from coord_protocol.errors import (

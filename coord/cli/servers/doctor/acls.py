@@ -14,10 +14,10 @@ from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.exit_codes import AS_SUPERUSER
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.cli.servers.doctor.findings import Finding, ok, unknown, warn
-from coord.core.state.acl import open_entry
-from coord.core.state.quotas import QUOTA_PATH
-from coord.core.state.system import is_system_path
-from coord.core.state.tree import CLOSED_ROOT, ROOT, SYSTEM_ROOT
+from coord.core.state.znodes.acl import open_entry
+from coord.core.state.znodes.quotas import QUOTA_PATH
+from coord.core.state.znodes.system import is_system_path
+from coord.core.state.znodes.tree import CLOSED_ROOT, ROOT, SYSTEM_ROOT
 from coord_client import ACL, Client
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import CoordError, NoAuth, NoNode

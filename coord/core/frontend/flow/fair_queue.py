@@ -13,9 +13,9 @@ from collections import deque
 from heapq import heappop, heappush
 from typing import NamedTuple
 
-from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.connection import Connection, HeldCommand, Slot
 from coord.core.frontend.inputs import ConnectionId
+from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.state.machine import OnOutcome
 
 

@@ -17,7 +17,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Annotated, Final
 
-from coord.core.frontend.budget import Budget
 from coord.core.frontend.connection import BLOCKED, OPEN, SLOW, Connection, Pause, Phase, Served, Steps
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.events import ClientEvent, FrameTooLong
@@ -25,6 +24,7 @@ from coord.core.frontend.flow.backlog import SLICE_BYTES, Backlog
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.inputs import Received
 from coord.core.frontend.sessions.keep_alives import KeepAlives
+from coord.core.frontend.turn.budget import Budget
 from coord.core.limits import Limit
 from coord_protocol.frames import LENGTH, PING_XID, REQUEST_HEADER, frame
 from coord_protocol.numbering import TRAILER

@@ -3,16 +3,16 @@
 The output of a connection is *held* instead of sent in two cases:
 
 * The log has not recorded a recent sign of life of the client (`coord.core.frontend.sessions.keep_alives`).
-* The output is behind a closed gate (`coord.core.frontend.gates`).
+* The output is behind a closed gate (`coord.core.frontend.subtrees.gates`).
 """
 
 from collections import deque
 from typing import Annotated, Final, NamedTuple
 
-from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import MAX_LARGE_BYTES, SMALL_BYTES, Connection, Pause, Phase
-from coord.core.frontend.gates import Gates
 from coord.core.frontend.inputs import NO_REPLIES, ConnectionId, Replies
+from coord.core.frontend.subtrees.gates import Gates
+from coord.core.frontend.turn.clock import TurnClock
 from coord.core.limits import Limit
 
 MAX_CHUNKS: Final[Annotated[int, Limit(smallest=1)]] = 300

@@ -7,11 +7,11 @@ earlier requests are answered. That delays all callers of a client, so `ReadHand
 
 from functools import partial
 
-from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import FAST, MAX_QUEUED_BYTES, SLOT_BYTES, SLOW, Answer, Connection, Served, Slot
 from coord.core.frontend.flow.reply_queue import ReplyQueue
 from coord.core.frontend.handlers.reads import ReadHandler
 from coord.core.frontend.operations import Operation
+from coord.core.frontend.turn.clock import TurnClock
 
 
 class ReadScheduler:

@@ -15,8 +15,6 @@ from functools import partial
 from typing import Annotated, Final
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.connection import (
     MAX_ANSWERED_BYTES,
     MAX_UNSENT_BYTES,
@@ -37,13 +35,15 @@ from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.fair_queue import FairQueue
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.operations import Operation
-from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.frontend.request import Caller, LimitExceeded, RequestRefused, explained
+from coord.core.frontend.turn.clock import TurnClock
+from coord.core.frontend.turn.command_queue import CommandQueue
+from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.limits import Limit
-from coord.core.state import commands
+from coord.core.state.log import commands
 from coord.core.state.machine import Machine, OnOutcome, Outcome
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP
-from coord.core.state.watches import TooManyWatches
+from coord.core.state.znodes.watches import TooManyWatches
 from coord_protocol.errors import Code, MarshallingError, TooManyItems
 
 COUNTED_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 8192

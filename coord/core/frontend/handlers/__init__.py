@@ -1,8 +1,10 @@
 """The handlers of the requests that need only the tree and the log.
 
 reads            requests that are answered from the local state; `listings` caches long lists of children
+changes          the reads of the history: readChanges and readHistory
 writes           requests that become a command of the log
 leases           the writes for coord's leases
+claims           the claim of an item; `consumers` wakes the consumers that wait for an item
 control          ping, sync, setWatches and closeSession
 authentication   `auth` and SASL, and the refusal of clients that lack a required identity
 """

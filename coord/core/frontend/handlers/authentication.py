@@ -13,18 +13,18 @@ from typing import Final
 
 from coord.core.config import ReplicaConfig
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import SLOW, Connection, Pause, Phase, Served, Slot
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.handlers.control import ConnectionHandler
 from coord.core.frontend.inputs import TokenChecked
-from coord.core.frontend.logins import LoginSecrets
 from coord.core.frontend.reply import ReplyContext
 from coord.core.frontend.request import BODY
-from coord.core.state import commands
-from coord.core.state.acl import MAX_ID_LENGTH, SUPER, Identity, digest_of, is_digest_of
-from coord.core.state.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
+from coord.core.frontend.sessions.logins import LoginSecrets
+from coord.core.frontend.turn.clock import TurnClock
+from coord.core.state.log import commands
 from coord.core.state.machine import Outcome
+from coord.core.state.sessions.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
+from coord.core.state.znodes.acl import MAX_ID_LENGTH, SUPER, Identity, digest_of, is_digest_of
 from coord_protocol import digest_md5
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER

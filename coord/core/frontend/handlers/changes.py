@@ -24,16 +24,16 @@ from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import ReplySteps
 from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.limits import Limit
-from coord.core.state.acl import READ, Acl, memory_of, permits, shown_to
 from coord.core.state.history.change_history import FileRead
 from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.files import FileHead
-from coord.core.state.leases import Identification
 from coord.core.state.machine import Machine
 from coord.core.state.restore import INDEX_JUMP
-from coord.core.state.tree import ROOT
-from coord.core.state.watches import Watches
-from coord.core.state.znode import Znode
+from coord.core.state.sessions.leases import Identification
+from coord.core.state.znodes.acl import READ, Acl, memory_of, permits, shown_to
+from coord.core.state.znodes.tree import ROOT
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     DROPPED_ACL,

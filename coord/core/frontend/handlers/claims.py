@@ -8,10 +8,10 @@ from coord.core.frontend.connections import Connections
 from coord.core.frontend.handlers.writes import Proposal, WriteHandler
 from coord.core.frontend.reply_encoding import EncodeOutcome
 from coord.core.frontend.request import BODY, Caller
-from coord.core.state import command_bodies as bodies
-from coord.core.state import commands
+from coord.core.state.log import command_bodies as bodies
+from coord.core.state.log import commands
 from coord.core.state.outcomes import Claimed, Outcome
-from coord.core.state.watches import TooManyWatches
+from coord.core.state.znodes.watches import TooManyWatches
 from coord_protocol.errors import Code
 from coord_protocol.queues import MAX_TEXT_LENGTH, ClaimRequest, ClaimResponse
 

@@ -7,19 +7,19 @@ from typing import Final
 from msgspec.structs import replace
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import OPEN, Connection, Pause, Slot
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.reply_queue import REFUSALS
 from coord.core.frontend.handlers.reads import ReadHandler
-from coord.core.frontend.mounted import MountedRequests
 from coord.core.frontend.reply import ReplyContext
 from coord.core.frontend.request import BODY, Caller
-from coord.core.frontend.router import Router
 from coord.core.frontend.sessions.keep_alives import KeepAlives
-from coord.core.state import commands
+from coord.core.frontend.subtrees.mounted import MountedRequests
+from coord.core.frontend.subtrees.router import Router
+from coord.core.frontend.turn.clock import TurnClock
+from coord.core.state.log import commands
 from coord.core.state.machine import Outcome
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.frames import PING_XID
 from coord_protocol.requests import OpCode, SyncRequest
 

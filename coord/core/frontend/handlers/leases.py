@@ -13,12 +13,12 @@ from coord.core.frontend import reply_encoding
 from coord.core.frontend.handlers.writes import Proposal, WriteHandler, count_operations
 from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.frontend.sessions.passwords import is_password_of
-from coord.core.state import commands
-from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
-from coord.core.state.leases import MAX_LEASES_BYTES
+from coord.core.state.log import commands
+from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Outcome
-from coord.core.state.reply_bodies import body_of
+from coord.core.state.sessions.leases import MAX_LEASES_BYTES
+from coord.core.state.sessions.reply_bodies import body_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     MAX_LEASES_PER_REQUEST,

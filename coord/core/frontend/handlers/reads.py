@@ -23,13 +23,13 @@ from coord.core.frontend.operations import Operation, ReplySize
 from coord.core.frontend.pages import MAX_PAGE_CHARACTERS, MAX_PAGE_ITEMS, Page, page_by_name
 from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
 from coord.core.frontend.request import BODY, Caller, LimitExceeded, explained
-from coord.core.frontend.view import TreeView, View
+from coord.core.frontend.subtrees.view import TreeView, View
 from coord.core.limits import Limit
-from coord.core.state.acl import ADMIN, OPEN, READ, memory_of, permits, shown_to
 from coord.core.state.history.changes import Position
 from coord.core.state.machine import Machine
-from coord.core.state.watches import Watches
-from coord.core.state.znode import Znode
+from coord.core.state.znodes.acl import ADMIN, OPEN, READ, memory_of, permits, shown_to
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import (
     ChildrenData,

@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.reply_encoding import EncodeOutcome
 from coord.core.frontend.request import BODY, Caller, LimitExceeded
-from coord.core.state import command_bodies as bodies
-from coord.core.state import commands
-from coord.core.state.commands import CommandKind, on_ascii_path
+from coord.core.state.log import command_bodies as bodies
+from coord.core.state.log import commands
+from coord.core.state.log.commands import CommandKind, on_ascii_path
 from coord.core.state.outcomes import STEP
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import (

@@ -23,11 +23,11 @@ from math import inf
 from typing import Final
 
 from coord.core.config import ReplicaConfig
-from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import Connection, Pause
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.events import ClientEvent, ClientsDisconnected
-from coord.core.frontend.gates import Gates
+from coord.core.frontend.subtrees.gates import Gates
+from coord.core.frontend.turn.clock import TurnClock
 
 ELECTION_TIMEOUTS: Final = 3
 """Number of election timeouts for which a client may wait, if its session timeout allows that. Followers notice a

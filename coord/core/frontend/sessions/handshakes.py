@@ -14,21 +14,21 @@ from hmac import compare_digest
 from math import inf
 
 from coord.core.config import ReplicaConfig
-from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.connection import Connection, Pause, Phase
 from coord.core.frontend.connections import Connections, PendingHandshake
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.inputs import Opened
-from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.frontend.request import Caller
 from coord.core.frontend.sessions.deadlines import ClientDeadlines
 from coord.core.frontend.sessions.passwords import PASSWORD_BYTES, password_of_session
-from coord.core.state import commands
-from coord.core.state.acl import MAX_ID_LENGTH, NO_IDENTITY, SUPER, Identity
-from coord.core.state.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
+from coord.core.frontend.turn.clock import TurnClock
+from coord.core.frontend.turn.command_queue import CommandQueue
+from coord.core.frontend.turn.read_index import ReadIndexWaiters
+from coord.core.state.log import commands
 from coord.core.state.machine import Machine, Outcome
+from coord.core.state.sessions.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
+from coord.core.state.znodes.acl import MAX_ID_LENGTH, NO_IDENTITY, SUPER, Identity
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION, ConnectExtension
 from coord_protocol.frames import frame

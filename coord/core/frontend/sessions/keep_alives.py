@@ -16,14 +16,14 @@ from math import inf
 from typing import Annotated, Final, NamedTuple
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.connection import OPEN, Connection
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.output import ClientOutput
+from coord.core.frontend.turn.clock import TurnClock
+from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.limits import Limit
 from coord.core.raft.types import EntryBatch, MemberId
-from coord.core.state import commands
+from coord.core.state.log import commands
 from coord.core.state.machine import Machine, Origin, Outcome
 from coord_protocol.frames import PING_XID
 

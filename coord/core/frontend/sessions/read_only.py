@@ -22,12 +22,12 @@ server in its list.
 from math import inf
 
 from coord.core.config import ReplicaConfig
-from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import Connection, Phase
 from coord.core.frontend.connections import Connections
-from coord.core.frontend.router import Router
 from coord.core.frontend.sessions.deadlines import ClientDeadlines
 from coord.core.frontend.sessions.handshakes import Handshakes
+from coord.core.frontend.subtrees.router import Router
+from coord.core.frontend.turn.clock import TurnClock
 from coord.core.state.machine import Machine
 from coord_protocol.requests import ConnectRequest
 

@@ -1,7 +1,7 @@
 """Operators' requests about members: change the members, and transfer the leadership.
 
-A change is requested with a command, which is checked when it is applied (`coord.core.state.members`). coord's own
-request is answered at that time. ZooKeeper's `reconfig` is answered later, when the change is done or given up. A
+A change is requested with a command, which is checked when it is applied (`coord.core.state.cluster.members`). coord's
+own request is answered at that time. ZooKeeper's `reconfig` is answered later, when the change is done or given up. A
 transfer of the leadership must be requested from the leader.
 """
 
@@ -18,11 +18,11 @@ from coord.core.replica.handlers.freshness import check_leader
 from coord.core.replica.handlers.reconfig import change_of
 from coord.core.replica.leadership.priorities import Priorities
 from coord.core.replica.subsystem import Subsystem
-from coord.core.state import commands
-from coord.core.state.configuration import requested_text
-from coord.core.state.members import Joining, MembersChange
+from coord.core.state.cluster.configuration import requested_text
+from coord.core.state.cluster.members import Joining, MembersChange
+from coord.core.state.log import commands
 from coord.core.state.outcomes import MembersRefusal, Outcome
-from coord.core.state.tree import CONFIG_PATH
+from coord.core.state.znodes.tree import CONFIG_PATH
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, TransferLeadershipRequest
 from coord_protocol.requests import ANY_VERSION, GetDataResponse, OpCode, ReconfigRequest

@@ -11,8 +11,8 @@ import re
 from coord.core.frontend.request import RequestRefused
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.types import MemberId
-from coord.core.state.configuration import SERVER_ADDRESSES
-from coord.core.state.members import Joining, MembersChange
+from coord.core.state.cluster.configuration import SERVER_ADDRESSES
+from coord.core.state.cluster.members import Joining, MembersChange
 from coord_protocol.address import MAX_PORT
 from coord_protocol.errors import Code
 from coord_protocol.requests import ReconfigRequest

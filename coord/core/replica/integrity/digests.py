@@ -5,8 +5,8 @@ from collections.abc import Mapping
 
 from coord.core.raft import Configuration, Index, MemberId, Raft
 from coord.core.raft.quorum import is_majority
+from coord.core.replica.integrity.restart import MemberDiverged
 from coord.core.replica.messages import StateDiffers
-from coord.core.replica.restart import MemberDiverged
 from coord.core.replica.subsystem import Outbox
 
 

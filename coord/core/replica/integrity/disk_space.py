@@ -18,10 +18,10 @@ from typing import Final
 from coord.core.raft import LogId, MemberId
 from coord.core.raft.quorum import is_majority
 from coord.core.replica.context import ReplicaContext
-from coord.core.replica.events import DiskFull
 from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.replica.leadership.proposer import Proposer
 from coord.core.replica.messages import NoDiskSpace
+from coord.core.replica.reporting.events import DiskFull
 from coord.core.replica.subsystem import Subsystem
 
 REPORT_INTERVAL: Final = 1.0

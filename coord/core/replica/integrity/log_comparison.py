@@ -13,8 +13,8 @@ from coord.core.raft.types import BEGINNING, LogId
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import LogHashRead, ReadLogHash
 from coord.core.replica.integrity.digests import report_outvoted
+from coord.core.replica.integrity.restart import MemberDiverged
 from coord.core.replica.messages import CompareLog, LogHashed, StateDiffers
-from coord.core.replica.restart import MemberDiverged
 from coord.core.replica.subsystem import Subsystem
 
 INTERVAL: Final = 1.0

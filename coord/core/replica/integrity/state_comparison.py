@@ -13,8 +13,8 @@ from coord.core.limits import Limit
 from coord.core.raft import EntryBatch, Index, MemberId
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.integrity.digests import report_outvoted
+from coord.core.replica.integrity.restart import MemberDiverged
 from coord.core.replica.messages import CompareState, StateDiffers, StateDigested
-from coord.core.replica.restart import MemberDiverged
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.snapshots import FrozenState
 

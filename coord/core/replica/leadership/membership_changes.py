@@ -1,4 +1,4 @@
-"""Carry out requested membership changes (`coord.core.state.members`) on the leader.
+"""Carry out requested membership changes (`coord.core.state.cluster.members`) on the leader.
 
   1  New members join as learners: they receive the log, but do not count for the quorum.
   2  They catch up in rounds. Each round replicates what was committed when it began. A new member is ready when a round
@@ -36,10 +36,10 @@ from coord.core.raft.progress import Progress
 from coord.core.raft.quorum import is_majority
 from coord.core.replica.environment import Environment
 from coord.core.replica.snapshots.writer import SnapshotWriter
-from coord.core.state import commands
-from coord.core.state.configuration import NOTHING_ANNOUNCED
+from coord.core.state.cluster.configuration import NOTHING_ANNOUNCED
+from coord.core.state.cluster.members import Members, TargetMembers
+from coord.core.state.log import commands
 from coord.core.state.machine import Machine
-from coord.core.state.members import Members, TargetMembers
 
 CATCH_UP_TIMEOUT_FACTOR = 10
 """Multiple of `member_change_timeout` after which the leader gives up a new member that does make progress, but more

@@ -28,9 +28,9 @@ from coord.core.raft.config import DEFAULT_PRIORITY
 from coord.core.raft.leader import Leader
 from coord.core.raft.progress import Progress
 from coord.core.replica.context import ReplicaContext
-from coord.core.replica.events import HigherPriorityFound
 from coord.core.replica.integrity.disk_space import DiskSpace
 from coord.core.replica.messages import PriorityReport
+from coord.core.replica.reporting.events import HigherPriorityFound
 from coord.core.replica.subsystem import Subsystem
 from coord.core.status import ServerStatus
 

@@ -24,7 +24,7 @@ from typing import Final
 from coord.core.config import MAX_PROPOSAL_BYTES, ReplicaConfig
 from coord.core.raft import Raft
 from coord.core.replica.cluster_time import LeaderTime
-from coord.core.state import commands
+from coord.core.state.log import commands
 from coord.core.state.machine import Machine
 
 MAX_HOLD: Final = 0.010

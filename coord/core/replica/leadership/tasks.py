@@ -11,8 +11,8 @@ from coord.core.replica.context import ReplicaContext
 from coord.core.replica.leadership.membership_changes import ChangeGuard, MembershipChanges
 from coord.core.replica.leadership.proposer import Proposer
 from coord.core.replica.subsystem import Subsystem
-from coord.core.state import commands
-from coord.core.state.feature_levels import may_activate
+from coord.core.state.log import commands
+from coord.core.state.log.feature_levels import may_activate
 from coord.core.state.machine import Machine
 
 MAX_CHECKED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 100
@@ -137,7 +137,7 @@ class StateLimit:
 
 
 class Upgrades:
-    """Raises the feature level (`coord.core.state.feature_levels`) when all members support it.
+    """Raises the feature level (`coord.core.state.log.feature_levels`) when all members support it.
 
     Members announce their highest feature level to every new leader. That level can only fall with a restart, after
     which the member announces itself again. A member that has never run is not awaited.

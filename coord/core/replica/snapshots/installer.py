@@ -3,7 +3,7 @@ deleted.
 
   offered     the leader announces the log position of its snapshot (`raft.follower`)
   asked       the disk checks which part of that file it already has: after a crash the transfer continues
-  fetched     this member requests a part of the file at a time (`coord.core.replica.pacing`); entries still arrive
+  fetched     this member requests a part of the file at a time (`pacing`); entries still arrive
   loaded      the file is complete, checked and durable; its state is built beside the old state, a piece per turn
   installed   log and state are replaced in one turn
 
@@ -28,9 +28,9 @@ from coord.core.replica.disk_requests import (
     SnapshotReceived,
     WriteReceived,
 )
-from coord.core.replica.events import ContentRefused, Event
 from coord.core.replica.messages import FetchSnapshot, SnapshotChunk
-from coord.core.replica.pacing import Pace
+from coord.core.replica.reporting.events import ContentRefused, Event
+from coord.core.replica.snapshots.pacing import Pace
 from coord.core.state.replicated_state import ReplicatedState
 from coord.core.state.snapshots import Loader
 

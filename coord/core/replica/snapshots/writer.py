@@ -39,8 +39,8 @@ from coord.core.replica.disk_requests import (
     SnapshotSaved,
     WritePiece,
 )
-from coord.core.replica.events import Event, SnapshotTaken
 from coord.core.replica.messages import FetchSnapshot, SnapshotChunk
+from coord.core.replica.reporting.events import Event, SnapshotTaken
 from coord.core.state.machine import Machine
 from coord.core.state.snapshots import FrozenState
 

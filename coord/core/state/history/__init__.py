@@ -17,5 +17,6 @@ A member's history is one range without holes, from its start to the present:
     path_filter      the subtrees that a file may have changes of
     last_acls        the ACLs with which znodes were deleted
 
-`coord.core.replica.archive` moves segments into files, and `coord.core.frontend.handlers.changes` serves the clients.
+`coord.core.features.archive.archive` moves segments into files, and `coord.core.frontend.handlers.changes` serves the
+clients.
 """

@@ -15,13 +15,13 @@ from operator import attrgetter
 from typing import Annotated, Final
 
 from coord.core.limits import Limit
-from coord.core.state.acl import READ, memory_of, permits
 from coord.core.state.history.changes import Position, RecordedChange, RepeatedWrite, Row, Segment
 from coord.core.state.history.files import FileHead
 from coord.core.state.history.large_parts import drop_large_parts
 from coord.core.state.history.last_acls import LastAcl, LastAcls, key_of
-from coord.core.state.leases import Session
-from coord.core.state.znode import Znode
+from coord.core.state.sessions.leases import Session
+from coord.core.state.znodes.acl import READ, memory_of, permits
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.records import EventType
 
 MEMORY_BYTES: Final[Annotated[int, Limit(smallest=5000)]] = 16 * 1024 * 1024

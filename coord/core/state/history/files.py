@@ -19,11 +19,11 @@ from msgspec import Raw
 from msgspec.structs import replace
 
 from coord.core.raft.types import Number
-from coord.core.state.acl import Acl, shared
 from coord.core.state.history import path_filter
 from coord.core.state.history.changes import SEPARATOR, Access, Position, Row, Segment
 from coord.core.state.history.large_parts import LargeValue, long_acls, split_values, with_value
 from coord.core.state.history.last_acls import LastAcl
+from coord.core.state.znodes.acl import Acl, shared
 from coord_protocol.extensions import DROPPED_ACL
 
 if sys.version_info >= (3, 14):

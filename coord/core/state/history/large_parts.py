@@ -13,8 +13,8 @@ from typing import Annotated, Final
 from msgspec.structs import replace
 
 from coord.core.limits import Limit
-from coord.core.state.acl import Acl, memory_of
 from coord.core.state.history.changes import Access, Data, RecordedChange, Row, Segment
+from coord.core.state.znodes.acl import Acl, memory_of
 from coord_protocol.extensions import DROPPED_ACL
 
 MAX_SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 512

@@ -13,7 +13,7 @@ from typing import Annotated, Final, NamedTuple
 from sortedcontainers import SortedList
 
 from coord.core.limits import Limit
-from coord.core.state.acl import Acl, memory_of
+from coord.core.state.znodes.acl import Acl, memory_of
 from coord_protocol.extensions import DROPPED_ACL
 
 MAX_LAST_ACL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024 * 1024

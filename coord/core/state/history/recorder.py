@@ -4,11 +4,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from coord.core.state.acl import OPEN
 from coord.core.state.history.changes import Access, RecordedChange
-from coord.core.state.leases import EndReason, Lease, Leases, Session
-from coord.core.state.tree import Tree
-from coord.core.state.znode import Znode
+from coord.core.state.sessions.leases import EndReason, Lease, Leases, Session
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.tree import Tree
+from coord.core.state.znodes.znode import Znode
 from coord_protocol.extensions import DeletionReason
 from coord_protocol.records import EventType
 

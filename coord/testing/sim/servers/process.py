@@ -15,10 +15,10 @@ from coord.core.frontend.inputs import Replies
 from coord.core.raft.ready import IntegrityChanged
 from coord.core.raft.types import Integrity, MemberId
 from coord.core.replica.environment import Environment
-from coord.core.replica.events import ClusterKnown, Event, MembersKnown, PeerRefused
 from coord.core.replica.inputs import DataLost, FromPeer, Input, PeerLost, PeerSending, PeerUp, Removed
-from coord.core.replica.restart import AddedAgain
-from coord.core.replica.stored_incarnations import StoredIncarnations
+from coord.core.replica.integrity.restart import AddedAgain
+from coord.core.replica.integrity.stored_incarnations import StoredIncarnations
+from coord.core.replica.reporting.events import ClusterKnown, Event, MembersKnown, PeerRefused
 from coord.server.driver import drive
 from coord.server.peers.codec import decode_frame, encode_frame
 from coord.server.peers.handshake import HandshakeState

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from coord.core.config import ReplicaConfig
 from coord.core.raft.types import MemberId
-from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.server.storage.errors import DiskFailed
 from coord.server.storage.store import Store
 from coord.testing.sim.environment import SimulatedEnvironment

@@ -48,7 +48,7 @@ class Timeline:
 
 
 class RandomStopwatch:
-    """Stopwatch for `coord.core.frontend.budget` that advances by a random time with each reading.
+    """Stopwatch for `coord.core.frontend.turn.budget` that advances by a random time with each reading.
 
     The time budget of a turn is therefore spent at a random point, which may be the turn's first request.
     """

@@ -1,0 +1,350 @@
+"""Keeps the history of changes on the disk (`coord.core.state.history`).
+
+Segments are encoded in the turns after they were recorded, and are collected until they fill a file. No write waits for
+this. After a crash, applying the log again records the changes after the newest snapshot again. So the files must be
+complete only up to that snapshot, and the snapshot writer waits for them.
+
+The disk gets one write and one read at a time. It executes them between the pieces of snapshots, and not in the log's
+thread. A write that fails is repeated, and the changes wait in memory meanwhile.
+
+When the files reach their size limit, the oldest large parts (`coord.core.state.history.large_parts`) are dropped
+first. The disk *thins* consecutive files: it joins the rest of them in one file, so the number of files stays small.
+"""
+
+from dataclasses import dataclass, field, replace
+from itertools import chain, islice
+from math import inf
+from typing import Annotated, Final
+
+from coord.core.features.archive.backfill import Backfill
+from coord.core.frontend.turn.budget import Budget
+from coord.core.limits import Limit
+from coord.core.replica.context import ReplicaContext
+from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWritten, ReadHistory, WriteHistory
+from coord.core.replica.inputs import DiskSpaceChanged
+from coord.core.replica.messages import FetchHistory, HistoryPart
+from coord.core.replica.reporting.events import HistoryShortened
+from coord.core.replica.subsystem import Subsystem
+from coord.core.state.history.change_history import MAX_ATTEMPTS, FileRead
+from coord.core.state.history.changes import Segment
+from coord.core.state.history.files import FileHead, encode_body, encode_segment
+from coord.core.state.history.path_filter import SECRET_BYTES, filter_of
+from coord.core.status import HistoryStatus, ServerStatus
+
+FILE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 1024 * 1024
+"""Size at which a file ends. Reading and searching a file takes about five milliseconds."""
+
+LARGE_SHARE: Final = 0.25
+"""Fraction of the size limit that stays for the newest large parts. Watches that resume need their values."""
+
+THINNED_SHARE: Final = 1 / 32
+"""Fraction of the size limit that is freed at once by thinning."""
+
+RESERVED_DISK_BYTES: Final = 256 * 1024 * 1024
+"""Free space that the history leaves to the log: four of its segments. It also leaves room for a snapshot."""
+
+MIN_DISK_BYTES: Final = 8 * 1024 * 1024
+"""Size that the history keeps on a disk that is nearly full. Removing so little would not help the log."""
+
+MAX_BRIEF_TROUBLE: Final = 60.0
+"""Seconds after which a nearly full disk shortens the history, and after which an unreadable file counts as damaged."""
+
+CHECK_INTERVAL: Final = 5.0
+"""Seconds between two checks of the files' age, and of the disk's free space."""
+
+AGE_PRECISION: Final = 0.01
+"""Fraction of `history.max_age` after which a file ends, even if it is small. Changes are removed with their file."""
+
+MAX_READ_WAIT: Final = 0.2
+"""Seconds after which a client that waits for a file gets an empty page, so that its other requests are served."""
+
+RETRY_PAUSE: Final = 0.2
+"""Seconds between the first `MAX_ATTEMPTS` attempts to write a file. Later attempts follow after `CHECK_INTERVAL`."""
+
+
+@dataclass(slots=True)
+class _NextFile:
+    """The segments that are encoded for the next file, and the sums of their sizes in bytes."""
+
+    segments: list[Segment] = field(default_factory=list)
+    encoded: list[bytes] = field(default_factory=list)
+    size: int = 0
+    large_bytes: int = 0
+    memory: int = 0
+
+    def add(self, segment: Segment) -> None:
+        raw, large_bytes = encode_segment(segment)
+        self.segments.append(segment)
+        self.encoded.append(raw)
+        self.size += len(raw)
+        self.large_bytes += large_bytes
+        self.memory += segment.memory
+
+
+@dataclass(frozen=True, slots=True)
+class _Shortage:
+    """A period in which the disk has less free space than the history leaves to the log."""
+
+    began_at: float
+
+    size: int
+    """Size of the files at `began_at`, in bytes."""
+
+
+class Archive(Subsystem):
+    """Writes, reads and removes the files of the history."""
+
+    is_urgent = True  # a transaction with 100,000 changes is stored while it is applied
+
+    def __init__(self, context: ReplicaContext) -> None:
+        self._context = context
+        self._history = context.machine.history
+        self._settings = context.config.history
+        self._budget = Budget(context.environment.stopwatch, context.config.turn_budget)
+        self._next = _NextFile()
+        self._writing: WriteHistory | None = None
+        self._reading: FileRead | None = None
+        self._to_thin: list[FileHead] = []
+        """The files that the next write thins."""
+        self._shortage: _Shortage | None = None
+        self._is_disk_tight = False
+        """Whether the disk has had a shortage, and has had little spare room since."""
+        self._unreadable_since: dict[str, float] = {}
+        """Time of the first disk error, by the name of a file that could not be read since."""
+        self._check_at = self._flushed_at = context.clock.now
+        self._retry_at = context.clock.now
+        """Time before which no file is written. It is in the future only after a failed write."""
+        self._wake_readers_at: float | None = None
+        """Time at which the waiting clients get empty pages; None if no client waits."""
+        self._backfill = Backfill(context)
+        self.input_handlers = {
+            HistoryWritten: self._on_written,
+            HistoryRead: self._on_read,
+            DiskSpaceChanged: self._on_disk_space_changed,
+        }
+        self.message_handlers = {FetchHistory: self._backfill.on_fetch, HistoryPart: self._backfill.on_part}
+
+    @property
+    def is_idle(self) -> bool:  # type: ignore[override]  # the replica only reads it
+        return not self._history.has_work and self._reading is None and self._context.clock.now < self._check_at
+
+    def next_deadline(self) -> float:
+        if self._history.has_work:
+            return self._context.clock.now
+        return inf if self._wake_readers_at is None else self._wake_readers_at
+
+    def tick(self, now: float) -> None:
+        self._history.on_archive_tick()
+        is_check_due = now >= self._check_at
+        if is_check_due:
+            self._check_at = self._retry_at if now < self._retry_at else now + CHECK_INTERVAL
+            self._forget_by_age()
+            if not self._is_disk_tight and not self._history.failed_writes:
+                self._backfill.resume()
+        self._check_at = min(self._check_at, self._backfill.tick(now))
+        self._read(now)
+        if self._writing is None:
+            self._write(now, measures_space=is_check_due and self._settings.max_bytes > 0)
+
+    def on_installed(self) -> None:
+        self._backfill.begin()
+
+    def report(self, status: ServerStatus) -> ServerStatus:
+        history, unit = self._history, max(self._settings.max_bytes // 100, 1)
+        reach = HistoryStatus(
+            zxid=history.start.complete_after,
+            since_ms=history.start_ms,
+            now_ms=self._context.sender.cluster_time.now_ms,
+            step_zxid=self._context.machine.step_zxid,
+            step_ms=self._context.machine.step_ms,
+            # The exact size would show whether a client's write was compressed together with an equal secret (CRIME).
+            bytes=sum(head.size for head in history.files) // unit * unit,
+            max_bytes=self._settings.max_bytes,
+            copy=self._backfill.state,
+        )
+        return replace(status, history=reach)
+
+    # Writing
+
+    def _write(self, now: float, *, measures_space: bool) -> None:
+        """Give the disk its next work. Thinning comes before new files, so that the size limit holds."""
+        to_thin, self._to_thin, file = self._to_thin, [], None
+        if to_thin and to_thin[0] not in self._history.files:
+            to_thin = []
+        if not to_thin and now >= self._retry_at:
+            file = self._next_file() or self._backfill.take_file()
+        obsolete = self._history.take_obsolete()
+        if file is not None or to_thin or obsolete or measures_space:
+            self._writing = WriteHistory(obsolete, file, to_thin)
+            self._context.outbox.disk_work.append(self._writing)
+
+    @property
+    def _file_bytes(self) -> int:
+        return min(FILE_BYTES, self._settings.max_bytes // 8)
+
+    def _next_file(self) -> HistoryFile | None:
+        """Encode segments as far as the budget allows. Return a file if it is complete."""
+        history = self._history
+        if self._next.segments and self._next.segments[0].start != history.stored_until:
+            self._next = _NextFile()  # the history has begun anew
+        file = self._next
+        position = file.segments[-1].end if file.segments else history.stored_until
+        self._budget.begin()
+        for segment in islice(history.segments, len(history.segments) - 1):
+            if segment.start < position:
+                continue
+            file.add(segment)
+            is_full = file.size >= self._file_bytes or file.memory >= self._settings.memory_bytes // 2
+            if segment.end == history.flush_until or is_full:
+                return self._take_file()
+            if self._budget.is_spent:
+                history.wake_archive()
+                break
+        # The last segment before `flush_until` may have been encoded before the flush.
+        return self._take_file() if file.segments and file.segments[-1].end == history.flush_until else None
+
+    def _take_file(self) -> HistoryFile:
+        file, self._next = self._next, _NextFile()
+        segments, body = file.segments, encode_body(file.encoded)
+        first, last = segments[0], segments[-1]
+        last_acls = [entry for one in segments for entry in one.last_acls]
+        cluster = self._context.machine.cluster
+        limits = first.start, first.start_ms, last.end, last.end_ms
+        secret = self._context.environment.entropy(SECRET_BYTES)
+        paths = filter_of(chain.from_iterable(one.paths for one in segments), secret)
+        head = FileHead(0 if cluster is None else cluster.id, *limits, len(body), file.large_bytes, last_acls, paths)
+        return HistoryFile(head, body)
+
+    def _on_written(self, written: HistoryWritten) -> None:
+        history, request, self._writing = self._history, self._writing, None
+        assert request is not None, "the disk answers each request once"
+        history.wake_archive()
+        if request.file is not None:
+            stored_from = history.stored_from
+            history.on_written(request.file.head, is_stored=written.is_stored)
+            if history.stored_from < stored_from:
+                self._backfill.begin()
+            if not written.is_stored:
+                pause = RETRY_PAUSE if history.failed_writes < MAX_ATTEMPTS else CHECK_INTERVAL
+                self._retry_at = self._context.clock.now + pause
+                self._check_at = min(self._check_at, self._retry_at)
+        if written.thinned is not None:
+            history.on_thinned(request.to_thin, written.thinned)
+        elif request.to_thin and history.files:
+            self._forget_oldest_file()  # this makes room without a write
+        if written.error:
+            self._report(f"{written.error}; check the disk")
+        self._keep_limits(written.free_bytes)
+
+    # Limits
+
+    def _forget_by_age(self) -> None:
+        history, machine = self._history, self._context.machine
+        if self._context.clock.now >= self._flushed_at + self._settings.max_age * AGE_PRECISION:
+            self._flushed_at = self._context.clock.now
+            history.flush(machine.applied_index, machine.time_ms)
+        time = self._context.sender.cluster_time
+        # The cluster's time may continue the time of a wrong clock, until the next leader steps.
+        until_ms = min(time.now_ms, self._context.clock.wall_ms) - round(self._settings.max_age * 1000)
+        # A clock may be wrong after a start. The age of the changes before a step is counted from that step.
+        if not time.has_lasted(self._settings.max_age) or until_ms <= machine.step_ms:
+            return
+
+        def is_too_old(part: FileHead | Segment) -> bool:
+            return part.end_ms < until_ms or part.end.zxid <= machine.step_zxid
+
+        while history.files and is_too_old(history.files[0]):
+            self._forget_oldest_file()
+        history.forget_segments(is_too_old)
+
+    def _keep_limits(self, free_bytes: int) -> None:
+        history = self._history
+        size = sum(head.size for head in history.files)
+        limit = min(self._settings.max_bytes, self._room_on_disk(size, free_bytes + history.obsolete_bytes))
+        if size > limit and sum(head.large_bytes for head in history.files) > limit * LARGE_SHARE:
+            self._to_thin = self._files_to_thin(limit)
+        while size > limit and not self._to_thin:
+            size -= history.files[0].size
+            self._forget_oldest_file()
+        if history.files and history.last_acls.is_over_limit:
+            while history.files and history.last_acls.is_over_limit:
+                self._forget_oldest_file()
+            self._report("the ACLs of deleted znodes have reached MAX_LAST_ACL_BYTES")
+
+    def _room_on_disk(self, size: int, free_bytes: int) -> int:
+        """Return the size that the free space allows the files. In a brief shortage, they only stop growing."""
+        now, spare = self._context.clock.now, free_bytes - RESERVED_DISK_BYTES - self._context.machine.state_bytes
+        if self._is_disk_tight and spare >= MIN_DISK_BYTES:
+            self._is_disk_tight = False
+            self._backfill.begin()
+        elif not self._is_disk_tight and spare < 0:
+            self._is_disk_tight = True
+            self._report("the disk is nearly full; free some space")
+        if spare >= 0:
+            self._shortage = None
+            return size + spare
+        self._shortage = self._shortage or _Shortage(now, size)
+        if now < self._shortage.began_at + MAX_BRIEF_TROUBLE:
+            return self._shortage.size + MIN_DISK_BYTES
+        return max(size + spare, MIN_DISK_BYTES)
+
+    def _files_to_thin(self, limit: int) -> list[FileHead]:
+        """Return the oldest consecutive files that are worth thinning. The files of quiet times keep their values."""
+        files, least = [*self._history.files], self._file_bytes // 8
+        first = next((index for index, head in enumerate(files) if head.large_bytes > least), None)
+        if first is None:
+            return []
+        span_ms, end = self._settings.max_age * AGE_PRECISION * 1000, first + 1
+        freed, kept = files[first].large_bytes, files[first].size - files[first].large_bytes
+        before = files[max(first - 1, 0)]  # the file from the previous thinning grows until it has a useful size
+        if before.size < least and not before.large_bytes and files[first].end_ms - before.end_ms <= span_ms:
+            first -= 1
+        for head in files[end:]:
+            kept += head.size - head.large_bytes
+            if freed >= limit * THINNED_SHARE or kept > self._file_bytes or head.end_ms - files[first].end_ms > span_ms:
+                break
+            freed += head.large_bytes
+            end += 1
+        return files[first:end]
+
+    def _forget_oldest_file(self) -> None:
+        self._history.forget_files(self._history.files[0].end)
+        self._backfill.end()
+
+    def _on_disk_space_changed(self, change: DiskSpaceChanged) -> None:
+        self._check_at = self._context.clock.now
+
+    def _report(self, reason: str) -> None:
+        self._context.environment.on_event(HistoryShortened(self._history.stored_from.complete_after, reason))
+
+    # Reading
+
+    def _read(self, now: float) -> None:
+        """Give the oldest waiting read to the disk, and wake the clients that have waited too long."""
+        reads = self._history.reads
+        if self._wake_readers_at is not None and now >= self._wake_readers_at:
+            self._wake_readers_at = None
+            for read in reads.values():
+                read.wake()
+        if reads and self._wake_readers_at is None:
+            self._wake_readers_at = now + MAX_READ_WAIT
+        if reads and self._reading is None:
+            self._reading = next(iter(reads.values()))
+            self._context.outbox.disk_work.append(ReadHistory(self._reading.head))
+
+    def _on_read(self, answer: HistoryRead) -> None:
+        history, read, self._reading = self._history, self._reading, None
+        assert read is not None, "the disk answers each request once"
+        history.on_read(read, answer.body, answer.segments)
+        history.wake_archive()
+        if not history.reads:
+            self._wake_readers_at = None
+        now, name = self._context.clock.now, read.head.name
+        failing_since = self._unreadable_since.pop(name, now)
+        if answer.is_disk_error and now < failing_since + MAX_BRIEF_TROUBLE:
+            self._unreadable_since[name] = failing_since
+        elif (answer.is_damaged or answer.is_disk_error) and read.head in history.files:
+            history.forget_files(read.head.end)
+            self._report(f"the file {name} is damaged; check the disk")
+            self._backfill.begin()
+        read.wake()

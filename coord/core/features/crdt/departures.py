@@ -1,0 +1,66 @@
+"""Makes the removal of a member wait until that member has handed over its writes
+(`coord.core.features.crdt.exchange`).
+
+A change that the operator has forced does not wait for a member that is down, and waits for the other leaving members
+at most `member_change_timeout`. Any other change is given up in these cases, so that it loses no write.
+"""
+
+from math import inf
+
+from coord.core.raft import Configuration, MemberId
+from coord.core.raft.leader import Leader
+from coord.core.replica.context import ReplicaContext
+from coord.core.replica.leadership.membership_changes import ChangeGuard
+from coord.core.state.cluster.members import TargetMembers
+
+
+class Departures(ChangeGuard):
+    """The leader's view of the members that a change removes."""
+
+    def __init__(self, context: ReplicaContext) -> None:
+        self._raft = context.raft
+        self._machine = context.machine
+        self._change_timeout = context.config.timing.member_change_timeout
+        self._waiting: dict[tuple[int, int], float] = {}
+        """Time since which a change waits only for hand-overs, by the term and the log index of the change. Only the
+        newest change is kept."""
+
+    def why_impossible(
+        self, target: TargetMembers, present: Configuration, now: float, *, has_new_members: bool
+    ) -> str:
+        # Giving up also removes the new members, which may have received much data by now.
+        timeout = self._change_timeout if has_new_members else self._raft.config.election_timeout
+        for member, silence in self._not_handed_over(target, present, now).items():
+            if silence >= timeout:
+                return (
+                    f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member "
+                    "has: start it first, or discard these writes with `coord member remove|replace --force`"
+                )
+            if now - self._waiting.get((self._raft.term, target.index), inf) >= self._change_timeout:
+                return (
+                    f"member {member} has writes to CRDT subtrees that were not merged within"
+                    f" {self._change_timeout:g} s: start the members that are down and check its disk, or use `--force`"
+                )
+        return ""
+
+    def may_complete(self, target: TargetMembers, present: Configuration, now: float) -> bool:
+        silences = self._not_handed_over(target, present, now).values()
+        if not silences:
+            return True
+        change = self._raft.term, target.index
+        since = self._waiting.get(change, now)
+        self._waiting = {change: since}
+        is_silent = min(silences) >= self._raft.config.election_timeout
+        return not target.needs_hand_over and (is_silent or now - since >= self._change_timeout)
+
+    def _not_handed_over(self, target: TargetMembers, present: Configuration, now: float) -> dict[MemberId, float]:
+        """Return the leaving members that may have unmerged writes, with the seconds since their last answer."""
+        policies, role = self._machine.tree.policies, self._raft.role
+        if policies is None or not policies.types:
+            return {}
+        assert isinstance(role, Leader), "only the leader changes the members"
+        return {
+            member: now - role.progress[member].contact if member in role.progress else 0.0
+            for member in sorted(set(present.members).difference(target.voters, target.learners))
+            if self._machine.merging.hand_over_of(member).leaves_at != target.index
+        }

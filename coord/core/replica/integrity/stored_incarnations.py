@@ -1,0 +1,38 @@
+"""The incarnations of the members, as the log on this member's disk records them.
+
+After a restart, the state machine has only the state of the last snapshot, until a leader commits again. Even before
+that, this member must recognize a peer that returns with an old copy of its data directory. Otherwise the two could
+elect a leader together.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from coord.core.raft.types import EntryBatch, Index, MemberId
+from coord.core.state.log.commands import BATCH_HEAD, BLOCK_HEAD
+
+
+class StoredIncarnations:
+    """Highest incarnation of each member in the entry batches that were loaded from the disk."""
+
+    def __init__(self, batches: Sequence[EntryBatch]) -> None:
+        self._end = batches[-1].last if batches else Index(0)
+        self._incarnations: dict[int, int] = {}
+        for batch in batches:
+            if not batch.is_configuration:
+                for member, incarnation in _origins_in(batch.data):
+                    self._incarnations[member] = max(incarnation, self._incarnations.get(member, 0))
+
+    def incarnation_of(self, member: MemberId, applied: int) -> int:
+        """Return the highest incarnation of `member` in the stored log, or 0 if the log has no command of that member.
+        Also returns 0 once `applied` has reached the end of the stored log, because the state machine then knows the
+        incarnation."""
+        return self._incarnations.get(member, 0) if applied < self._end else 0
+
+
+def _origins_in(batch: bytes) -> Iterator[tuple[int, int]]:
+    """Yield member and incarnation of each block in the data of an entry batch."""
+    offset = BATCH_HEAD.size
+    while offset + BLOCK_HEAD.size <= len(batch):
+        member, incarnation, _, _, length = BLOCK_HEAD.unpack_from(batch, offset)
+        yield member, incarnation
+        offset += BLOCK_HEAD.size + length

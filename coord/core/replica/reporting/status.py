@@ -1,0 +1,172 @@
+"""The status of one member: the document that `coord status`, `coord top` and the metrics are made from."""
+
+from dataclasses import replace
+from typing import Annotated, Final
+
+from coord.core.config import ReplicaConfig
+from coord.core.frontend.frontend import Frontend
+from coord.core.frontend.visibility import Viewer
+from coord.core.limits import Limit
+from coord.core.raft import MemberId, Raft
+from coord.core.raft.candidate import Candidate
+from coord.core.raft.leader import Leader
+from coord.core.raft.membership import MemberInfo
+from coord.core.replica.context import ReplicaContext
+from coord.core.replica.subsystem import Subsystems
+from coord.core.state.cluster.configuration import NOTHING_ANNOUNCED, without_wildcard
+from coord.core.status import (
+    ChangeStatus,
+    FeatureLevelStatus,
+    MemberStatus,
+    Part,
+    RequestCounts,
+    Role,
+    ServerStatus,
+    SnapshotStatus,
+    SubtreeStatus,
+    TimingStatus,
+)
+from coord.version import __version__
+from coord_protocol.policies import policy_path
+
+MAX_SUBTREES: Final[Annotated[int, Limit(smallest=1)]] = 20
+"""Number of subtrees in a status. There may be thousands of policies, and monitoring asks each second."""
+
+MAX_DISK_SILENCE: Final = 10.0  # seconds; far longer than a sync of a slow disk
+
+
+def hung_disk_seconds(raft: Raft, now: float) -> float:
+    """Return for how long a member's disk has hung, or 0. Such a member applies what the others commit, and so looks
+    healthy, but it cannot be part of a quorum."""
+    silence = raft.disk_silence(now)
+    return round(silence, 3) if silence > MAX_DISK_SILENCE else 0.0
+
+
+def role_of(raft: Raft) -> Role:
+    """Return the role of a member as operators see it."""
+    configuration = raft.configuration
+    if isinstance(raft.role, Leader):
+        return Role.LEADER
+    if raft.member not in configuration.members:
+        return Role.REMOVED if configuration.members else Role.JOINING
+    if not configuration.has_vote(raft.member):
+        return Role.LEARNER
+    if isinstance(raft.role, Candidate) or raft.leader is None:
+        return Role.CANDIDATE
+    return Role.RECOVERING if raft.integrity else Role.FOLLOWER
+
+
+def _timing(config: ReplicaConfig) -> TimingStatus:
+    return TimingStatus(
+        heartbeat=config.timing.heartbeat,
+        election=config.timing.election,
+        min_session=config.timing.min_session,
+        max_session=config.timing.max_session,
+        tick=config.timing.tick,
+        max_clock_drift=config.timing.max_clock_drift,
+    )
+
+
+class StatusCollector:
+    """Collects the status from the parts of a member. Each subsystem adds its own fields."""
+
+    def __init__(self, context: ReplicaContext, frontend: Frontend, subsystems: Subsystems) -> None:
+        self._context = context
+        self._frontend = frontend
+        self._subsystems = subsystems
+
+    def collect(self, viewer: Viewer) -> ServerStatus:
+        """Return the status, without the paths that `viewer` may not see."""
+        context, connections = self._context, self._frontend.connections
+        raft, machine = context.raft, context.machine
+        levels, cluster = machine.feature_levels, machine.cluster
+        sessions, leases, lease_znodes = machine.leases.count()
+        received, sent = connections.count_traffic()
+        subtrees = self._subtrees(viewer)
+        context.reporter.event_log.add_absences(context.clock.wall_ms)
+        status = ServerStatus(
+            member=raft.member,
+            role=role_of(raft),
+            leader=raft.leader,
+            term=raft.term,
+            commit_index=raft.commit_index,
+            applied_index=machine.applied_index,
+            last_index=raft.last_index,
+            snapshot=SnapshotStatus(index=context.snapshots.newest.index, bytes=context.snapshots.size),
+            sessions=sessions,
+            leases=leases,
+            lease_znodes=lease_znodes,
+            znodes=len(machine.znodes),
+            state_bytes=machine.state_bytes,
+            max_state_bytes=machine.tree.max_bytes,
+            connections=len(connections.table),
+            watches=self._frontend.watches.count().watches,
+            uptime_s=round(context.clock.now - context.started_at, 3),
+            wall_ms=context.clock.wall_ms,
+            requests=RequestCounts(received=received, sent=sent, outstanding=len(context.command_queue.receivers)),
+            latency=context.write_latency.statistics(),
+            disk=context.log_writes.statistics(),
+            hung_disk_s=hung_disk_seconds(raft, context.clock.now),
+            certificates=context.environment.certificates(),
+            security=context.environment.security(b"" if cluster is None else cluster.secret),
+            version=__version__,
+            feature_level=FeatureLevelStatus(
+                active=levels.active,
+                known=levels.known,
+                waits_for=tuple(levels.behind(raft.configuration.members)) if raft.is_leader else (),
+            ),
+            cluster_id=f"{cluster.id:016x}" if cluster is not None else None,
+            members={member: self._member(member) for member in raft.configuration.members},
+            outgoing_voters=raft.configuration.outgoing,
+            has_lost_data=bool(raft.integrity),
+            is_handing_over=raft.is_leader and not raft.can_propose,
+            change=ChangeStatus(
+                doing=machine.members.doing(), failure=machine.members.failure, index=machine.members.version
+            ),
+            events=context.reporter.event_log.events(),
+            operator_socket=context.config.operator_socket,
+            subtrees=subtrees,
+            more_subtrees=0 if machine.tree.policies is None else len(machine.tree.policies.reads) - len(subtrees),
+            timing=_timing(context.config),
+            setting_warnings=context.config.setting_warnings,
+            is_filtered=viewer.refusals > 0,
+        )
+        return self._subsystems.report(status)
+
+    def _subtrees(self, viewer: Viewer) -> tuple[SubtreeStatus, ...]:
+        """Return the first subtrees with a policy, as far as `viewer` may see them."""
+        policies = self._context.machine.tree.policies
+        if policies is None:
+            return ()
+        return tuple(
+            SubtreeStatus(path=path, policy=str(policies.policy_of(path)))
+            for path in sorted(policies.first(MAX_SUBTREES))
+            if not viewer.is_spent and viewer.sees(path) and viewer.sees_data(policy_path(path))
+        )
+
+    def _member(self, member: MemberId) -> MemberStatus:
+        context = self._context
+        raft, configuration = context.raft, context.raft.configuration
+        info = configuration.info_of(member) or MemberInfo(member, "")
+        announced = context.machine.members.announced.get(member, NOTHING_ANNOUNCED)
+        without_vote = Part.LEARNER if member in configuration.learners else Part.LEAVING
+        client, peer_address = announced.client or info.client, info.address or announced.peer
+        status = MemberStatus(
+            client=without_wildcard(client, peer_address) or client,
+            peer=peer_address,
+            part=Part.VOTER if member in configuration.voters else without_vote,
+            feature_level=context.machine.feature_levels.announced.get(member),
+            is_linked=context.environment.is_linked(member),
+            link_problem=context.environment.link_problem(member),
+        )
+        if not isinstance(raft.role, Leader):
+            return status
+        if member == raft.member:
+            return replace(status, match_index=raft.last_index, round_trip_ms=0.0, silent_ms=0)
+        peer = raft.role.progress[member]
+        return replace(
+            status,
+            match_index=peer.match_index,
+            round_trip_ms=None if peer.round_trip is None else round(peer.round_trip * 1000, 3),
+            silent_ms=round((context.clock.now - peer.contact) * 1000),
+        )

@@ -1,0 +1,311 @@
+"""Members of the cluster, and the state of a change of members.
+
+    1. requested  `MembersChange`: the operator's request. It is checked here, with the same result on every member.
+                  Only one change can be in progress.
+    2. target     `TargetMembers`. The leader writes one configuration after another into the log to reach
+                  this target (`coord.core.replica.leadership.membership_changes`).
+    3. done       The newest configuration has the target members; or the leader gave up, and the change is reverted.
+
+A new leader continues from `target`, so a change survives the loss of its leader.
+
+A single server stays single, and a cluster keeps at least two voters, as in ZooKeeper by default. An only voter needs
+no other vote. So an old copy of its directory, or its command with an empty directory, would serve beside the cluster.
+"""
+
+import hmac
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from coord.core.limits import Limit
+from coord.core.raft.membership import MAX_MEMBER_ID, UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
+from coord.core.raft.types import Index, MemberId
+from coord.core.state.cluster.configuration import Addresses, requested_text
+from coord.core.state.log.command_bodies import Body, Int64
+from coord.core.state.log.origins import CLUSTER_SENDER
+from coord.core.state.outcomes import MembersRefusal
+from coord_protocol.errors import Code
+from coord_protocol.extensions import LEASE_SECRET_BYTES
+
+MAX_MEMBERS: Final[Annotated[int, Limit(smallest=12)]] = 255
+"""Maximum number of members, including learners. A configuration of this size is still a small log entry."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterIdentity:
+    """Cluster id and secret, generated once by the cluster's first leader. Session and lease passwords derive from the
+    secret."""
+
+    id: int
+    secret: bytes
+    """Empty in a state that was imported from ZooKeeper, until the first leader has generated the secret."""
+
+    def password_of(self, lease: int) -> bytes:
+        """Return the password of a session, or the secret of a lease, with the id `lease`."""
+        return hmac.digest(self.secret, lease.to_bytes(8, "big", signed=True), "sha256")[:LEASE_SECRET_BYTES]
+
+
+class Joining(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """A member to add or to change. For a present member, this can change its address or its role."""
+
+    member: MemberId
+    address: str
+    """HOST:PORT for other members; "" keeps the address of a present member."""
+    is_learner: bool = False
+    client: str = ""
+    election: str = ""
+    """`client` and `election` become the fields of the same names in `MemberInfo`. Only a `reconfig` sets them."""
+
+
+class MembersChange(Body, frozen=True):
+    """Requested change of members."""
+
+    joining: tuple[Joining, ...] = ()
+    leaving: tuple[MemberId, ...] = ()
+    version: Int64 = -1
+    """Index of the configuration that the change applies to, or -1 for any."""
+    is_whole: bool = False
+    """Whether `joining` is the complete new list of members."""
+    needs_hand_over: bool = False
+    """Whether to give up if a leaving member cannot hand over its writes to CRDT subtrees."""
+    is_reconfig: bool = False
+    """Whether ZooKeeper's rules apply: the change always makes a new version, a leaving server need not be a member,
+    and a joining server need not have started."""
+
+
+class TargetMembers(msgspec.Struct, frozen=True, array_like=True):
+    """Target members of the change in progress."""
+
+    index: int
+    """Index of the command that requested the change."""
+    voters: tuple[MemberId, ...]
+    learners: tuple[MemberId, ...]
+    infos: tuple[MemberInfo, ...]
+    """Information about all target members."""
+    learners_before: tuple[MemberId, ...] = ()
+    """Learners before the change. They stay learners if the change is abandoned."""
+    needs_hand_over: bool = False
+    is_reconfig: bool = False
+    """`needs_hand_over` and `is_reconfig` are copies of the fields of `MembersChange`."""
+
+    def is_met_by(self, configuration: Configuration) -> bool:
+        """Return whether the change is complete: `configuration` is not joint, and has the target members."""
+        addresses = {info.member: info.address for info in configuration.infos}
+        awaiting = [info.member for info in configuration.infos if info.awaits_vote and info.member in self.voters]
+        goal = self.without_votes_for(awaiting) if self.is_reconfig else self
+        return (
+            (configuration.voters, configuration.learners) == (goal.voters, goal.learners)
+            and not configuration.is_joint
+            and all(info.address in ("", addresses.get(info.member)) for info in self.infos)
+        )
+
+    def without_votes_for(self, absent: Collection[MemberId]) -> "TargetMembers":
+        """Return this target with the voters in `absent` as learners that await their votes."""
+        return replace(
+            self,
+            voters=tuple(member for member in self.voters if member not in absent),
+            learners=tuple(sorted({*self.learners, *absent})),
+            infos=tuple(replace(info, awaits_vote=True) if info.member in absent else info for info in self.infos),
+        )
+
+    def new_members(self, configuration: Configuration) -> list[MemberId]:
+        """Return the members that have no vote yet and are to get one."""
+        return [member for member in self.voters if not configuration.has_vote(member)]
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], TargetMembers | None, str, Index]).decode
+
+
+def encode_members(members: "Members") -> bytes:
+    """Encode the complete `Members`, for snapshots and digests."""
+    announced = [(member, *addresses) for member, addresses in sorted(members.announced.items())]
+    return _encode((members.membership, announced, members.target, members.failure, members.version))
+
+
+def decode_members(data: bytes) -> "Members":
+    """Decode `Members`. Raises `msgspec.MsgspecError`."""
+    membership, announced, target, failure, version = _decode_members(data)
+    known = {MemberId(member): Addresses(*addresses) for member, *addresses in announced}
+    return Members(membership, known, target, failure, version)
+
+
+@dataclass(slots=True)
+class Members:
+    """Replicated state of the membership."""
+
+    membership: Membership = UNKNOWN_MEMBERSHIP
+    """Newest applied configuration."""
+
+    announced: dict[MemberId, Addresses] = field(default_factory=dict)
+    """Addresses that the current members announced when they started."""
+
+    target: TargetMembers | None = None
+    """Target of the change in progress, or None."""
+
+    failure: str = ""
+    """Why the last change was abandoned; empty if it succeeded, or if another change was requested since."""
+
+    version: Index = UNKNOWN_MEMBERSHIP.index
+    """Version that clients see and give in a conditional change: the index of the newest configuration that matters to
+    them. The leader also writes configurations of its own, with a directory id or an awaited vote. These must not make
+    a conditional change fail."""
+
+    @property
+    def shown(self) -> Membership:
+        """Newest applied configuration, with `version` in place of its index."""
+        return Membership(self.version, self.membership.configuration)
+
+    def configured(self, membership: Membership) -> None:
+        """Apply a configuration from the log."""
+        assert membership.index > self.membership.index, "configurations are applied in the order of the log"
+        before = requested_text(self.shown, self.announced)
+        self.membership = membership
+        if self.target is not None or requested_text(self.shown, self.announced) != before:
+            self.version = membership.index
+        present = membership.configuration
+        members = present.members
+        for member in [member for member in self.announced if member not in members]:
+            del self.announced[member]
+        if self.target is not None and self.target.is_met_by(present):
+            self.target = None
+
+    def knows(self, member: int) -> bool:
+        """Return whether the commands of this sender are applied: it is a current member or `CLUSTER_SENDER`, or no
+        configuration has been applied yet."""
+        return (
+            member == CLUSTER_SENDER
+            or self.membership == UNKNOWN_MEMBERSHIP
+            or member in self.membership.configuration.members
+        )
+
+    def leaves_at(self, member: int) -> int:
+        """Return the index of the change in progress if it removes this member; otherwise 0."""
+        target = self.target
+        return 0 if target is None or member in (*target.voters, *target.learners) else target.index
+
+    def may_be_removed(self, member: int) -> bool:
+        """Return whether the change in progress removes this member, or would remove it if the change is given up."""
+        target = self.target
+        if target is None:
+            return False
+        is_new = member in target.new_members(self.membership.configuration) and member not in target.learners_before
+        return is_new or bool(self.leaves_at(member))
+
+    def request_change(self, change: MembersChange, index: int) -> Code | MembersRefusal | None:
+        """Start the change that the command at `index` requests. Return the error if the change is refused, or None."""
+        present = self.membership.configuration
+        if self.membership == UNKNOWN_MEMBERSHIP:
+            return MembersRefusal(Code.RECONFIG_IN_PROGRESS, "the cluster has just started: try again in a second")
+        if self.target is not None:
+            return MembersRefusal(Code.RECONFIG_IN_PROGRESS, f"one change at a time, and {self.doing()}")
+        if change.version not in (-1, self.version):
+            return Code.BAD_VERSION
+        refusal = _find_problem(change, present)
+        if refusal:
+            return MembersRefusal(Code.BAD_ARGUMENTS, refusal)
+        joining = {one.member: one for one in change.joining}
+        gone = {member for member in present.members if change.is_whole or member in change.leaving}
+        learners = {member for member in present.learners if member not in gone}
+        voters = {member for member in present.voters if member not in gone}
+        for one in change.joining:
+            (learners if one.is_learner else voters).add(one.member)
+            (voters if one.is_learner else learners).discard(one.member)
+        if not voters:
+            return MembersRefusal(
+                Code.BAD_ARGUMENTS, "this would leave no voter, and the cluster could not commit anything"
+            )
+        if refusal := _find_only_voter(present, voters, learners):
+            return MembersRefusal(Code.BAD_ARGUMENTS, refusal)
+        if len(voters | learners) > MAX_MEMBERS:
+            return MembersRefusal(Code.BAD_ARGUMENTS, f"more than {MAX_MEMBERS} members")
+        known = {info.member: info for info in present.infos}
+        infos = [_info_of(member, joining.get(member), known.get(member)) for member in sorted(voters | learners)]
+        goal = tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos)
+        self._set_target(TargetMembers(index, *goal, present.learners, change.needs_hand_over, change.is_reconfig))
+        self.failure = ""
+        return None
+
+    def give_up(self, index: int, reason: str) -> None:
+        """Revert the change that was requested at `index`, because the leader could not complete it.
+
+        Two successive leaders may both give up a change. So the target may already be the reverted one.
+        """
+        target, present = self.target, self.membership.configuration
+        if target is None or target.index != index or present.is_joint:
+            return
+        learners = [member for member in present.learners if member in (*target.learners_before, *target.learners)]
+        members = {*present.voters, *learners}
+        infos = tuple([info for info in present.infos if info.member in members])
+        self._set_target(TargetMembers(index, present.voters, tuple(learners), infos))
+        self.failure = reason
+
+    def doing(self) -> str:
+        """Return a description of the change in progress for messages, or "" if no change is in progress."""
+        target, present = self.target, self.membership.configuration
+        if target is None:
+            return ""
+        new_members = target.new_members(present)
+        learners = [member for member in target.learners if member not in present.members]
+        wanted = {*target.voters, *target.learners}
+        leaving = [member for member in present.members if member not in wanted]
+        parts = [
+            f"{what} {_listed(members)}"
+            for what, members in (("adding", new_members), ("adding as learner", learners), ("removing", leaving))
+            if members
+        ]
+        return " and ".join(parts) if parts else "changing addresses or roles of members"
+
+    def _set_target(self, target: TargetMembers) -> None:
+        assert target.voters, "without a voter the cluster could not commit anything"
+        assert not set(target.voters) & set(target.learners), "a learner has no vote"
+        is_done = target.is_met_by(self.membership.configuration) and not target.is_reconfig
+        self.target = None if is_done else target
+
+
+def _find_problem(change: MembersChange, present: Configuration) -> str:
+    """Return why `change` is invalid for the configuration `present`, or "" if it is valid."""
+    if len(change.joining) + len(change.leaving) > 2 * MAX_MEMBERS:
+        return f"{len(change.joining)} members join and {len(change.leaving)} leave; the limit is {MAX_MEMBERS}"
+    joining = [one.member for one in change.joining]
+    for one in change.joining:
+        if not 0 < one.member <= MAX_MEMBER_ID or joining.count(one.member) > 1:
+            return f"member {one.member} joins: ids must be positive, unique, and at most {MAX_MEMBER_ID}"
+        if not one.address and present.info_of(one.member) is None:
+            return f"member {one.member} joins without an address"
+        if one.member in change.leaving:
+            return f"member {one.member} joins and leaves: remove it first, then add it"
+        for info in present.infos:
+            if one.address and info.address == one.address and info.member not in (*joining, *change.leaving):
+                return f"{one.address} is the address of member {info.member}"
+    for member in change.leaving:
+        if member not in present.members and not change.is_reconfig:
+            return f"member {member} does not exist; the members are {_listed(present.members)}"
+    return ""
+
+
+def _find_only_voter(present: Configuration, voters: set[MemberId], learners: set[MemberId]) -> str:
+    """Return the refusal for a change that begins or ends with one voter, or "". A single server may change its
+    addresses."""
+    if len(present.voters) > 1:
+        problem = "" if len(voters) > 1 else "a cluster keeps at least two voters: to make a single server of it"
+    elif voters | learners != set(present.voters):
+        problem = "a single server gets no other members: to make a cluster of it"
+    else:
+        problem = ""
+    return problem and f"{problem}, stop it and run `coord recovery rebuild`"
+
+
+def _info_of(member: MemberId, joining: Joining | None, known: MemberInfo | None) -> MemberInfo:
+    info = known if known is not None else MemberInfo(member, "")
+    if joining is None:
+        return info
+    info = replace(info, address=joining.address or info.address, awaits_vote=False)
+    return replace(info, client=joining.client, election=joining.election) if joining.election else info
+
+
+def _listed(members: Iterable[MemberId]) -> str:
+    return ", ".join(str(member) for member in members)

@@ -1,0 +1,6 @@
+"""Sessions and leases.
+
+leases         the table of sessions and leases, with their deadlines and their znodes
+remembered     the outcomes of a session's numbered writes, which its client recalls after a lost reply
+reply_bodies   encodes an outcome as the record of its reply
+"""

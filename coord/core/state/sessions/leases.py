@@ -1,0 +1,495 @@
+"""Sessions and plain leases in one table, with the znodes that they own.
+
+A *session* is a lease that a connection keeps alive. A plain *lease* is kept alive by requests, which may come from any
+session. Both have a TTL, a deadline by the lease clock, a name, and znodes, which are deleted when the lease ends.
+Their ids share one range, the zxids of the commands that created them. Only *imported* sessions, which a cluster has
+taken over from ZooKeeper, have other ids: any 64-bit numbers except 0.
+
+The lease clock counts milliseconds; leaders write it into entry batches, and this module uses no other clock. A lease
+is alive while deadline_ms ≥ clock. It ends when the first entry batch with a later clock is applied, on every member
+alike.
+
+Every command of a session moves its deadline, hundreds of times for each session that ever expires. So renewing a lease
+stores one number, and does not update the heap of deadlines. A lease's entry in the heap is a lower bound of its
+deadline, and is corrected when it reaches the top of the heap: about once per TTL, in 1 µs (measured). A scan of all
+leases instead would take quadratic time when they expire one after another.
+"""
+
+from collections.abc import Generator, Iterable, Iterator
+from dataclasses import dataclass, field
+from enum import StrEnum
+from heapq import heappop, heappush, heapreplace, merge
+from itertools import islice
+from operator import lt
+from typing import Annotated, Final, NamedTuple, TypeVar
+
+import msgspec
+from sortedcontainers import SortedList
+
+from coord.core.limits import Limit
+from coord.core.state.sessions.remembered import OutcomeMemory, SessionOutcomes
+from coord.core.state.znodes.acl import SUPER, Identity
+from coord.core.state.znodes.sizes import compact
+from coord_protocol.extensions import LeaseInfo
+
+_Item = TypeVar("_Item")
+
+NEVER_MS: Final = 1 << 62  # later than any deadline: 10^8 years of milliseconds
+
+# An ephemeral znode must be deleted at most 1 s after its session's timeout. Half of that second is the grace; the
+# other half is for committing the entry that ends the session.
+MAX_GRACE_MS: Final = 500
+
+
+def grace_ms(ttl_ms: int) -> int:
+    """Return the time in ms that a lease lives beyond its TTL: a tenth of the TTL, at most half a second.
+
+    A keep-alive counts from its commit, but a server measures from the keep-alive's arrival. The server stops answering
+    a session a third of the TTL after that arrival, and idle clients are silent for about as long. The grace lets a
+    server wait for the commit of the next keep-alive before it stops answering.
+
+    >>> grace_ms(2000), grace_ms(30_000)
+    (200, 500)
+    """
+    return min(ttl_ms // 10, MAX_GRACE_MS)
+
+
+MAX_SESSIONS_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 1024
+"""Memory limit for all sessions: about 350,000 sessions. More clients are not supported."""
+
+MAX_LEASES_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 1024
+"""Memory limit for all plain leases, with their names and metadata. It is separate from the limit for sessions, because
+clients can leave leases behind for a year, and such leases must not prevent new sessions."""
+
+SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2048
+"""Memory up to which a session or lease counts as small. Larger ones, with long names or metadata, may fill only half
+of `MAX_SESSIONS_BYTES` or `MAX_LEASES_BYTES`. So a few clients cannot prevent all other clients from having sessions
+and leases."""
+
+MAX_IDENTITIES: Final[Annotated[int, Limit(smallest=1)]] = 16
+"""Maximum number of identities of a session. A permission check compares each identity with each entry of the ACL."""
+
+MAX_HEAP_ENTRIES_PER_STEP: Final[Annotated[int, Limit(smallest=1)]] = 500
+"""Number of entries of the heap of deadlines that are handled between two pauses: a millisecond of work."""
+
+MAX_SORTED: Final[Annotated[int, Limit(smallest=1)]] = 5000
+"""Number of paths that are sorted between two pauses: a millisecond of work."""
+
+SPARE_DEADLINES: Final[Annotated[int, Limit(smallest=1)]] = 1000
+"""Number of entries that the heap of deadlines may have beyond two for each lease, before it is rebuilt."""
+
+LEASE_BYTES: Final = 700
+"""Memory of a session or lease in bytes, without its name, metadata and identities (measured)."""
+
+
+MAX_RECORDED_NAME: Final = 200
+"""Number of characters of a name that the history records with each change."""
+
+
+class Identification(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A session or lease as the history of changes records it."""
+
+    id: int
+    is_session: bool
+    name: str
+    address: str
+
+
+@dataclass(slots=True)
+class Lease:
+    """A session or a plain lease; a session has a non-zero `epoch`."""
+
+    id: int
+
+    ttl_ms: int
+    """TTL that the client requested, without the grace."""
+
+    span_ms: int = 0
+    """Time until the lease expires without a keep-alive: ttl_ms plus the grace."""
+
+    deadline_ms: int = 0
+    """The lease is alive until the lease clock exceeds this. Every keep-alive sets it to clock + span_ms."""
+
+    name: str = ""
+    """Name that the client has chosen, shown in lists."""
+
+    meta: bytes = b""
+    """Metadata of a plain lease: any bytes that its client wants other clients to read."""
+
+    epoch: int = 0
+    """zxid at which the session got its current connection; 0 for a plain lease."""
+
+    identities: tuple[Identity, ...] = ()
+    """Identities of the session's client. Each attach resets them to the client's address."""
+
+    outcomes: SessionOutcomes = field(default_factory=SessionOutcomes)
+    """Outcomes of the session's numbered writes that its client may still need."""
+
+    znodes: dict[str, int] = field(default_factory=dict)
+    """Paths of the znodes that are deleted with the lease, each with its creation number."""
+
+    znodes_made: int = 0
+    """Number of znodes ever created with this owner, which is the creation number of the next znode."""
+
+    heap_deadline_ms: int = field(default=NEVER_MS, compare=False, repr=False)
+    """Deadline in this lease's current entry in the heap of deadlines; never later than `deadline_ms`. Not
+    replicated."""
+
+    is_shuffled: bool = False
+    """Whether `znodes` may be out of order: undoing a multi appends a deleted path at the end. Not replicated."""
+
+    identification: Identification | None = field(default=None, compare=False, repr=False)
+    """Cached result of `describe`. Not replicated."""
+
+    def describe(self) -> Identification:
+        """Return the present name and address. The changes of a session share one object."""
+        if self.identification is None:
+            self.identification = Identification(self.id, self.is_session, self.name[:MAX_RECORDED_NAME], self.address)
+        return self.identification
+
+    @property
+    def is_session(self) -> bool:
+        return self.epoch != 0
+
+    @property
+    def address(self) -> str:
+        """Address of the session's client, its first identity; "" for a plain lease."""
+        return self.identities[0][1] if self.identities else ""
+
+    @property
+    def kind(self) -> str:
+        return "session" if self.epoch else "lease"
+
+    def take_znodes(self) -> Generator[None, None, Iterator[str]]:
+        """Return an iterator over the paths of the lease's znodes, in the order of their creation.
+
+        This generator yields for pauses while it sorts the paths. The iterator removes each path from `znodes` as it
+        produces the path.
+        """
+        paths = list(self.znodes)
+        if not self.is_shuffled:
+            paths.reverse()
+            return self._removed(_drain(paths))
+        order = self.znodes.__getitem__
+        chunks = []
+        for start in range(0, len(paths), MAX_SORTED):
+            chunks.append(sorted(paths[start : start + MAX_SORTED], key=order, reverse=True))
+            yield
+        return self._removed(merge(*map(_drain, chunks), key=order))
+
+    def _removed(self, paths: Iterable[str]) -> Iterator[str]:
+        for path in paths:
+            del self.znodes[path]
+            yield path
+
+    def znodes_in_order(self) -> list[str]:
+        """Return the paths in the order of creation."""
+        return sorted(self.znodes, key=self.znodes.__getitem__) if self.is_shuffled else list(self.znodes)
+
+    @property
+    def size(self) -> int:
+        """Memory of the lease in bytes, without its znodes, which count for `Tree.memory`."""
+        return LEASE_BYTES + len(self.meta) + _size_of(self.name) + _size_of_identities(self.identities)
+
+    def info(self, clock_ms: int) -> LeaseInfo:
+        """Return the description of the lease, without its znodes."""
+        return LeaseInfo(
+            lease_id=self.id,
+            kind=self.kind,
+            name=self.name,
+            ttl_ms=self.ttl_ms,
+            # The client must not rely on the grace, so it is left out.
+            remaining_ms=max(0, self.deadline_ms - clock_ms - (self.span_ms - self.ttl_ms)),
+            znodes=[],
+            meta=self.meta,
+            address=self.address,
+            znode_count=len(self.znodes),
+            older_znodes=0,
+            is_filtered=False,
+        )
+
+
+Session = Lease
+"""Alias for a lease that is a session."""
+
+
+class EndReason(StrEnum):
+    """Reason why a session or lease has ended."""
+
+    EXPIRED = "expired"
+    """The deadline passed."""
+
+    CLOSED = "closed"
+    """The client closed its session."""
+
+    RELEASED = "released"
+    """A client that knows the lease's secret has ended the lease."""
+
+    REVOKED = "revoked"
+    """An operator has ended the session or lease."""
+
+
+class EndedLease(NamedTuple):
+    """A session or lease that has ended. `lease.znodes` is empty."""
+
+    lease: Lease
+    how: EndReason
+
+    deleted: int = 0
+    """Number of znodes that were deleted with the lease."""
+
+    first_deleted: tuple[str, ...] = ()
+    """Paths of the first `ZNODES_NAMED` deleted znodes."""
+
+
+ZNODES_NAMED: Final[Annotated[int, Limit(smallest=1)]] = 16
+"""Number of paths that an `EndedLease` keeps for log messages. So many znodes of locks fit into one line."""
+
+
+class LeaseCount(NamedTuple):
+    """Number of sessions, of plain leases, and of the znodes that both kinds own."""
+
+    sessions: int
+    leases: int
+    znodes: int
+
+
+class Leases:
+    """All sessions and leases by id."""
+
+    def __init__(self) -> None:
+        self.table: dict[int, Lease] = {}
+        """Sessions and leases by id, in the order in which they were added."""
+
+        self.imported: set[int] = set()
+        """Ids of the sessions in `table` that were imported from ZooKeeper. They keep their passwords and timeouts."""
+
+        self._ids: dict[str, SortedList[int]] = {"session": SortedList(), "lease": SortedList()}
+        """The keys of `table` by kind, so that a listing can continue after any id without a scan. Derived."""
+
+        self.bound_ms = NEVER_MS
+        """Lower bound of all deadlines, by the lease clock. Not replicated: members may have different bounds."""
+
+        self._deadlines: list[tuple[int, int]] = []
+        """Heap of (deadline, id). An entry is obsolete if its lease has ended, or if its deadline differs from the
+        lease's `heap_deadline_ms`. Not replicated."""
+
+        self.bytes_by_kind = {"session": 0, "lease": 0}
+        """Memory of all sessions, and of all plain leases, by `Lease.kind`."""
+
+        self.outcomes = OutcomeMemory()
+
+        self._sessions = 0
+        self._znodes = 0
+
+    @property
+    def plain_bytes(self) -> int:
+        """Memory of all plain leases, which counts for the limit of the state."""
+        return self.bytes_by_kind["lease"]
+
+    def session(self, session_id: int) -> Session | None:
+        lease = self.table.get(session_id)
+        return lease if lease is not None and lease.epoch else None
+
+    def lease(self, lease_id: int) -> Lease | None:
+        """Return the plain lease with this id, or None. A session is not returned, because lease requests must not
+        renew or end sessions."""
+        lease = self.table.get(lease_id)
+        return lease if lease is not None and not lease.epoch else None
+
+    def after(self, lease_id: int, kind: str = "") -> Iterator[Lease]:
+        """Yield the leases with ids above `lease_id`, in ascending order. `kind` is "session", "lease", or "" for
+        both. With the `lease_id` 0 the result begins at the lowest id, which may be negative."""
+        start = lease_id or -(1 << 63)
+        ids = merge(*(ids.irange(start + 1) for its_kind, ids in self._ids.items() if kind in ("", its_kind)))
+        return map(self.table.__getitem__, ids)
+
+    def count(self) -> LeaseCount:
+        return LeaseCount(self._sessions, len(self.table) - self._sessions, self._znodes)
+
+    def add_znode(self, lease: Lease, path: str) -> None:
+        """Add a new znode that is deleted when the lease ends."""
+        assert path not in lease.znodes, "a znode is created once"
+        lease.znodes[path] = lease.znodes_made
+        lease.znodes_made += 1
+        self._znodes += 1
+
+    def undo_add_znode(self, lease: Lease, path: str) -> None:
+        """Undo the latest `add_znode`."""
+        assert lease.znodes[path] == lease.znodes_made - 1, "a multi is undone from its last operation to its first"
+        del lease.znodes[path]
+        compact(lease.znodes)
+        lease.znodes_made -= 1
+        self._znodes -= 1
+
+    def remove_znode(self, lease: Lease, path: str) -> None:
+        """Remove a deleted znode from the lease that owned it."""
+        del lease.znodes[path]
+        compact(lease.znodes)
+        self._znodes -= 1
+        assert self._znodes >= len(lease.znodes), "the total of owned znodes includes this lease's znodes"
+
+    def undo_remove_znode(self, lease: Lease, path: str, order: int) -> None:
+        """Undo `remove_znode`. `order` is the creation number that the znode had in `Lease.znodes`."""
+        assert path not in lease.znodes, "only a deleted znode is given back to its lease"
+        lease.znodes[path] = order
+        lease.is_shuffled = True
+        self._znodes += 1
+
+    def add(self, lease: Lease, clock_ms: int) -> bool:
+        """Add a new lease. Return False if the memory limit is reached (`MAX_SESSIONS_BYTES`, `MAX_LEASES_BYTES`), or
+        if an imported session has the id. The next attempt then has another zxid, and so another id."""
+        if lease.id in self.imported:
+            return False  # only ZooKeeper's server 0 has ids that zxids can reach
+        assert lease.id not in self.table, "ids are zxids, which never repeat"
+        assert lease.epoch in (0, lease.id), "a session is created with its first connection"
+        if not self._reserve(lease, lease.size):
+            return False
+        self.table[lease.id] = lease
+        self._ids[lease.kind].add(lease.id)
+        self._sessions += lease.is_session
+        self.renew(lease, lease.ttl_ms, clock_ms)
+        return True
+
+    def rename(self, session: Session, name: str) -> bool:
+        """Rename a session. Return False if the memory limit is reached."""
+        if not self._reserve(session, _size_of(name) - _size_of(session.name)):
+            return False
+        session.name, session.identification = name, None
+        return True
+
+    def identify(self, session: Session, identities: tuple[Identity, ...]) -> bool:
+        """Set the identities of a session. Return False if there are too many, or if the memory limit is reached.
+
+        An address alone is always accepted, so that a client can reconnect. An address followed by `SUPER` is also
+        always accepted, so that an operator with a session can authenticate at the limit.
+        """
+        more = _size_of_identities(identities) - _size_of_identities(session.identities)
+        if identities[1:] in ((), (SUPER,)):
+            # The kind is not always "session": a faulty member can name a plain lease, with epoch 0, as a command's
+            # session.
+            self.bytes_by_kind[session.kind] += more
+        elif len(identities) > MAX_IDENTITIES or not self._reserve(session, more):
+            return False
+        session.identities, session.identification = identities, None
+        assert self.bytes_by_kind[session.kind] >= session.size, "the total memory includes this session's memory"
+        return True
+
+    def restore(self, lease: Lease, deadline_ms: int) -> None:
+        """Add a lease from a snapshot."""
+        assert not lease.span_ms, "a restored lease has not been added or renewed before"
+        lease.span_ms = lease.ttl_ms + grace_ms(lease.ttl_ms)
+        lease.deadline_ms = deadline_ms
+        orders = lease.znodes.values()
+        lease.is_shuffled = not all(map(lt, orders, islice(orders, 1, None)))
+        self.table[lease.id] = lease
+        self._ids[lease.kind].add(lease.id)
+        self.bytes_by_kind[lease.kind] += lease.size
+        self._sessions += lease.is_session
+        self._znodes += len(lease.znodes)
+        self._push_deadline(lease)
+        self.bound_ms = min(self.bound_ms, deadline_ms)
+
+    def remove(self, lease: Lease) -> None:
+        """Remove an ended lease. The caller deletes its znodes."""
+        assert self.table[lease.id] is lease, "a lease ends once"
+        del self.table[lease.id]
+        compact(self.table)
+        self.outcomes.forget_all(lease.outcomes)
+        self.imported.discard(lease.id)
+        self._ids[lease.kind].remove(lease.id)
+        self.bytes_by_kind[lease.kind] -= lease.size
+        self._sessions -= lease.is_session
+        self._znodes -= len(lease.znodes)
+        assert min(self.bytes_by_kind[lease.kind], self._sessions, self._znodes) >= 0, (
+            "no more leases are removed than were added"
+        )
+
+    def renew(self, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
+        """Renew a lease, possibly with another TTL. If the TTL is the same, callers may just set deadline_ms."""
+        lease.ttl_ms = ttl_ms
+        lease.span_ms = ttl_ms + grace_ms(ttl_ms)
+        lease.deadline_ms = clock_ms + lease.span_ms
+        if lease.deadline_ms < lease.heap_deadline_ms:
+            self._push_deadline(lease)
+        self.bound_ms = min(self.bound_ms, lease.deadline_ms)
+        if self._needs_rebuild():
+            self.bound_ms = min(self.bound_ms, clock_ms)  # a batch with a later clock calls `overdue`, which can pause
+
+    def overdue(self, clock_ms: int) -> Generator[None, None, Iterator[Lease]]:
+        """Find the leases whose deadline has passed, with pauses, and update `bound_ms`.
+
+        Return an iterator over these leases, in the order of (deadline, id). The caller must remove them.
+        """
+        if self._needs_rebuild():
+            yield from self._rebuild()
+        heap = self._deadlines
+        ended: dict[int, Lease] = {}
+        handled = 0
+        while heap:
+            heap_deadline_ms, id_ = heap[0]
+            handled += 1
+            if handled % MAX_HEAP_ENTRIES_PER_STEP == 0:
+                if heap_deadline_ms >= clock_ms:
+                    break  # no other lease is overdue; more work would only raise `bound_ms`
+                yield
+            lease = self.table.get(id_)
+            if lease is None or lease.heap_deadline_ms != heap_deadline_ms:
+                heappop(heap)
+            elif lease.deadline_ms != heap_deadline_ms:
+                lease.heap_deadline_ms = lease.deadline_ms
+                heapreplace(heap, (lease.deadline_ms, id_))
+            elif heap_deadline_ms < clock_ms:
+                heappop(heap)
+                ended[id_] = lease
+            else:
+                break
+        self.bound_ms = heap[0][0] if heap else NEVER_MS
+        assert self.bound_ms >= clock_ms, "no remaining lease has a deadline in the past"
+        return _drain(list(reversed(ended.values())))
+
+    def _push_deadline(self, lease: Lease) -> None:
+        lease.heap_deadline_ms = lease.deadline_ms
+        heappush(self._deadlines, (lease.deadline_ms, lease.id))
+
+    def _needs_rebuild(self) -> bool:
+        """Return whether most entries of the heap are left from ended leases and shortened TTLs."""
+        return len(self._deadlines) > 2 * len(self.table) + SPARE_DEADLINES
+
+    def _rebuild(self) -> Iterator[None]:
+        heap = self._deadlines
+        while heap:
+            del heap[-MAX_HEAP_ENTRIES_PER_STEP:]
+            yield
+        for lease in self.table.values():
+            self._push_deadline(lease)
+            if len(heap) % MAX_HEAP_ENTRIES_PER_STEP == 0:
+                yield
+
+    def _reserve(self, lease: Lease, more: int) -> bool:
+        """Reserve `more` bytes for a lease. Return False if the sessions, or the plain leases, would exceed their
+        memory limit. A negative `more` always succeeds."""
+        size = self.bytes_by_kind[lease.kind] + more
+        limit = MAX_SESSIONS_BYTES if lease.is_session else MAX_LEASES_BYTES
+        own_size = lease.size + more if lease.id in self.table else more
+        if more > 0 and size > (limit if own_size <= SMALL_BYTES else limit // 2):
+            return False
+        assert size >= 0, "a lease's memory is released only once"
+        self.bytes_by_kind[lease.kind] = size
+        return True
+
+
+def _drain(items: list[_Item]) -> Iterator[_Item]:
+    """Remove and yield the items from last to first. This frees them one by one: freeing 400,000 leases or paths at
+    once would block for 0.1 s."""
+    while items:
+        yield items.pop()
+
+
+def _size_of(text: str) -> int:
+    """Return the maximum memory of a text in bytes: Python uses up to four bytes for a character."""
+    return 4 * len(text)
+
+
+def _size_of_identities(identities: tuple[Identity, ...]) -> int:
+    return sum(_size_of(scheme) + _size_of(name) for scheme, name in identities)

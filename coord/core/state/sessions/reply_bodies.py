@@ -1,0 +1,78 @@
+"""The records of the replies to writes. The client's server sends them, and the state remembers them."""
+
+from typing import Final
+
+from coord.core.state.cluster.members import ClusterIdentity
+from coord.core.state.log.commands import HEAD, OPCODE, CommandKind
+from coord.core.state.outcomes import Claimed, Created, MultiDone, MultiFailed, Outcome
+from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.znode import Znode
+from coord_protocol.extensions import AddResponse, LeaseGrantResponse, LeaseKeepAliveResponse
+from coord_protocol.frames import LENGTH
+from coord_protocol.multi import END, encode_multi_failure, encode_result
+from coord_protocol.queues import ClaimResponse
+from coord_protocol.requests import OpCode
+
+_FIXED_BYTES: Final = 100
+"""Upper bound for the fields of one result other than the path of its command."""
+
+
+def body_fits(data: bytes, start: int, end: int, room: int) -> bool:
+    """Return whether each outcome of the command in data[start:end] has a `body_of` of at most `room` bytes."""
+    path_length: int
+    kind, length, _, _, _, path_length = HEAD.unpack_from(data, start)
+    if kind != CommandKind.MULTI:
+        return _FIXED_BYTES + abs(path_length) <= room
+    offset, room = start + HEAD.size, room - len(END)
+    while offset < end and room >= 0:
+        _, length, _, _, _, path_length = HEAD.unpack_from(data, offset + OPCODE.size)
+        offset += OPCODE.size + length
+        room -= _FIXED_BYTES + abs(path_length)
+    return room >= 0
+
+
+def body_of(outcome: Outcome, cluster: ClusterIdentity | None) -> bytes:
+    """Return the record of the reply with this outcome; no bytes for an error.
+
+    The record of a claim omits the item's data, which may be long, and which the client can read from the tree.
+    """
+    match outcome:
+        case Znode():
+            return outcome.stat_bytes()
+        case MultiDone() | MultiFailed():
+            return multi_body(outcome)
+        case Created():
+            return encoded_path(outcome) + outcome.znode.stat_bytes()
+        case Claimed():
+            return ClaimResponse(outcome.path, outcome.attempt, None, "", is_watched=False).encode()
+        case Lease():
+            assert cluster is not None, "a cluster that has sessions has a secret"
+            return LeaseGrantResponse(outcome.id, outcome.ttl_ms, cluster.password_of(outcome.id)).encode()
+        case list():
+            return LeaseKeepAliveResponse(outcome).encode()
+        case _:
+            return b""
+
+
+def encoded_path(created: Created) -> bytes:
+    path = created.path.encode()
+    return LENGTH.pack(len(path)) + path
+
+
+def multi_body(outcome: MultiDone | MultiFailed) -> bytes:
+    if isinstance(outcome, MultiFailed):
+        return encode_multi_failure(outcome.count, outcome.position, outcome.code)
+    return b"".join([*[_multi_result(*result) for result in outcome.results], END])
+
+
+def _multi_result(opcode: int, result: Outcome) -> bytes:
+    """Encode the result of one operation with this opcode (`coord.core.frontend.handlers.writes`)."""
+    if type(result) is Znode:
+        return encode_result(OpCode.SET_DATA, result.stat_bytes())
+    if type(result) is str:
+        return encode_result(OpCode.ADD, AddResponse(result).encode())
+    if type(result) is not Created:
+        return encode_result(opcode)
+    if opcode in (OpCode.CREATE, OpCode.CREATE_DELAYED):
+        return encode_result(OpCode.CREATE, encoded_path(result))
+    return encode_result(OpCode.CREATE2, encoded_path(result) + result.znode.stat_bytes())

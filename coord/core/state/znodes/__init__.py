@@ -1,0 +1,15 @@
+"""The tree of znodes, and the operations on it. Begin with `znode_operations`.
+
+znode              one immutable znode
+tree               all znodes, and the values that are derived from them
+znode_operations   create, delete, set_data, set_acl and check: the permissions, and the order of the checks
+transaction        several changes with one zxid, of which all take effect or none
+multi              the operations of a multi
+acl                the permissions of znodes
+system             the rules for /zookeeper and the znodes below it
+sizes              the number of znodes and bytes below each znode
+quotas             the limits for the znodes and bytes in a subtree
+contenders         the queues of the locks, and the clients that wait for their turn
+sorted_children    the sorted children of the znodes whose ranges clients read; not replicated
+watches            the watches of this member's clients; not replicated
+"""

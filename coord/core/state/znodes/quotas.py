@@ -1,0 +1,170 @@
+"""Quotas: limits for the number of znodes, and for the bytes of data, in a subtree.
+
+Quotas are stored as znodes, so any ZooKeeper client can set them (`setquota` of zkCli). For the subtree of /app:
+
+    /zookeeper/quota/app/zookeeper_limits  count=100,bytes=-1=;countHardLimit=120   set by clients; -1: no limit
+    /zookeeper/quota/app/zookeeper_stats   count=17,bytes=4096                      usage, updated by the server
+
+The limits znode defines the quota; `coord.core.state.znodes.system` decides which clients may write it. The usage of a
+subtree includes its root. After each command that changes the usage, the data of the stats znode is updated, but not
+its version or zxids, and no watch fires. A change counts for every quota above it. ZooKeeper counts the change only for
+the deepest quota, so that a client could evade a hard limit with its own quota further down.
+
+Passing a soft limit is only reported. A hard limit refuses changes that *grow* the subtree beyond it; deletes, and
+writes that shrink data, are allowed (the CRDT backend has an exception). ZooKeeper also refuses writes that shrink
+data, and enforces limits only if it is started with enforceQuota. Here, a limit is always enforced: all members must
+reach the same decision, so it cannot depend on the settings of one server.
+
+ZooKeeper counts only data. But paths and ACLs take memory too, and so does an empty znode. Therefore a hard limit also
+limits this overhead (`Quota.max_overhead_bytes`). The stats znode does not show the overhead, because ZooKeeper's
+clients parse its data.
+
+`Quotas` is an index that is derived from the znodes. Between two commands it has no state of its own.
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from coord.core.state.alerts import Alert, SoftQuotaPassed
+from coord.core.state.znodes.sizes import Size, Sizes, size_of
+from coord.core.state.znodes.znode import Znode
+from coord_protocol.paths import parent_of
+from coord_protocol.policies import subtrees_containing
+
+QUOTA_PATH: Final = "/zookeeper/quota"
+LIMITS: Final = "/zookeeper_limits"
+STATS: Final = "/zookeeper_stats"
+_BELOW_QUOTAS: Final = f"{QUOTA_PATH}/"
+
+_NONE: Final = -1
+
+MAX_QUOTA_TEXT_BYTES: Final = 200
+"""Maximum length of a quota's text. ZooKeeper writes at most 125 bytes."""
+
+BASE_OVERHEAD_BYTES: Final = 1024 * 1024
+"""Overhead (`coord.core.state.znodes.sizes`) that every hard quota allows: enough for 1,500 znodes with short paths."""
+
+OVERHEAD_BYTES_PER_ZNODE: Final = 2048
+"""Additional overhead that a hard quota allows for each znode of its limit: enough for a path of 200 characters, and
+four ACL entries."""
+
+_PAIR: Final = rb"(count|bytes|countHardLimit|byteHardLimit)=(-?[0-9]{1,19})"
+_find_pairs: Final = re.compile(_PAIR).findall
+_match_pairs: Final = re.compile(rb"%b(?:=?[,;]%b)*\s*" % (_PAIR, _PAIR)).fullmatch
+
+
+class Quota(NamedTuple):
+    """The numbers in a limits znode or a stats znode: soft limits (or the usage), then hard limits. -1 means that the
+    number is not set."""
+
+    znodes: int
+    data_bytes: int
+    hard_znodes: int
+    hard_data_bytes: int
+
+    @property
+    def is_hard(self) -> bool:
+        return self.hard_znodes >= 0 or self.hard_data_bytes >= 0
+
+    @property
+    def max_overhead_bytes(self) -> int:
+        """Limit of a hard quota for the memory of its znodes without their data (`coord.core.state.znodes.sizes`)."""
+        return BASE_OVERHEAD_BYTES + max(self.hard_data_bytes, 0) + OVERHEAD_BYTES_PER_ZNODE * max(self.hard_znodes, 0)
+
+    def refuses(self, used: Size, more: Size, replaced_bytes: int) -> bool:
+        """Return whether a hard limit on znodes or on data forbids a change that adds `more`, and frees
+        `replaced_bytes` of data."""
+        return (more.znodes > 0 and 0 <= self.hard_znodes < used.znodes + more.znodes) or (
+            more.data_bytes > 0 and 0 <= self.hard_data_bytes < used.data_bytes + more.data_bytes - replaced_bytes
+        )
+
+
+def is_quota_text(data: bytes) -> bool:
+    """Return whether `data` is the text of a quota, in the format of any ZooKeeper release.
+
+    >>> is_quota_text(b"count=5,bytes=-1=;byteHardLimit=10"), is_quota_text(b"count=five")
+    (True, False)
+    """
+    return len(data) <= MAX_QUOTA_TEXT_BYTES and _match_pairs(data) is not None
+
+
+def parse_quota(data: bytes | None) -> Quota:
+    """Parse the text of a quota.
+
+    >>> parse_quota(b"count=5,bytes=-1=;byteHardLimit=10;countHardLimit=-1")
+    Quota(znodes=5, data_bytes=-1, hard_znodes=-1, hard_data_bytes=10)
+    """
+    found = dict(_find_pairs(data)) if data and len(data) <= MAX_QUOTA_TEXT_BYTES else {}
+    return Quota(*[int(found.get(key, _NONE)) for key in (b"count", b"bytes", b"countHardLimit", b"byteHardLimit")])
+
+
+class Quotas:
+    """Index of the quotas of all subtrees. `Tree` updates it after each change of a znode."""
+
+    def __init__(self, znodes: dict[str, Znode], sizes: Sizes) -> None:
+        """Index the quotas among `znodes`, whose sizes are `sizes`."""
+        self._znodes = znodes
+        self._sizes = sizes
+        self.limits: dict[str, Quota] = {}
+        """Limits by the path of the subtree."""
+
+        self.outdated: dict[str, None] = {}
+        """Subtrees whose stats znode may be out of date because of the current command."""
+
+        paths = [QUOTA_PATH]
+        while paths:
+            path = paths.pop()
+            paths += znodes[path].children or ()
+            if path.endswith(LIMITS):
+                self.limits[_subtree_of(path)] = parse_quota(znodes[path].data)
+
+    def containing(self, path: str) -> list[str]:
+        """Return the subtrees with a quota that contain `path`."""
+        return [subtree for subtree in subtrees_containing(path) if subtree in self.limits]
+
+    def usage(self, subtree: str, unmerged: int = 0) -> Size:
+        """Return the size of a subtree, including its root. `unmerged` is added: the size of unmerged CRDT writes, as a
+        sum of values of `size_of`."""
+        root = self._znodes.get(subtree)
+        return Size.unpack(unmerged + (0 if root is None else size_of(subtree, root) + self._sizes.sum_below(subtree)))
+
+    def changed(self, path: str) -> None:
+        """Update the index after the znode `path` was created, written or deleted."""
+        if not path.startswith(_BELOW_QUOTAS):
+            self.outdated.update(dict.fromkeys(self.containing(path)))
+        elif path.endswith((LIMITS, STATS)):
+            subtree = _subtree_of(path)
+            self.outdated[subtree] = None
+            limits = self._znodes.get(f"{QUOTA_PATH}{subtree}{LIMITS}")
+            if limits is None:
+                self.limits.pop(subtree, None)
+            else:
+                self.limits[subtree] = parse_quota(limits.data)
+
+    def take_stats(self, alerts: list[Alert]) -> Iterator[tuple[str, bytes]]:
+        """Yield the path and the new data of each outdated stats znode. Add an alert to `alerts` for each soft limit
+        that the new usage has just exceeded."""
+        while self.outdated:
+            subtree, _ = self.outdated.popitem()
+            path = f"{QUOTA_PATH}{subtree}{STATS}"
+            stats, limits = self._znodes.get(path), self.limits.get(subtree)
+            if stats is None or limits is None:
+                continue
+            before, used = parse_quota(stats.data), self.usage(subtree)
+            if limits.znodes >= 0 and before.znodes <= limits.znodes < used.znodes:
+                alerts.append(SoftQuotaPassed(subtree, "znodes", used.znodes, limits.znodes))
+            if limits.data_bytes >= 0 and before.data_bytes <= limits.data_bytes < used.data_bytes:
+                alerts.append(SoftQuotaPassed(subtree, "bytes", used.data_bytes, limits.data_bytes))
+            data = b"count=%d,bytes=%d" % (used.znodes, used.data_bytes)
+            if data != stats.data:
+                yield path, data
+
+
+def _subtree_of(path: str) -> str:
+    """Return the subtree that a limits or stats znode belongs to.
+
+    >>> _subtree_of("/zookeeper/quota/app/zookeeper_limits")
+    '/app'
+    """
+    return parent_of(path).removeprefix(QUOTA_PATH)

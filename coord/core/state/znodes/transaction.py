@@ -1,0 +1,217 @@
+"""Several changes of the tree with one zxid, of which either all take effect or none.
+
+The changes are made to the tree itself, and reverted in reverse order if one is refused. An overlay that is merged at
+the end was rejected: every check would have to look in two places, while reverting only puts the old immutable znodes
+back. No client can read the state in between, and watch events are sent at the end. So a refused transaction has no
+effect: no counter changes, and no watch fires.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from coord.core.state.history.change_history import ChangeHistory
+from coord.core.state.history.changes import RecordedChange
+from coord.core.state.history.recorder import Recorder
+from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, STEP, Created, Outcome
+from coord.core.state.sessions.leases import Leases, Session
+from coord.core.state.znodes import system, znode_operations
+from coord.core.state.znodes.acl import Acl
+from coord.core.state.znodes.tree import Tree
+from coord.core.state.znodes.watches import Watches
+from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, Expiry, Znode
+from coord_protocol.errors import Code
+from coord_protocol.paths import parent_of
+from coord_protocol.requests import ANY_VERSION
+
+Call = tuple[Callable[..., object], tuple[Any, ...]]
+"""A function and its arguments."""
+
+_BYTES_LIKE_A_CHANGE: Final = 512
+"""A short command can move an item with long data, which the history records twice."""
+
+
+class Transaction:
+    """The changes that one command of a session has made so far."""
+
+    def __init__(
+        self,
+        tree: Tree,
+        leases: Leases,
+        watches: Watches,
+        history: ChangeHistory,
+        recorder: Recorder,
+        session: Session,
+        zxid: int,
+    ) -> None:
+        self.tree = tree
+        self.leases = leases
+        self.session = session
+        self.zxid = zxid
+        self._watches = watches
+        self._history = history
+        self._recorder = recorder
+        self._time_ms = recorder.time_ms
+
+        self._added_bytes = 0
+        self._checked_children = 0
+
+        self._undo: list[Call] = []
+        """Calls that revert the changes."""
+
+        self._events: list[Call] = []
+        """Calls that record the changes, and that fire their watch events with the ACLs at the time of each change."""
+
+    @property
+    def size(self) -> int:
+        """A measure for the work that was done: about the number of changes and checks, plus a share for long data."""
+        return len(self._undo) + self._checked_children + self._added_bytes // _BYTES_LIKE_A_CHANGE
+
+    # The end
+
+    def commit(self) -> Iterator[None]:
+        """Record the changes in the history, and fire their watches, with pauses."""
+        return self._call_all(self._events)
+
+    def revert(self) -> Iterator[None]:
+        """Revert all changes, with pauses."""
+        return self._call_all(self._undo[::-1])
+
+    def finish(self, outcome: Outcome) -> Outcome:
+        """Revert the changes if `outcome` is an error, and commit them otherwise. This does not pause."""
+        for function, arguments in self._undo[::-1] if type(outcome) is Code else self._events:
+            function(*arguments)
+        return outcome
+
+    def _call_all(self, calls: Sequence[Call]) -> Iterator[None]:
+        for number, (function, arguments) in enumerate(calls, 1):
+            function(*arguments)
+            if number % STEP == 0 or self._watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from self._watches.pause_and_deliver()
+
+    # Operations of clients, with all checks of `znode_operations`
+
+    def create(
+        self, path: str, data: bytes | None, acl: Acl, mode: int, lease_id: int = 0, ttl_ms: int = 0
+    ) -> Created | Code:
+        """Create a znode. A system znode is created together with its missing parents."""
+        tree, session = self.tree, self.session
+        if parent_of(path) not in tree.znodes:
+            for missing in system.missing_parents(tree.znodes, session.identities, path):
+                self.add(missing, b"", tree.znodes[parent_of(missing)].acl, expiry=AUTOMATIC_EXPIRY)
+        parent = tree.znodes.get(parent_of(path))
+        outcome = znode_operations.create(
+            tree, self.leases, session, path, data, acl, mode, lease_id, ttl_ms, self.zxid, self._time_ms
+        )
+        if isinstance(outcome, Created):
+            assert parent is not None, "a created znode has a parent"
+            self._on_created(outcome.path, outcome.znode, parent)  # a sequential znode now has its number
+        return outcome
+
+    def delete(self, path: str, version: int = ANY_VERSION) -> Code | None:
+        tree = self.tree
+        parent, znode = tree.znodes.get(parent_of(path)), tree.znodes.get(path)
+        order = self._order_of(path, znode)
+        outcome = znode_operations.delete(tree, self.leases, self.session, path, version, self.zxid)
+        if not isinstance(outcome, Znode):
+            return outcome
+        assert parent is not None, "a deleted znode had a parent"
+        assert outcome is znode, "an undo restores the znode that was deleted"
+        self._on_deleted(path, outcome, parent, order)
+        return None
+
+    def set_data(self, path: str, data: bytes | None, version: int = ANY_VERSION) -> Znode | Code:
+        tree, zxid = self.tree, self.zxid
+        old = tree.znodes.get(path)
+        outcome = znode_operations.set_data(tree, self.leases, self.session, path, data, version, zxid, self._time_ms)
+        if not isinstance(outcome, Znode):
+            return outcome
+        assert old is not None, "a znode existed before its set_data"
+        self._undo.append((tree.undo_set_data, (path, old)))
+        self._record(self._recorder.written(path, zxid, outcome, old, self.session))
+        if self._watches.connections:
+            self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
+        return outcome
+
+    def raise_sequence(self, path: str, creates: int) -> Code | None:
+        tree, zxid = self.tree, self.zxid
+        old = tree.znodes.get(path)
+        outcome = znode_operations.raise_sequence(tree, self.session, path, creates, zxid)
+        if not isinstance(outcome, Znode):
+            return outcome
+        self._undo.append((tree.replace_counters, (path, old)))
+        assert old is not None, "a znode existed before its sequence was raised"
+        self._record(self._recorder.sequence_raised(path, zxid, outcome, old, self.session))
+        if self._watches.connections:
+            self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
+        return None
+
+    def check_children(self, path: str, pzxid: int, mzxids: Mapping[str, int]) -> Code | None:
+        self._checked_children += len(mzxids)
+        return znode_operations.check_children(self.tree, self.session, path, pzxid, mzxids)
+
+    # Changes without checks. The caller has checked the path, the permissions and the limits.
+
+    def add(
+        self, path: str, data: bytes | None, acl: Acl, *, is_ephemeral: bool = False, expiry: Expiry = NO_EXPIRY
+    ) -> None:
+        """Add a znode below an existing parent."""
+        tree, parent_path = self.tree, parent_of(path)
+        assert path not in tree.znodes, "a znode is created once"
+        owner, renewed_ms = self.session.id if is_ephemeral else 0, tree.clock_ms if expiry > 0 else 0
+        parent, znode = (
+            tree.znodes[parent_path],
+            Znode.new(data, acl, self.zxid, self._time_ms, owner, expiry, renewed_ms),
+        )
+        tree.note_access(path)
+        if is_ephemeral:
+            self.leases.add_znode(self.session, path)
+        tree.add(path, znode, parent_path, parent, self.zxid)
+        self._added_bytes += len(data or b"")
+        self._on_created(path, znode, parent)
+
+    def remove(self, path: str) -> None:
+        """Remove an existing znode without children."""
+        tree, parent_path = self.tree, parent_of(path)
+        parent, znode = tree.znodes[parent_path], tree.znodes[path]
+        order = self._order_of(path, znode)
+        tree.note_access(path)
+        if znode.owner:
+            self.leases.remove_znode(self.leases.table[znode.owner], path)
+        tree.remove(path, parent_path, parent, self.zxid)
+        self._on_deleted(path, znode, parent, order)
+
+    def set_attempts(self, item: str, attempts: int) -> None:
+        """Set the number of attempts of an item that has a claim. Clients see no change of the item."""
+        old = self.tree.znodes[item]
+        self.tree.replace_counters(item, replace(old, attempts=attempts))
+        self._undo.append((self.tree.replace_counters, (item, old)))
+
+    def _order_of(self, path: str, znode: Znode | None) -> int:
+        """Return the creation number of a znode among the znodes of its owner; 0 without an owner."""
+        return self.leases.table[znode.owner].znodes[path] if znode is not None and znode.owner else 0
+
+    def _on_created(self, path: str, znode: Znode, parent: Znode) -> None:
+        """Record how to undo a create, and its watch events. `parent` is the parent before the create."""
+        parent_path = parent_of(path)
+        self._undo.append((self.tree.undo_add, (path, parent_path, parent)))
+        if znode.owner:
+            self._undo.append((self.leases.undo_add_znode, (self.leases.table[znode.owner], path)))
+        self._record(self._recorder.written(path, self.zxid, znode, None, self.session))
+        if self._watches.connections:
+            self._events.append((self._watches.fire_created, (path, parent_path, self.zxid, znode.acl, parent.acl)))
+
+    def _on_deleted(self, path: str, znode: Znode, parent: Znode, order: int) -> None:
+        """Record how to undo a delete, and its watch events. `parent` is the parent before the delete."""
+        parent_path = parent_of(path)
+        self._undo.append((self.tree.undo_remove, (path, znode, parent_path, parent)))
+        if znode.owner:
+            self._undo.append((self.leases.undo_remove_znode, (self.leases.table[znode.owner], path, order)))
+        self._record(self._recorder.deleted(path, self.zxid, znode, self.session))
+        if self._watches.connections:
+            self._events.append((self._watches.fire_deleted, (path, parent_path, self.zxid, znode.acl, parent.acl)))
+
+    def _record(self, change: RecordedChange) -> None:
+        """Let a change enter the history if the transaction is committed."""
+        self._events.append((self._history.record, (change,)))

@@ -1,0 +1,488 @@
+"""No client sees a change of a chain subtree before the tail has it, and no other client waits for the tail."""
+
+import pytest
+
+from coord.core.frontend.connection import MAX_LARGE_BYTES
+from coord.core.raft.types import MemberId
+from coord.core.replica.messages import ChainReport
+from coord.core.state.znodes.acl import OPEN
+from coord_protocol.errors import Code
+from coord_protocol.extensions import EXTENSIONS_VERSION, AddRequest
+from coord_protocol.frames import PING_XID
+from coord_protocol.jute import Record
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.policies import policy_path
+from coord_protocol.records import ACL
+from coord_protocol.requests import (
+    AddWatchMode,
+    AddWatchRequest,
+    CheckVersionRequest,
+    CreateMode,
+    CreateRequest,
+    CreateTTLRequest,
+    DeleteRequest,
+    GetACLRequest,
+    GetAllChildrenNumberRequest,
+    GetChildrenRequest,
+    GetDataRequest,
+    OpCode,
+    SetACLRequest,
+    SetDataRequest,
+    SetWatches,
+)
+from tests.core.features.chain.world import (
+    LEASE_ENDS,
+    create,
+    create_subtree,
+    heal,
+    joined,
+    lose,
+    read,
+    send_get,
+    send_set,
+    start,
+    take_code,
+    take_data,
+)
+from tests.core.sdk_requests import claiming, ensuring
+from tests.core.world import TIMEOUT_MS, World
+
+Request = tuple[OpCode, Record | bytes]
+
+
+def multi(*operations: tuple[OpCode, Record]) -> Request:
+    return OpCode.MULTI, encode_multi_request(operations)
+
+
+def multi_read(*paths: str) -> Request:
+    return OpCode.MULTI_READ, encode_multi_request([(OpCode.GET_DATA, GetDataRequest(path, False)) for path in paths])
+
+
+SET = OpCode.SET_DATA, SetDataRequest("/c/a", b"new", -1)
+SET_PLAIN = OpCode.SET_DATA, SetDataRequest("/", b"new", -1)
+CREATE = OpCode.CREATE, CreateRequest("/c/a/x", b"", OPEN, 0)
+DELETE = OpCode.DELETE, DeleteRequest("/c/a", -1)
+SET_ACL = OpCode.SET_ACL, SetACLRequest("/c/a", (ACL(31, "ip", "10.9.9.9"),), -1)
+GET = OpCode.GET_DATA, GetDataRequest("/c/a", False)
+
+WRITES: dict[str, Request] = {
+    "setData": SET,
+    "create": CREATE,
+    "ephemeral": (OpCode.CREATE, CreateRequest("/c/", b"", OPEN, CreateMode.EPHEMERAL_SEQUENTIAL)),
+    "container": (OpCode.CREATE_CONTAINER, CreateRequest("/c/x", b"", OPEN, CreateMode.CONTAINER)),
+    "ttl": (OpCode.CREATE_TTL, CreateTTLRequest("/c/x", b"", OPEN, CreateMode.PERSISTENT_WITH_TTL, 60_000)),
+    "delete": DELETE,
+    "setACL": SET_ACL,
+    "mixed multi": multi(SET_PLAIN, SET),
+    "claim": claiming("/c"),
+    "ensurePath of an existing znode": multi(ensuring("/c/a")),
+    "add": multi((OpCode.ADD, AddRequest("/c", "1", "0", False))),
+    "check": multi((OpCode.CHECK, CheckVersionRequest("/c/a", 0)), SET_PLAIN),
+}
+
+
+@pytest.mark.parametrize("size", [1, 3, 5])
+def test_write_is_visible_at_every_member_when_it_is_answered(size: int) -> None:
+    _, clients = start(size)
+
+    for number, writer in enumerate(clients):
+        assert writer.ask(OpCode.SET_DATA, SetDataRequest("/c/a", b"%d" % number, number))[0] == Code.OK
+        assert [read(client) for client in clients] == [b"%d" % number] * size
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_committed_write_is_answered_only_when_the_tail_has_it(write: Request) -> None:
+    world, (head, _, tail) = start()
+    applied = world.leader.machine.applied_index
+    world.cut_off.add(tail.member)
+
+    head.request(*write)
+    world.pass_time(0.2)
+    assert world.leader.machine.chain_index > applied
+    assert not head.frames
+
+    heal(world)
+    world.pass_time(0.2)
+    assert take_code(head) == Code.OK
+
+
+def test_failed_write_waits_like_a_read() -> None:
+    """BadVersion tells that another client's write has happened."""
+    world, (head, middle, tail) = start()
+    world.cut_off.add(tail.member)
+    head.request(*SET)
+    world.settle()
+
+    middle.request(OpCode.SET_DATA, SetDataRequest("/c/a", b"", 0))
+    world.pass_time(0.2)
+    assert not middle.frames
+
+    world.pass_time(LEASE_ENDS)
+    assert take_code(middle) == Code.BAD_VERSION
+
+
+@pytest.mark.parametrize(
+    ("write", "dirty_read"),
+    [
+        (SET, GET),
+        (SET, multi_read("/", "/c/a")),
+        (SET, multi_read("/l", "/c/a")),
+        (SET, (OpCode.SET_WATCHES, SetWatches(0, ["/c/a"], [], []))),
+        (CREATE, (OpCode.EXISTS, GetDataRequest("/c/a/x", False))),
+        (CREATE, (OpCode.GET_CHILDREN, GetChildrenRequest("/c/a", False))),
+        (CREATE, (OpCode.GET_ALL_CHILDREN_NUMBER, GetAllChildrenNumberRequest("/c"))),
+        (DELETE, GET),
+        (DELETE, (OpCode.EXISTS, GetDataRequest("/c/a/x/y", False))),
+        (SET_ACL, GET),
+        (SET_ACL, (OpCode.GET_ACL, GetACLRequest("/c/a"))),
+    ],
+)
+def test_dirty_read_waits_for_the_tail(write: Request, dirty_read: Request) -> None:
+    world, (head, middle, tail) = start()
+    create_subtree(head, "/l", b"reads=linearizable")
+    world.cut_off.add(tail.member)
+    head.request(*write)
+    world.settle()
+
+    middle.request(*dirty_read)
+    world.pass_time(0.2)
+    assert not middle.frames
+    assert read(tail) == b"old", "the tail has a lease, so an earlier answer would have been a new value before an old"
+
+    heal(world)
+    world.pass_time(0.2)
+    assert middle.frames
+
+
+def test_clean_read_needs_no_message_while_another_znode_is_dirty() -> None:
+    world, (head, middle, tail) = start()
+    create(head, "/c/b", b"clean")
+    world.cut_off.add(tail.member)
+    head.request(*SET)
+    world.settle()
+
+    world.cut_off.add(middle.member)
+
+    assert [read(client, "/c/b") for client in (middle, tail)] == [b"clean"] * 2
+
+
+def test_plain_requests_of_other_connections_do_not_wait() -> None:
+    world, (head, middle, tail) = start()
+    others = [joined(world, client.member) for client in (head, middle)]
+    world.cut_off.add(tail.member)
+    for client in head, middle:
+        client.request(*SET)
+    world.settle()
+
+    for other in others:  # no time passes
+        assert other.ask(*SET_PLAIN)[0] == Code.OK
+        assert read(other, "/") == b"new"
+    assert not head.frames
+
+
+def test_plain_part_of_a_mixed_multi_is_visible_before_its_reply() -> None:
+    world, (head, middle, tail) = start()
+    world.cut_off.add(tail.member)
+
+    head.request(*multi(SET_PLAIN, SET))
+    world.pass_time(0.2)
+
+    assert (read(middle, "/"), head.frames) == (b"new", [])
+
+
+def test_replies_before_a_dirty_one_are_sent_and_later_ones_keep_their_order() -> None:
+    world, (head, _, tail) = start()
+    world.cut_off.add(tail.member)
+
+    for xid, request in enumerate((SET_PLAIN, SET, GET, SET_PLAIN), 1):
+        head.request(*request, xid=xid)
+    world.pass_time(0.2)
+    assert [head.take()[0] for _ in range(len(head.frames))] == [1]
+
+    world.pass_time(LEASE_ENDS)
+    assert [head.take()[0] for _ in range(len(head.frames))] == [2, 3, 4]
+
+
+def test_reads_of_a_znode_that_is_always_dirty_are_answered() -> None:
+    world, (head, middle, _) = start()
+    lose(world, lambda sender, receiver, message: isinstance(message, ChainReport))
+    send_set(head, b"first")
+    world.settle()
+
+    send_get(middle)
+    for _ in range(60):
+        world.pass_time(0.01)
+        send_set(head, b"later")
+
+    assert take_data(middle) == b"first"
+
+
+def test_watch_event_waits_for_the_tail() -> None:
+    world, (head, middle, tail) = start()
+    assert middle.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))[0] == Code.OK
+    world.cut_off.add(tail.member)
+
+    head.request(*SET_PLAIN)
+    head.request(*SET)
+    world.pass_time(0.2)
+    assert len(middle.frames) == 1
+
+    world.pass_time(LEASE_ENDS)
+    assert len(middle.frames) == 2
+
+
+def test_event_of_a_plain_write_is_sent_if_the_same_multi_sets_the_policy() -> None:
+    world, (head, middle, _) = start()
+    assert middle.ask(OpCode.EXISTS, GetDataRequest("/d", True))[0] == Code.NO_NODE
+    creates = CreateRequest("/d", b"", OPEN, 0), CreateRequest(policy_path("/d"), b"kind=chain", OPEN, 0)
+
+    head.request(*multi(*[(OpCode.CREATE, request) for request in creates]))
+    world.settle()
+
+    assert len(middle.frames) == 1
+
+
+@pytest.mark.parametrize("version", [0, EXTENSIONS_VERSION])
+def test_ping_is_answered_while_a_reply_waits(version: int) -> None:
+    world, (head, _, tail) = start()
+    client = world.client(head.member)
+    client.connect(version=version)
+    world.cut_off.add(tail.member)
+    client.request(*SET)
+    world.settle()
+
+    client.request(OpCode.PING, xid=PING_XID)
+    world.pass_time(0.2)
+    assert [client.take()[:2] for _ in range(len(client.frames))] == [(PING_XID, 0)]
+
+    world.pass_time(LEASE_ENDS)
+    assert client.take()[0] == 1
+
+
+def test_missed_event_waits_for_the_tail_beside_a_crdt_subtree() -> None:
+    world, (head, middle, tail) = start()
+    create_subtree(head, "/m", b"kind=crdt type=counter")
+    world.cut_off.add(tail.member)
+    head.request(*SET)
+    world.settle()
+
+    middle.request(OpCode.SET_WATCHES, SetWatches(0, ["/c/a"], [], []))
+    world.pass_time(0.2)
+    assert not middle.frames
+
+    world.pass_time(LEASE_ENDS)
+    assert len(middle.frames) == 2
+
+
+def test_read_only_connection_does_not_wait_for_the_chain() -> None:
+    world, (head, middle, tail) = start()
+    create_subtree(head, "/any", b"reads=any")
+    world.cut_off.add(tail.member)
+    head.request(*SET)
+    world.settle()
+    world.cut_off.add(middle.member)
+    world.pass_time(4.0, step=0.05)
+    client = world.client(middle.member)
+    assert client.connect(read_only=True).read_only
+
+    assert client.ask(OpCode.SET_WATCHES, SetWatches(1 << 40, ["/c/a"], [], []))[0] == Code.OK
+    assert client.ask(*GET)[0] == Code.NOT_READ_ONLY
+
+
+def test_reads_of_plain_ancestors_do_not_wait() -> None:
+    world, (head, middle, tail) = start()
+    count = OpCode.GET_ALL_CHILDREN_NUMBER, GetAllChildrenNumberRequest("/")
+    before = middle.ask(*count)
+    world.cut_off.add(tail.member)
+    head.request(*CREATE)
+    world.settle()
+
+    assert middle.ask(*count) != before
+
+
+def test_closed_connection_gets_no_output_that_has_waited() -> None:
+    world, (head, _, tail) = start()
+    world.cut_off.add(tail.member)
+
+    head.request(*SET)
+    world.settle()
+    head.send(b"\xff\xff\xff\xff")  # an invalid length
+    world.settle()
+
+    assert (head.is_closed, head.frames) == (True, [])
+
+
+def test_close_of_a_session_with_an_ephemeral_znode_waits_for_the_tail() -> None:
+    world, (head, middle, tail) = start()
+    create(head, "/c/lock", mode=CreateMode.EPHEMERAL)
+    world.cut_off.add(tail.member)
+
+    head.request(OpCode.CLOSE_SESSION)
+    world.pass_time(0.2)
+    send_get(middle, "/c/lock")
+    world.settle()
+    assert (head.is_closed, head.frames, middle.frames) == (False, [], [])
+
+    world.pass_time(LEASE_ENDS)
+    assert (head.is_closed, take_code(head), take_code(middle)) == (True, Code.OK, Code.NO_NODE)
+
+
+@pytest.mark.ci
+def test_expiry_of_a_session_makes_its_ephemeral_znode_dirty() -> None:
+    world, (head, middle, tail) = start()
+    create(middle, "/c/lock", mode=CreateMode.EPHEMERAL)
+    world.pass_time(TIMEOUT_MS / 1000, step=0.05)
+    reader = joined(world, head.member)
+    world.pass_time(0.3)
+    world.cut_off.add(tail.member)
+    assert "/c/lock" in world.leader.machine.znodes
+
+    world.pass_time(0.4)
+    send_get(reader, "/c/lock")
+    world.settle()
+    assert "/c/lock" not in world.leader.machine.znodes
+    assert not reader.frames
+
+    world.pass_time(LEASE_ENDS)
+    assert take_code(reader) == Code.NO_NODE
+
+
+def test_audited_write_waits_for_the_tail() -> None:
+    world, (head, _, tail) = start(audit=True)
+    world.cut_off.add(tail.member)
+
+    head.request(*SET)
+    world.pass_time(0.2)
+    assert not head.frames
+
+    world.pass_time(LEASE_ENDS)
+    assert take_code(head) == Code.OK
+
+
+def test_write_that_was_sent_before_the_policy_was_known_waits_for_the_tail() -> None:
+    world, (head, middle, tail) = start()
+    create(head, "/d")
+    world.cut_off.add(tail.member)
+
+    head.request(OpCode.CREATE, CreateRequest(policy_path("/d"), b"kind=chain", OPEN, 0))
+    send_set(middle, b"new", "/d")
+    world.pass_time(0.2)
+
+    assert (head.frames, middle.frames) == ([], [])
+
+
+def test_first_policy_is_answered_when_every_member_has_it() -> None:
+    world = World(3)
+    world.pass_time(0.1)
+    client = joined(world, world.leader.member)
+    world.cut_off.add(MemberId(client.member % 3 + 1))
+
+    client.request(OpCode.CREATE, CreateRequest(policy_path("/c"), b"kind=chain", OPEN, 0))
+    world.pass_time(0.3)
+    assert not client.frames
+
+    world.pass_time(LEASE_ENDS - 0.3)
+    assert take_code(client) == Code.OK, "a member that does not answer is given up"
+
+
+@pytest.mark.parametrize("earlier_policy", [b"", b"reads=linearizable"])
+def test_read_that_was_sent_before_the_policy_was_known_waits_for_the_tail(earlier_policy: bytes) -> None:
+    world, (head, middle, tail) = start()
+    create_subtree(head, "/d", earlier_policy)
+    world.cut_off.add(tail.member)
+
+    head.request(OpCode.SET_DATA, SetDataRequest(policy_path("/d"), b"kind=chain", -1))
+    send_set(head, b"new", "/d")
+    middle.request(*SET_PLAIN)
+    send_get(middle, "/d")
+    world.pass_time(0.2)
+
+    assert (take_code(middle), middle.frames) == (Code.OK, [])
+    world.pass_time(LEASE_ENDS)
+    assert take_data(middle) == b"new"
+
+
+def test_policy_is_set_and_cleared_on_a_subtree_with_data() -> None:
+    world = World(3)
+    one, other = joined(world, 1), joined(world, 2)
+    create(one, "/c")
+    create(one, "/c/a", b"plain", CreateMode.EPHEMERAL)
+
+    for round_ in b"first", b"second":
+        create(one, policy_path("/c"), b"kind=chain")
+        send_set(one, round_)
+        one.request(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))
+        world.settle()
+        assert (take_code(one), take_code(one), read(other)) == (Code.OK, Code.OK, round_)
+        world.pass_time(2.0, step=0.05)
+
+
+def test_reads_are_plain_before_the_policy_is_reported_as_cleared() -> None:
+    world, (head, middle, tail) = start()
+    world.cut_off.add(tail.member)
+    head.request(*SET)
+    head.request(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))
+    world.settle()
+
+    assert (read(middle), head.frames) == (b"new", [])
+
+
+def test_write_that_waits_is_answered_after_the_policy_is_cleared() -> None:
+    world, (head, middle, tail) = start()
+    world.cut_off.add(tail.member)
+    head.request(*SET)
+    world.settle()
+
+    middle.request(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))
+    world.pass_time(0.2)
+    assert not middle.frames
+    world.pass_time(LEASE_ENDS)
+
+    assert take_code(head) == take_code(middle) == Code.OK
+    assert [world.replicas[client.member].status().chain for client in (head, middle)] == [None, None]
+
+
+def test_multi_read_of_crdt_znodes_and_linearizable_znodes_is_refused() -> None:
+    _, (client, _, _) = start()
+    create_subtree(client, "/m", b"kind=crdt type=counter")
+    create_subtree(client, "/l", b"reads=linearizable")
+
+    assert {client.ask(*multi_read(path, "/m"))[0] for path in ("/c/a", "/l")} == {Code.BAD_ARGUMENTS}
+    assert {client.ask(*multi_read(path, "/"))[0] for path in ("/c/a", "/l", "/m")} == {Code.OK}
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner"), [(b"kind=chain", b"kind=crdt type=set"), (b"kind=crdt type=set", b"kind=chain")]
+)
+@pytest.mark.parametrize("is_inner_first", [False, True])
+def test_chain_and_crdt_subtrees_cannot_contain_each_other(outer: bytes, inner: bytes, is_inner_first: bool) -> None:
+    client = joined(World(), 1)
+    create(client, "/s")
+    if inner != b"kind=chain":
+        create(client, "/s/t")
+    create(client, policy_path("/s"))
+    create(client, policy_path("/s/t"))
+    first, second = [("/s", outer), ("/s/t", inner)][:: -1 if is_inner_first else 1]
+
+    codes = [
+        client.ask(OpCode.SET_DATA, SetDataRequest(policy_path(path), text, -1))[0] for path, text in (first, second)
+    ]
+
+    assert codes == [Code.OK, Code.BAD_ARGUMENTS]
+
+
+def test_client_that_does_not_read_large_dirty_answers_is_slowed_down() -> None:
+    """Each answer is sent while the next answer waits behind a gate. All answers must still count as unread."""
+    world, (head, middle, _) = start()
+    lose(world, lambda sender, receiver, message: isinstance(message, ChainReport))
+    is_full = False
+
+    for _ in range(12):
+        send_set(head, bytes(150_000))
+        world.pass_time(0.15, step=0.05)
+        send_get(middle)
+        world.settle()
+        assert middle.connection.outbox.large_bytes <= MAX_LARGE_BYTES + 200_000
+        is_full |= middle.connection.outbox.large_bytes > MAX_LARGE_BYTES - 150_000
+
+    assert is_full

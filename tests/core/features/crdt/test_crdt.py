@@ -1,0 +1,401 @@
+"""CRDT subtrees: every server accepts writes alone, all come to the same result, and nothing counts twice."""
+
+import pytest
+
+from coord.core.features.crdt.exchange import INTERVAL
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import FromPeer
+from coord.core.replica.messages import Deltas
+from coord.core.state.subtrees.crdt.delta import MAX_UNACKNOWLEDGED, DeltaChanges, DeltaId, DeltaPart
+from coord.core.state.subtrees.crdt.entries import Sum, Text
+from coord.core.state.znodes.acl import OPEN, WRITE
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    EXTENSIONS_VERSION,
+    ChangeMembersRequest,
+    CrdtRequest,
+    CrdtResponse,
+    ExtensionFailure,
+)
+from coord_protocol.jute import Record
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.records import ACL
+from coord_protocol.requests import (
+    AuthPacket,
+    CheckVersionRequest,
+    CreateMode,
+    CreateRequest,
+    DeleteRequest,
+    GetChildrenRequest,
+    GetChildrenResponse,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    ReconfigRequest,
+    SetDataRequest,
+)
+from tests.core.crdt_subtrees import ADD_ONE, agreed, crdt_world, cut_off, joined, names, read, reconnected, write
+from tests.core.membership import operator
+from tests.core.world import Client, World
+
+
+def test_counter_has_all_additions_of_all_servers() -> None:
+    world = crdt_world("counter")
+    clients = [joined(world, member) for member in (1, 2, 3)]
+    for client, change in zip(clients, (b"+5", b"+7", b"-2"), strict=True):
+        assert write(client, change) == Code.OK
+    world.pass_time(0.1)
+    assert [read(client) for client in clients] == [b"10"] * 3
+    assert [one.machine.znodes["/m"].data for one in world.replicas.values()] == [b"10"] * 3
+    assert not any(world.parts[one.member].deltas.unmerged for one in world.replicas.values())
+
+
+@pytest.mark.ci
+def test_servers_without_a_quorum_accept_writes() -> None:
+    world = crdt_world("counter")
+    alone, other = cut_off(world)
+    assert write(alone, b"+5") == write(other, b"+7") == Code.OK
+    assert write(alone, b"-2") == Code.OK
+    assert (read(alone), read(other)) == (b"3", b"7")
+    reconnected(world)
+    assert agreed(world) == {b"10"}
+
+
+@pytest.mark.ci
+def test_members_agree_within_three_exchanges_after_a_partition() -> None:
+    world = crdt_world("counter")
+    alone, other = cut_off(world)
+    assert write(alone, b"+5") == write(other, b"+7") == Code.OK
+
+    world.cut_off.clear()
+    world.pass_time(3 * INTERVAL)
+
+    assert agreed(world) == {b"12"}
+
+
+@pytest.mark.ci
+def test_members_without_a_leader_exchange_their_writes() -> None:
+    world = crdt_world("counter", 5)
+    leader = world.leader.member
+    minority = [member for member in world.replicas if member != leader][:2]
+    clients = {}
+    majority = {member for member in world.replicas if member not in minority}
+    world.separated |= majority
+    world.pass_time(3.0)
+    for member in minority:
+        clients[member] = world.client(member)
+        assert clients[member].connect(read_only=True).read_only
+        assert write(clients[member], b"+1") == Code.OK
+    world.pass_time(0.5)
+    assert [read(client) for client in clients.values()] == [b"2", b"2"]
+    reconnected(world)
+    assert agreed(world) == {b"2"}
+
+
+@pytest.mark.ci
+def test_addition_that_is_sent_again_counts_once() -> None:
+    """The client did not get the reply of the server that it lost, and asks another one."""
+    world = crdt_world("counter")
+    alone, other = cut_off(world)
+    again = CrdtRequest("/m", b"+5", b"client 1", 1, 1, None)
+    assert alone.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
+    assert alone.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
+    assert other.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
+    assert other.call(OpCode.CRDT, CrdtRequest("/m", b"+1", b"client 2", 1, 1, None), CrdtResponse).data == b"6"
+    reconnected(world)
+    assert agreed(world) == {b"6"}
+
+
+def test_member_that_is_removed_hands_over_its_writes() -> None:
+    """It answers no addition that the others do not get."""
+    world = crdt_world("counter")
+    leaving = next(member for member in (1, 2, 3) if not world.replicas[MemberId(member)].raft.is_leader)
+    client, manager = joined(world, leaving), operator(world, world.leader.member)
+    manager.request(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([], [leaving], -1, True))
+    answered = 0
+    for _ in range(200):
+        client.request(OpCode.SET_DATA, ADD_ONE)
+        world.pass_time(0.005, 0.005)
+        answered += sum(client.take()[2] == Code.OK for _ in list(client.frames))
+
+    assert client.is_closed
+    del world.replicas[MemberId(leaving)]
+    assert world.leader.raft.configuration.members == tuple(member for member in (1, 2, 3) if member != leaving)
+    assert agreed(world) == {b"%d" % answered}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seconds", [0.0, 1.0], ids=["just lost", "lost before"])
+def test_reconfig_removes_a_member_only_after_it_has_handed_over_its_writes(seconds: float) -> None:
+    world = crdt_world("counter")
+    alone, manager = joined(world, 3), operator(world, 2)
+    world.cut_off.add(MemberId(3))
+    assert alone.ask(OpCode.SET_DATA, ADD_ONE)[0] == Code.OK
+    world.pass_time(seconds)
+
+    for code in (Code.NEW_CONFIG_NO_QUORUM, Code.OK):
+        manager.request(OpCode.RECONFIG, ReconfigRequest("", "3", "", -1))
+        world.pass_time(1.0)
+        assert manager.take()[2] == code
+        reconnected(world)
+
+    del world.replicas[MemberId(3)]
+    assert agreed(world) == {b"1"}
+
+
+def test_delta_of_another_type_is_not_shown() -> None:
+    """The policy was changed before the log had merged it."""
+    world = crdt_world("counter")
+    part = DeltaPart(0, 1, DeltaChanges(DeltaId(2, 9, 1), {"/m": (1, Text(1, "2.9", {1: "red"}, {}))}, {}))
+    world.give(MemberId(1), FromPeer(MemberId(2), [Deltas("2.9", [part], [], "", [])]))
+    assert read(joined(world, 1)) == b"0"
+
+
+@pytest.mark.ci
+def test_register_keeps_texts_written_at_the_same_time() -> None:
+    world = crdt_world("register")
+    alone, other = cut_off(world)
+    assert write(alone, b"red") == write(alone, b"blue") == write(other, b"green") == Code.OK
+    reconnected(world)
+    client = joined(world, 1)
+    assert read(client) == b"blue\ngreen"
+    assert write(client, b"grey") == Code.OK
+    world.pass_time(0.1)
+    assert {read(joined(world, member)) for member in (1, 2, 3)} == {b"grey"}
+
+
+def test_register_keeps_what_the_writer_has_not_seen() -> None:
+    client = joined(crdt_world("register", 1), 1)
+    assert write(client, b"old") == Code.OK
+    seen = client.call(OpCode.CRDT, CrdtRequest("/m", None, None, 0, 0, None), CrdtResponse).seen
+    assert write(client, b"new") == Code.OK
+    assert client.call(OpCode.CRDT, CrdtRequest("/m", b"mine", None, 0, 0, seen), CrdtResponse).data == b"mine\nnew"
+
+
+def test_addition_to_a_register_is_refused() -> None:
+    client = joined(crdt_world("register", 1), 1, EXTENSIONS_VERSION)
+    assert write(client, b"green") == Code.OK
+    assert "is not a counter" in refusal(client, OpCode.CRDT, CrdtRequest("/m", b"+1", b"client 1", 1, 1, None))
+    assert read(client) == b"green"
+
+
+@pytest.mark.ci
+def test_maximum_and_set() -> None:
+    world = crdt_world("max")
+    alone, other = cut_off(world)
+    assert write(alone, b"7") == write(other, b"12") == write(alone, b"3") == Code.OK
+    assert (read(alone), read(other)) == (b"7", b"12")
+    reconnected(world)
+    assert agreed(world) == {b"12"}
+
+    world = crdt_world("set")
+    alone, other = cut_off(world)
+    for client, name in ((alone, "red"), (other, "blue"), (other, "red")):
+        assert client.ask(OpCode.CREATE, CreateRequest(f"/m/{name}", b"", OPEN, 0))[0] == Code.OK
+    assert alone.ask(OpCode.CREATE, CreateRequest("/m/red", b"", OPEN, 0))[0] == Code.NODE_EXISTS
+    children = [
+        client.call(OpCode.GET_CHILDREN, GetChildrenRequest("/m", False), GetChildrenResponse).children
+        for client in (alone, other)
+    ]
+    assert children == [["red"], ["blue", "red"]]
+    reconnected(world)
+    assert [names(joined(world, member)) for member in (1, 2, 3)] == [["blue", "red"]] * 3
+
+
+def test_watches_fire_once_for_each_change() -> None:
+    world = crdt_world("counter")
+    writer, watcher = joined(world, 1), joined(world, 2)
+    for client in (writer, watcher):
+        client.call(OpCode.GET_DATA, GetDataRequest("/m", True), GetDataResponse)
+    writer.request(OpCode.SET_DATA, ADD_ONE, 7)
+    world.pass_time(0.2)
+    assert [writer.take()[0] for _ in range(2)] == [-1, 7]
+    assert watcher.take()[0] == -1
+    for client in (writer, watcher):
+        assert client.call(OpCode.GET_DATA, GetDataRequest("/m", True), GetDataResponse).data == b"1"
+    world.pass_time(0.2)
+    assert not writer.frames
+    assert not watcher.frames
+
+
+def refusal(client: Client, opcode: OpCode, request: Record | bytes) -> str:
+    code, body = client.ask(opcode, request)
+    assert code == Code.EXTENSION_ERROR
+    return ExtensionFailure.decode(body).text
+
+
+@pytest.mark.parametrize(
+    ("opcode", "request_", "code", "reason"),
+    [
+        (OpCode.SET_DATA, SetDataRequest("/m", b"7", -1), Code.BAD_ARGUMENTS, "is not +N or -N"),
+        (OpCode.SET_DATA, SetDataRequest("/m", b"+1", 0), Code.BAD_ARGUMENTS, "no common version"),
+        (OpCode.DELETE, DeleteRequest("/m", -1), Code.UNIMPLEMENTED, "coord policy clear"),
+        (
+            OpCode.CREATE,
+            CreateRequest("/m/a", b"", OPEN, CreateMode.EPHEMERAL),
+            Code.BAD_ARGUMENTS,
+            "ephemeral",
+        ),
+        (
+            OpCode.MULTI,
+            encode_multi_request([(OpCode.CHECK, CheckVersionRequest("/", -1)), (OpCode.SET_DATA, ADD_ONE)]),
+            Code.BAD_ARGUMENTS,
+            "write to them separately",
+        ),
+    ],
+    ids=["absolute", "version", "delete", "ephemeral", "multi"],
+)
+def test_operations_that_cannot_be_merged_are_refused(
+    opcode: OpCode, request_: Record | bytes, code: Code, reason: str
+) -> None:
+    world = crdt_world("counter", 1)
+    assert joined(world, 1).ask(opcode, request_)[0] == code
+    assert reason in refusal(joined(world, 1, EXTENSIONS_VERSION), opcode, request_)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("writes", [10_000, pytest.param(100_000, marks=pytest.mark.slow)])
+def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
+    world = crdt_world("counter")
+    alone, _ = cut_off(world)
+    sizes = []
+    for count in (10, writes):
+        for _ in range(count):
+            alone.request(OpCode.SET_DATA, ADD_ONE)
+        world.settle()
+        store = world.parts[alone.member].deltas
+        sizes.append(len(store.unmerged[store.own].delta.encode()))
+    assert sizes[1] <= sizes[0] + 8
+    reconnected(world)
+    assert agreed(world) == {b"%d" % (10 + writes)}
+
+
+@pytest.mark.ci
+def test_policy_ends_only_after_the_subtree_was_closed() -> None:
+    """Another member may have accepted writes, and nothing could merge them without the policy."""
+    world = crdt_world("counter")
+    alone, other = cut_off(world)
+    assert write(alone, b"+5") == write(other, b"+7") == Code.OK
+    world.pass_time(0.1)
+    policy = f"{POLICY_PATH}/m"
+    assert other.ask(OpCode.DELETE, DeleteRequest(policy, -1))[0] == Code.NOT_EMPTY
+    for text in (b"reads=session", b"kind=crdt type=max", b""):
+        assert write(other, text, policy) == Code.NOT_EMPTY
+
+    assert write(other, b"kind=crdt type=counter writes=off", policy) == Code.OK
+    assert write(other, b"+1") == Code.BAD_ARGUMENTS
+    assert "accepts no writes" in refusal(joined(world, other.member, EXTENSIONS_VERSION), OpCode.SET_DATA, ADD_ONE)
+    assert read(other) == b"7"
+    world.pass_time(1.0)
+    assert other.ask(OpCode.DELETE, DeleteRequest(policy, -1))[0] == Code.NOT_EMPTY
+    assert write(alone, b"+3") == Code.OK
+    reconnected(world)
+    assert agreed(world) == {b"15"}
+
+    assert other.ask(OpCode.DELETE, DeleteRequest(policy, -1))[0] == Code.OK
+    assert write(other, b"an ordinary znode") == Code.OK
+
+
+def test_addition_that_is_sent_again_is_confirmed_in_a_closed_subtree() -> None:
+    """The client did not get the reply. An error would mean that the addition does not count."""
+    world = crdt_world("counter", 1)
+    client = joined(world, 1, EXTENSIONS_VERSION)
+    again = CrdtRequest("/m", b"+5", b"client 1", 1, 1, None)
+    assert client.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
+    assert write(client, b"kind=crdt type=counter writes=off", f"{POLICY_PATH}/m") == Code.OK
+    assert client.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
+    assert "accepts no writes" in refusal(client, OpCode.CRDT, CrdtRequest("/m", b"+5", b"client 1", 2, 1, None))
+
+
+def test_closed_subtree_can_be_opened_again() -> None:
+    world = crdt_world("counter", 1)
+    client = joined(world, 1)
+    assert write(client, b"+1") == Code.OK
+    for text in (b"kind=crdt type=counter writes=off", b"kind=crdt type=counter"):
+        assert write(client, text, f"{POLICY_PATH}/m") == Code.OK
+    assert write(client, b"+1") == Code.OK
+    assert read(client) == b"2"
+
+
+@pytest.mark.ci
+def test_policy_of_an_empty_subtree_ends_only_when_it_accepts_no_writes() -> None:
+    """Another server may have accepted writes that are not merged yet."""
+    world = crdt_world("counter")
+    alone, other = cut_off(world)
+    assert write(alone, b"+1") == Code.OK
+    assert other.ask(OpCode.DELETE, DeleteRequest(f"{POLICY_PATH}/m", -1))[0] == Code.NOT_EMPTY
+    reconnected(world)
+    assert read(joined(world, 1)) == b"1"
+
+
+@pytest.mark.ci
+def test_delta_is_never_too_long_for_the_log() -> None:
+    world = crdt_world("register")
+    alone, other = cut_off(world)
+    codes = []
+    for number in range(40):
+        codes.append(alone.ask(OpCode.CREATE, CreateRequest(f"/m/{number}", b"x" * 1_000_000, OPEN, 0))[0])
+    assert Code.OK in codes
+    assert Code.BAD_ARGUMENTS in codes
+    reconnected(world)
+    assert len(names(other)) == codes.count(Code.OK)
+    assert joined(world, alone.member).ask(OpCode.CREATE, CreateRequest("/x", b"", OPEN, 0))[0] == Code.OK
+
+
+@pytest.mark.ci
+def test_a_client_cannot_make_the_replicated_state_grow_with_its_additions() -> None:
+    world = crdt_world("counter", size=1)
+    client = joined(world, 1)
+    for first in (20_000, 10_000, 1):
+        for number in range(first, first + MAX_UNACKNOWLEDGED):
+            client.request(OpCode.CRDT, CrdtRequest("/m", b"+1", b"id", number, first, None))
+        world.settle()
+    assert len(world.leader.machine.merging.additions.table[b"id"][1]) <= MAX_UNACKNOWLEDGED // 8
+
+
+def test_reports_of_an_ended_process_do_not_count() -> None:
+    """The last writes of a process that ended without a quorum are only on its own disk."""
+    world = crdt_world("counter")
+    leader = world.leader.raft.member
+    third, ended = (member for member in world.replicas if member != leader)
+    id_ = DeltaId(ended, 1, 1)
+    world.cut_off.add(ended)
+    for member in (leader, third):  # what they have heard from the process
+        part = DeltaPart(0, 1, DeltaChanges(id_, {"/m": (1, Sum(1, 1, 0))}, {}))
+        world.give(member, FromPeer(ended, [Deltas(id_.writer, [part], [(id_, 1)], "", [])]))
+    world.parts[ended].deltas.add(DeltaChanges(id_, {"/m": (2, Sum(2, 2, 0))}, {}))
+    world.pass_time(1.0)
+    reconnected(world)
+    assert [one.machine.znodes["/m"].data for one in world.replicas.values()] == [b"2"] * 3
+
+
+def test_reply_to_a_write_needs_the_permission_to_read() -> None:
+    world = World(1)
+    owner, other = joined(world, 1), joined(world, 1)
+    assert owner.ask(OpCode.AUTH, AuthPacket(0, "digest", b"owner:pw"), xid=-4)[0] == Code.OK
+    acl = (ACL(31, "auth", ""), ACL(WRITE, "world", "anyone"))
+    assert owner.ask(OpCode.CREATE, CreateRequest("/m", b"", acl, 0))[0] == Code.OK
+    for path, data in ((POLICY_PATH, b""), (f"{POLICY_PATH}/m", b"kind=crdt type=register")):
+        assert owner.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))[0] == Code.OK
+    assert write(owner, b"secret") == Code.OK
+    unseen = CrdtRequest("/m", b"text", None, 0, 0, b"{}")
+    assert other.ask(OpCode.CRDT, unseen)[0] == Code.NO_AUTH
+    assert write(other, b"text") == Code.OK
+    assert owner.ask(OpCode.CRDT, unseen)[0] == Code.OK
+
+
+def test_number_of_an_addition_cannot_be_used_for_another_znode() -> None:
+    client = joined(crdt_world("counter", size=1), 1)
+    assert client.ask(OpCode.CRDT, CrdtRequest("/m/a", b"+1", b"id", 1, 1, None))[0] == Code.OK
+    assert client.ask(OpCode.CRDT, CrdtRequest("/m/b", b"+1", b"id", 1, 1, None))[0] == Code.BAD_ARGUMENTS
+
+
+def test_an_addition_writes_little_to_the_disk() -> None:
+    client = joined(crdt_world("counter", size=1), 1)
+    path = "/m/" + "x" * 4000
+    for number in range(1, 101):
+        client.request(OpCode.CRDT, CrdtRequest(path, b"+1", b"id", number, 1, None), number)
+    client.world.settle()
+    codes = [client.take()[2] for _ in range(100)]
+    assert codes == [Code.OK] * 65 + [Code.BAD_ARGUMENTS] * 35

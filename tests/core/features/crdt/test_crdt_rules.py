@@ -1,0 +1,393 @@
+"""CRDT subtrees keep the promises of the tree: no write is forgotten, no read is invented, and all limits apply."""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import count
+
+import pytest
+
+from coord.core.features.crdt import exchange
+from coord.core.features.crdt.deltas import AdditionId, DeltaStore
+from coord.core.features.notifier import Notifier
+from coord.core.raft.log import COMMITTED
+from coord.core.raft.types import Integrity, MemberId
+from coord.core.replica.inputs import Input, Persisted
+from coord.core.replica.reporting.events import Audited, SnapshotTaken
+from coord.core.state.log import commands
+from coord.core.state.log.commands import CommandKind
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import STEP
+from coord.core.state.snapshots import Loader, freeze
+from coord.core.state.subtrees.crdt.delta import Delta, DeltaChanges, DeltaId
+from coord.core.state.subtrees.crdt.entries import MAX_SIBLINGS, Entry, Sum
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.watches import Watches
+from coord_protocol.errors import Code
+from coord_protocol.extensions import CrdtRequest, CrdtResponse
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.policies import POLICY_PATH, DataType
+from coord_protocol.requests import (
+    CheckVersionRequest,
+    CreateRequest,
+    DeleteRequest,
+    GetAllChildrenNumberRequest,
+    GetAllChildrenNumberResponse,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetDataRequest,
+)
+from tests.core.crdt.building import world_of
+from tests.core.crdt_subtrees import agreed, crdt_world, cut_off, joined, names, read, reconnected, write
+from tests.core.world import Client, World
+
+POLICY = f"{POLICY_PATH}/m"
+OPEN_COUNTER, CLOSED_COUNTER = b"kind=crdt type=counter", b"kind=crdt type=counter writes=off"
+
+
+def create(client: Client, path: str, data: bytes = b"") -> int:
+    return client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))[0]
+
+
+def delete_policy(client: Client) -> int:
+    return client.ask(OpCode.DELETE, DeleteRequest(POLICY, -1))[0]
+
+
+def add(client: Client, number: int, first: int = 1, path: str = "/m") -> bytes | None:
+    """Add 100 as the SDK does, and return the value in the reply."""
+    return client.call(OpCode.CRDT, CrdtRequest(path, b"+100", b"client", number, first, None), CrdtResponse).data
+
+
+def minority_of(world: World) -> list[Client]:
+    """Separate two followers of five members, and return a client of each."""
+    minority = [member for member in world.replicas if member != world.leader.member][:2]
+    world.separated |= world.replicas.keys() - minority
+    world.pass_time(3.0, step=0.05)
+    clients = [world.client(member) for member in minority]
+    assert all(client.connect(read_only=True).read_only for client in clients)
+    return clients
+
+
+def set_quota(client: Client, limits: bytes) -> None:
+    assert create(client, "/zookeeper/quota/m/zookeeper_limits", limits) == Code.OK
+
+
+# No acknowledged write is forgotten
+
+
+@pytest.mark.ci
+def test_delta_of_an_old_process_is_merged_after_many_newer_processes() -> None:
+    world = world_of(DataType.COUNTER)
+    for process in (*range(2, 1200), 1, 2):
+        world.do(commands.plain(CommandKind.MERGE, Delta(DeltaId(1, process, 1), {"/m": Sum(1, 1, 0)}).encode()))
+    assert world.znode("/m").data == b"1199"
+
+
+@pytest.mark.ci
+def test_long_delta_is_transferred_without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(exchange, "MAX_PART_CHANGES", 2)
+    world = crdt_world("set", 5)
+    one, other = minority_of(world)
+    for number in range(20):
+        assert create(one, f"/m/{number}") == Code.OK
+
+    world.pass_time(4 * exchange.INTERVAL)
+
+    assert len(names(other)) == 20
+
+
+@pytest.mark.ci
+def test_hand_over_does_not_count_after_the_subtree_was_opened_again() -> None:
+    world = crdt_world("counter")
+    client = joined(world, 1)
+    assert write(client, CLOSED_COUNTER, POLICY) == Code.OK
+    world.pass_time(0.5)
+    assert write(client, OPEN_COUNTER, POLICY) == Code.OK
+    alone, other = cut_off(world)
+    assert write(alone, b"+5") == Code.OK
+
+    at_once = [
+        (OpCode.SET_DATA, SetDataRequest(POLICY, CLOSED_COUNTER, -1)),
+        (OpCode.DELETE, DeleteRequest(POLICY, -1)),
+    ]
+    other.ask(OpCode.MULTI, encode_multi_request(at_once))
+    assert write(other, CLOSED_COUNTER, POLICY) == Code.OK
+    world.pass_time(0.5)
+    assert delete_policy(other) == Code.NOT_EMPTY
+
+    reconnected(world)
+    assert delete_policy(other) == Code.OK
+    assert agreed(world) == {b"5"}
+
+
+def test_refused_multi_does_not_close_a_subtree() -> None:
+    world = crdt_world("counter", 1)
+    client = joined(world, 1)
+    closing = (OpCode.SET_DATA, SetDataRequest(POLICY, CLOSED_COUNTER, -1))
+    client.ask(OpCode.MULTI, encode_multi_request([closing, (OpCode.CHECK, CheckVersionRequest("/missing", -1))]))
+    world.pass_time(0.5)
+    assert delete_policy(client) == Code.NOT_EMPTY
+    assert write(client, b"+1") == Code.OK
+
+
+def test_restarted_member_waits_for_the_state_that_its_disk_had() -> None:
+    """An older state may show a subtree as open that the member has already handed over."""
+    world = crdt_world("counter", 1)
+    replica = world.leader
+    stored = {COMMITTED: (replica.machine.applied_index + 1).to_bytes(8)}
+    store = DeltaStore(replica.context, Notifier(replica.machine), stored)
+    assert not store.is_ready()
+    joined(world, 1)
+    assert store.is_ready()
+
+
+def test_member_that_has_lost_data_accepts_no_writes_without_a_quorum() -> None:
+    world = crdt_world("counter")
+    alone, _ = cut_off(world)
+    replica = world.replicas[MemberId(alone.member)]
+    replica.raft.lose_data(Integrity.LOST, replica.now)
+    assert write(alone, b"+5") == Code.CONNECTION_LOSS
+
+
+# No read shows a value that never existed
+
+
+@pytest.mark.ci
+def test_repeated_addition_is_shown_once_without_a_quorum() -> None:
+    world = crdt_world("counter", 5)
+    clients = minority_of(world)
+    assert [add(client, 1) for client in clients] == [b"100"] * 2
+    world.pass_time(0.5)
+    assert [read(client) for client in clients] == [b"100"] * 2
+    reconnected(world)
+    assert agreed(world) == {b"100"}
+
+
+def test_addition_that_arrives_again_after_its_successor_counts_once() -> None:
+    client = joined(crdt_world("counter", 1), 1)
+    assert [add(client, 1), add(client, 2, first=2), add(client, 1)] == [b"100", b"200", b"200"]
+
+
+def store_of(member: int) -> DeltaStore:
+    """Return an empty store whose deltas have the id of this member. No turn of its server runs."""
+    replica = crdt_world("counter", 1).leader
+    store = DeltaStore(replica.context, Notifier(replica.machine), {})
+    store.own = DeltaId(member, 1, 1)
+    store.own_writer = store.own.writer
+    return store
+
+
+def accept(store: DeltaStore, path: str, number: int, client: bytes = b"client") -> DeltaChanges:
+    changes = store.prepare(path, DataType.COUNTER, b"+100", {}, AdditionId(client, number, 1))
+    store.accept(changes)
+    return changes
+
+
+def one_by_one(store: DeltaStore) -> Iterator[DeltaChanges]:
+    """Yield the own delta of a store in the smallest possible parts."""
+    delta, after = store.unmerged[store.own], 0
+    while after < delta.position:
+        part = delta.part(after, 1, 1)
+        after = part.last
+        yield part.changes
+
+
+def test_repeated_addition_is_shown_once_after_each_part_of_a_transfer() -> None:
+    sender, receiver = store_of(2), store_of(3)
+    for number, path in enumerate(("/m/a", "/m/b", "/m/c", "/m/a"), 1):
+        accept(sender, path, number)
+    accept(receiver, "/m/a", 1)
+    accept(receiver, "/m/b", 2)
+
+    shown = []
+    for changes in one_by_one(sender):
+        receiver.add(changes)
+        shown.append([receiver.view.value(path).data for path in ("/m/a", "/m/b")])
+
+    assert shown[-1] == [b"200", b"100"]
+    assert all(values == [b"100", b"100"] for values in shown[:-1])
+
+
+def test_repeated_addition_is_shown_once_if_its_entry_arrives_with_the_addition_of_another_client() -> None:
+    sender, receiver = store_of(2), store_of(3)
+    accept(sender, "/m", 1)
+    accept(sender, "/m", 1, b"other client")
+    accept(receiver, "/m", 1)
+
+    for changes in one_by_one(sender):
+        receiver.add(changes)
+
+    assert receiver.view.value("/m").data == b"200"
+
+
+def test_repeated_addition_is_shown_once_when_the_log_has_merged_its_other_copy() -> None:
+    world = crdt_world("counter")
+    store = world.parts[world.leader.member].deltas
+    sender = store_of(9)
+    copy = accept(sender, "/m", 1)
+    client = joined(world, world.leader.member)
+    assert add(client, 1) == b"100"
+    store.add(copy)
+    world.pass_time(0.1)
+    assert world.leader.machine.znodes["/m"].data == read(client) == b"100"
+
+
+def test_register_contains_its_texts_in_the_tree_and_after_its_policy() -> None:
+    world = crdt_world("register", 1)
+    client = joined(world, 1)
+    for text in (b"red", b"green"):
+        assert client.ask(OpCode.CRDT, CrdtRequest("/m", text, None, 0, 0, b"{}"))[0] == Code.OK
+    assert (
+        create(client, "/m/child", b"blue") == write(client, b"kind=crdt type=register writes=off", POLICY) == Code.OK
+    )
+    world.pass_time(0.5)
+
+    frozen, loader, copy = freeze(world.leader.machine), Loader(), Machine(Watches())
+    while (piece := frozen.next_piece(2, 1000)) is not None:
+        loader.add(piece)
+    copy.adopt(loader.finish())
+    assert copy.digest() == world.leader.machine.digest()
+    assert copy.znodes["/m"].siblings is not None
+
+    assert delete_policy(client) == Code.OK
+    assert (read(client), read(client, "/m/child")) == (b"green\nred", b"blue")
+
+
+def test_unwritten_counter_reads_as_zero() -> None:
+    client = joined(crdt_world("counter", 1), 1)
+    assert client.call(OpCode.CRDT, CrdtRequest("/m/a", None, None, 0, 0, None), CrdtResponse).data == b"0"
+    assert names(client) == []
+
+
+# The rules of the tree apply
+
+
+@pytest.mark.parametrize(("limits", "accepted"), [(b"countHardLimit=4", 3), (b"byteHardLimit=9", 2)])
+def test_hard_quota_counts_unmerged_writes(limits: bytes, accepted: int) -> None:
+    world = crdt_world("register")
+    set_quota(joined(world, 1), limits)
+    alone, _ = cut_off(world)
+    codes = [create(alone, f"/m/{number}", b"text") for number in range(5)]
+    assert codes == [Code.OK] * accepted + [Code.QUOTA_EXCEEDED] * (5 - accepted)
+
+
+def test_unmerged_shrinking_leaves_room_for_the_merged_size() -> None:
+    world = crdt_world("register")
+    client = joined(world, 1)
+    set_quota(client, b"byteHardLimit=4")
+    assert write(client, b"four") == Code.OK
+    world.pass_time(0.1)
+    alone, _ = cut_off(world)
+    assert [write(alone, text) for text in (b"1", b"four", b"five!")] == [Code.OK, Code.OK, Code.QUOTA_EXCEEDED]
+
+
+@pytest.mark.ci
+def test_each_side_of_a_partition_can_use_the_rest_of_a_quota() -> None:
+    world = crdt_world("set")
+    set_quota(joined(world, 1), b"countHardLimit=4")
+    alone, other = cut_off(world)
+    for client in (alone, other):
+        assert [create(client, f"/m/{client.member}-{number}") for number in range(5)].count(Code.OK) == 3
+    reconnected(world)
+    assert len(names(other)) == 2 * 3
+    assert create(other, "/m/more") == Code.QUOTA_EXCEEDED
+
+
+def test_limit_of_the_state_counts_unmerged_writes() -> None:
+    world = crdt_world("register")
+    alone, _ = cut_off(world)
+    machine = world.replicas[MemberId(alone.member)].machine
+    machine.tree.max_bytes = machine.state_bytes + 25_000
+    codes = [create(alone, f"/m/{number}", b"x" * 10_000) for number in range(3)]
+    assert codes == [Code.OK, Code.OK, Code.QUOTA_EXCEEDED]
+
+
+@pytest.mark.parametrize(("length", "accepted"), [(1, MAX_SIBLINGS), (500_000, 2)])
+def test_siblings_of_a_register_are_limited(length: int, accepted: int) -> None:
+    """A write that claims to have seen no other text adds its text to the register."""
+    client = joined(crdt_world("register", 1), 1)
+    sibling = CrdtRequest("/m", b"x" * length, None, 0, 0, b"{}")
+    codes = [client.ask(OpCode.CRDT, sibling)[0] for _ in range(accepted + 1)]
+    assert codes == [Code.OK] * accepted + [Code.BAD_ARGUMENTS]
+    assert write(client, b"replaces all") == Code.OK
+
+
+def test_count_of_descendants_includes_unmerged_znodes() -> None:
+    world = crdt_world("set")
+    assert create(joined(world, 1), "/m/a") == Code.OK
+    world.pass_time(0.1)
+    alone, _ = cut_off(world)
+    assert create(alone, "/m/a/b") == create(alone, "/m/c") == create(alone, "/m/c/d") == Code.OK
+    counts = [
+        alone.call(OpCode.GET_ALL_CHILDREN_NUMBER, GetAllChildrenNumberRequest(path), GetAllChildrenNumberResponse)
+        for path in ("/m", "/m/a", "/m/c", "/m/c/d")
+    ]
+    assert counts == [GetAllChildrenNumberResponse(number) for number in (4, 1, 1, 0)]
+
+
+def test_request_without_a_path_creates_no_crdt_znode() -> None:
+    """The client sends the body of a create with an opcode that is not audited."""
+    world = World(1, audit=True)
+    client = joined(world, 1)
+    assert create(client, "/m") == create(client, POLICY, OPEN_COUNTER) == Code.OK
+    world.events.clear()
+
+    client.ask(OpCode.NAME_SESSION, CreateRequest("/m/hidden", b"+1", OPEN, 0))
+    assert create(client, "/m/audited") == Code.OK
+
+    assert names(client) == ["audited"]
+    assert sum(isinstance(event, Audited) for event in world.events) == 1
+
+
+def test_state_machine_refuses_a_long_multi_in_a_crdt_subtree() -> None:
+    client = joined(crdt_world("set", 1), 1)
+    creates = [(OpCode.CREATE, CreateRequest(f"/m/{number}", b"", OPEN, 0)) for number in range(200)]
+    client.ask(OpCode.MULTI, encode_multi_request(creates))
+    assert names(client) == []
+
+
+def test_stored_writes_make_a_snapshot_due() -> None:
+    """Only a snapshot lets a member delete old files of its log. The log itself gets only the last of these texts."""
+    world = World(1, snapshot_log_bytes=100_000)
+    client = joined(world, 1)
+    assert create(client, "/m") == create(client, POLICY, b"kind=crdt type=register") == Code.OK
+    for _ in range(20):
+        assert write(client, b"x" * 10_000) == Code.OK
+    world.pass_time(1.0, step=0.05)
+    assert any(isinstance(event, SnapshotTaken) for event in world.events)
+
+
+def test_read_behind_a_write_waits_for_the_end_of_a_merge(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In the middle of a long merge, both the tree and the unmerged delta contain an addition."""
+    world = World(3, stopwatch=partial(next, count()))  # each step ends its turn
+    follower = next(replica for replica in world.replicas.values() if replica is not world.leader)
+    client = joined(world, follower.member)
+    assert create(client, "/m") == create(client, POLICY, OPEN_COUNTER) == Code.OK
+    entries: dict[str, tuple[int, Entry]] = {f"/m/{number}": (1, Sum(1, 1, 0)) for number in range(10 * STEP)}
+    for replica in (world.leader, follower):
+        world.parts[replica.member].deltas.add(DeltaChanges(DeltaId(9, 1, 1), entries, {}))
+    world.settle()
+    give, confirmations = world.give, list[Input]()
+
+    def give_from_slow_disk(member: MemberId, item: Input) -> None:
+        if member == follower.member and isinstance(item, Persisted):
+            confirmations.append(item)
+        else:
+            give(member, item)
+
+    monkeypatch.setattr(world, "give", give_from_slow_disk)
+    client.request(OpCode.SET_DATA, SetDataRequest("/m", b"+1", -1))
+    client.request(OpCode.GET_DATA, GetDataRequest("/m/0", False))
+    for _ in range(1000):
+        world.now += 0.002
+        world.take_turns(1)
+        if "/m/0" in follower.machine.znodes:
+            break
+    assert "/m/0" in follower.machine.znodes
+    assert f"/m/{len(entries) - 1}" not in follower.machine.znodes
+
+    give(follower.member, confirmations[-1])
+    world.settle()
+
+    client.take()
+    assert GetDataResponse.decode(client.take()[3]).data == b"1"

@@ -1,0 +1,285 @@
+"""Deltas that stay unmerged for long, because their process has ended and a member is down."""
+
+import pytest
+
+from coord.core.features.crdt import deltas
+from coord.core.features.crdt.exchange import MAX_PART_BYTES
+from coord.core.frontend import pages
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import FromPeer, Input, Persisted
+from coord.core.replica.messages import Deltas
+from coord.core.state.subtrees.crdt.delta import DeltaChanges, DeltaId, DeltaPart
+from coord.core.state.subtrees.crdt.entries import Element, Sum, Text
+from coord.core.state.znodes.acl import CLOSED, OPEN, READ
+from coord_protocol.errors import Code
+from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, ChildrenPageRequest, CrdtRequest
+from coord_protocol.policies import policy_path
+from coord_protocol.records import ACL
+from coord_protocol.requests import (
+    CreateRequest,
+    GetChildrenRequest,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetACLRequest,
+    WatcherType,
+)
+from tests.core.crdt_subtrees import crdt_world, joined, names, reconnected
+from tests.core.features.chain.world import create, intercept
+from tests.core.membership import operator
+from tests.core.world import MEMBER_CHANGE_TIMEOUT, World
+
+
+def with_unmerged(*elements: str, size: int = 3) -> tuple[World, MemberId]:
+    """Return a cluster with the set /m, and a follower whose earlier process has added these elements."""
+    world = crdt_world("set", size)
+    world.pass_time(0.1)
+    holder, down, *_ = (member for member in world.replicas if member != world.leader.member)
+    world.cut_off.add(down)
+    entries = {f"/m/{name}": (version, Element(1)) for version, name in enumerate(elements, 1)}
+    world.parts[holder].deltas.add(DeltaChanges(DeltaId(holder, 77, 1), {**entries}, {}))
+    world.pass_time(0.5, step=0.05)
+    return world, holder
+
+
+def test_unmerged_znode_is_listed_once_after_a_merge_has_created_it_as_a_parent() -> None:
+    world, holder = with_unmerged("parent")
+
+    create(joined(world, world.leader.member), "/m/parent/child")
+    world.pass_time(0.1)
+
+    assert names(joined(world, holder)) == ["parent"]
+
+
+def test_addition_that_arrives_before_its_policy_is_shown_only_with_an_event() -> None:
+    world, holder = with_unmerged("unrelated")
+    writer, reader = joined(world, world.leader.member), joined(world, holder)
+    create(writer, "/count")
+    world.parts[holder].deltas.add(DeltaChanges(DeltaId(holder, 77, 2), {"/count": (1, Sum(1, 5, 0))}, {}))
+    reader.ask(OpCode.GET_DATA, GetDataRequest("/count", True))
+    watches = world.replicas[holder].machine.watches
+
+    policy = CreateRequest(policy_path("/count"), b"kind=crdt type=counter", OPEN, 0)
+    assert writer.ask(OpCode.CREATE, policy)[0] == Code.OK
+
+    for _ in range(10):
+        is_watched = watches.contains(reader.connection.id, "/count", WatcherType.DATA)
+        znode = world.parts[holder].deltas.view.find("/count")
+        assert znode is not None
+        assert (znode.data == b"5") != is_watched
+        world.pass_time(0.05)
+    assert not is_watched
+
+
+def test_read_that_waits_while_its_policy_begins_is_answered_as_a_crdt_read() -> None:
+    world, holder = with_unmerged("unrelated")
+    writer, reader = joined(world, world.leader.member), joined(world, holder)
+    create(writer, "/count")
+    with_policy = CreateRequest(policy_path("/count"), b"kind=crdt type=counter", OPEN, 0)
+    world.cut_off.add(holder)
+    reader.request(OpCode.CREATE, with_policy)
+    reader.request(OpCode.CREATE, CreateRequest("/later", b"", OPEN, 0))
+    reader.request(OpCode.GET_DATA, GetDataRequest("/count", False))
+
+    world.cut_off.remove(holder)
+    world.pass_time(1.0, step=0.05)
+
+    assert [reader.take()[2] for _ in range(2)] == [Code.OK, Code.OK]
+    assert GetDataResponse.decode(reader.take()[3]).data == b"0"  # the tree has no data
+
+
+def test_pages_skip_no_unmerged_child_while_other_children_are_merged(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 3)
+    world, holder = with_unmerged(*"abcdefgh")
+    reader, writer = joined(world, holder), joined(world, world.leader.member)
+    create(writer, "/m/merged")
+    listed: set[str] = set()
+    before = 0
+
+    for number in range(20):
+        world.pass_time(0.05)
+        page = reader.call(OpCode.CHILDREN_PAGE, ChildrenPageRequest("/m", before), ChildrenPage)
+        listed.update(page.names)
+        if not (before := page.older):
+            break
+        create(writer, f"/m/{number}")
+
+    assert (before, listed >= {*"abcdefgh", "merged"}) == (0, True)
+
+
+def test_acl_of_an_unmerged_znode_cannot_be_changed() -> None:
+    world, holder = with_unmerged("a")
+    client = joined(world, holder)
+
+    codes = [client.ask(OpCode.SET_ACL, SetACLRequest(path, OPEN, -1))[0] for path in ("/m", "/m/a", "/m/b")]
+
+    assert codes == [Code.OK, Code.BAD_ARGUMENTS, Code.NO_NODE]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_removal_of_a_member_that_cannot_hand_over_ends(is_forced: bool) -> None:
+    world, holder = with_unmerged("a", size=5)
+    request = ChangeMembersRequest([], [holder], -1, not is_forced)
+    assert operator(world, world.leader.member).ask(OpCode.CHANGE_MEMBERS, request)[0] == Code.OK
+
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + 0.5, step=0.05)
+
+    members = world.leader.machine.members
+    assert (members.target, members.knows(holder)) == (None, not is_forced)
+    assert ("were not merged within" in members.failure) == (not is_forced)
+
+
+def test_view_is_rebuilt_in_steps_and_shows_nothing_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, holder = with_unmerged(*"abcdefgh")
+    client = joined(world, holder)
+    monkeypatch.setattr(deltas, "MAX_REBUILT", 1)
+    store = world.parts[holder].deltas
+
+    store.on_new_state()
+    assert len(store.view.new_children("/m")) == 1
+    assert client.ask(OpCode.GET_CHILDREN, GetChildrenRequest("/m", False))[0] == Code.CONNECTION_LOSS
+
+    world.pass_time(0.1)
+    assert names(joined(world, holder)) == list("abcdefgh")
+
+
+def test_open_additions_of_a_delta_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(deltas, "MAX_ADDITIONS", 3)
+    world = crdt_world("counter")
+    client = joined(world, world.leader.member % 3 + 1)
+    world.cut_off.add(client.member)
+
+    def add(number: int, first: int) -> int:
+        return client.ask(OpCode.CRDT, CrdtRequest("/m", b"+1", b"client", number, first, None))[0]
+
+    assert add(0, first=0) == Code.OK
+    world.pass_time(0.05)  # the first delta is proposed
+    assert [add(number, first=1) for number in range(1, 5)] == [Code.OK] * 3 + [Code.BAD_ARGUMENTS]
+    assert add(4, first=4) == Code.OK
+
+
+def test_read_of_the_sdk_does_not_wait_for_other_writes_to_the_disk() -> None:
+    world = crdt_world("counter")
+    client = joined(world, world.leader.member % 3 + 1)
+    intercept(world, lambda member, item: None if member == client.member and isinstance(item, Persisted) else item)
+    create(joined(world, world.leader.member), "/plain")
+
+    assert client.ask(OpCode.CRDT, CrdtRequest("/m", None, None, 0, 0, None))[0] == Code.OK
+
+
+def test_write_may_wait_for_two_syncs_of_a_slow_disk() -> None:
+    world = crdt_world("counter", 1)
+    client = joined(world, 1)
+    synced: list[Input] = []
+    intercept(world, lambda member, item: synced.append(item) if isinstance(item, Persisted) else item)
+    for _ in range(2):
+        client.request(OpCode.CRDT, CrdtRequest("/m/a", b"+1", None, 0, 0, None))
+        world.settle()
+
+    for item in synced[0], synced[-1]:
+        world.pass_time(1.2, step=0.1)
+        World.give(world, world.leader.member, item)
+    world.settle()
+
+    assert (len(client.frames), client.is_closed) == (2, False)
+
+
+def test_seen_texts_that_are_not_utf8_are_refused() -> None:
+    client = joined(crdt_world("register", 1), 1)
+
+    code, _ = client.ask(OpCode.CRDT, CrdtRequest("/m", b"text", None, 0, 0, b'{"\xff": 1}'))
+
+    assert code == Code.MARSHALLING_ERROR
+
+
+def test_part_without_changes_makes_no_write_to_the_disk_due() -> None:
+    """Otherwise each turn would write to the disk, and the disk's answer would cause the next turn."""
+    world = crdt_world("set", 1)
+    replica = world.leader
+
+    world.parts[replica.member].deltas.add(DeltaChanges(DeltaId(2, 77, 1), {}, {}))
+
+    assert not replica.raft.log.has_unsaved()
+
+
+@pytest.mark.parametrize("leader_has", range(3))
+def test_merge_contains_the_writes_of_all_copies(leader_has: int) -> None:
+    """The writer has lost its disk during its transfers, so a copy with a late write can lack an early one."""
+    world = crdt_world("set")
+    copies = [{"a": 1, "b": 2}, {"b": 2, "c": 300}, {"d": 300}]
+    replicas = sorted(world.replicas.values(), key=lambda replica: replica is not world.leader)
+    for replica, copy in zip(replicas, copies[leader_has:] + copies[:leader_has], strict=True):
+        entries = {f"/m/{name}": (version, Element(1)) for name, version in copy.items()}
+        world.parts[replica.member].deltas.add(DeltaChanges(DeltaId(2, 77, 1), {**entries}, {}))
+
+    world.pass_time(2.0, step=0.05)
+
+    assert [world.parts[replica.member].deltas.unmerged for replica in replicas] == [{}] * 3
+    assert sorted(names(joined(world, 1))) == list("abcd")
+
+
+def test_acknowledgement_for_an_earlier_process_does_not_count() -> None:
+    """Each process numbers the changes of its copy in its own order."""
+    world, holder = with_unmerged("a")
+    replica, other, id_ = world.replicas[holder], world.leader.member, DeltaId(holder, 77, 1)
+    exchange = world.parts[replica.member].exchange
+    acknowledgement = Deltas(world.parts[other].deltas.own.writer, [], [], id_.writer, [(id_, 1)])
+    replica.handle(FromPeer(other, [acknowledgement]))
+
+    exchange.tick(world.now + 1)
+
+    message = dict(replica.context.outbox.messages)[other]
+    assert isinstance(message, Deltas)
+    assert [list(part.changes.entries) for part in message.parts] == [["/m/a"]]
+
+
+def test_unmerged_znode_gets_the_acl_that_its_parent_has_at_the_merge() -> None:
+    world, holder = with_unmerged("a")
+    read_only = (ACL(READ, "world", "anyone"),)
+    assert joined(world, holder).ask(OpCode.SET_ACL, SetACLRequest("/m", read_only, -1))[0] == Code.OK
+
+    reconnected(world)
+
+    assert world.leader.machine.znodes["/m/a"].acl == read_only
+
+
+def test_new_acl_of_the_parent_protects_an_unmerged_znode_at_once() -> None:
+    world, holder = with_unmerged("a")
+    client = joined(world, holder)
+    assert client.ask(OpCode.SET_ACL, SetACLRequest("/m", CLOSED, -1))[0] == Code.OK
+
+    requests = (OpCode.GET_DATA, GetDataRequest("/m/a", False)), (OpCode.CREATE, CreateRequest("/m/a/b", b"", OPEN, 0))
+
+    assert [client.ask(*request)[0] for request in requests] == [Code.NO_AUTH] * 2
+
+
+def test_report_from_before_the_first_message_of_a_process_does_not_count() -> None:
+    """The previous process of `restarted` may have sent more writes to `silent`, and never a message to the leader."""
+    world = crdt_world("set")
+    silent, restarted = (member for member in world.replicas if member != world.leader.member)
+    world.cut_off.add(silent)
+    id_ = DeltaId(restarted, 77, 1)
+    report = Deltas(
+        f"{silent}.1", [DeltaPart(0, 1, DeltaChanges(id_, {"/m/a": (1, Element(1))}, {}))], [(id_, 1)], "", []
+    )
+
+    world.give(world.leader.member, FromPeer(silent, [report]))
+    world.pass_time(1.0, step=0.05)
+
+    assert id_ in world.parts[restarted].deltas.unmerged
+    assert "/m/a" not in world.leader.machine.znodes
+
+
+def test_message_with_parts_of_many_deltas_is_limited() -> None:
+    world = crdt_world("register")
+    exchange, store = world.parts[world.leader.member].exchange, world.parts[world.leader.member].deltas
+    for process in range(5):
+        id_ = DeltaId(2, process, 1)
+        store.add(DeltaChanges(id_, {"/m": (1, Text(1, id_.writer, {1: "x" * MAX_PART_BYTES}, {}))}, {}))
+    exchange.tick(world.now)  # sets the time of the first messages
+
+    exchange.tick(world.now + 1)
+
+    messages = world.leader.context.outbox.messages
+    assert [len(message.parts) for _, message in messages if isinstance(message, Deltas)] == [1, 1]

@@ -1,0 +1,25 @@
+"""Watches that a client sets again after a reconnect, on CRDT znodes."""
+
+from coord.core.state.znodes.acl import OPEN
+from coord_protocol.records import EventType, WatcherEvent
+from coord_protocol.requests import CreateRequest, OpCode, SetWatches
+from tests.core.crdt_subtrees import crdt_world
+
+
+def test_client_reads_again_what_may_have_changed() -> None:
+    world, path = crdt_world("register"), "/m/a"
+    client = world.client(2)
+    client.connect()
+    assert client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))[0] == 0
+    watches = SetWatches(1 << 40, data=[path, f"{path}b"], exist=[path, f"{path}b"], child=["/"])
+    client.request(OpCode.SET_WATCHES, watches, -8)
+    world.settle()
+    events = []
+    while (reply := client.take())[0] == -1:
+        event = WatcherEvent.decode(reply[3])
+        events.append((event.type, event.path))
+    assert events == [
+        (EventType.DATA_CHANGED, path),
+        (EventType.DELETED, f"{path}b"),
+        (EventType.CREATED, path),
+    ]
