@@ -418,7 +418,7 @@ class ReadHistoryRequest(Record):
 
     `since_zxid`, `since_ms`: the pages end at the first change whose zxid or time is not above these values; 0 for no
     limit. `until_ms`: changes with a later time are left out; 0 for no limit. Times are in order only after the
-    `step_zxid` of the server's status, so a request with a time should have at least that `since_zxid`.
+    `jump_zxid` of the server's status, so a request with a time should have at least that `since_zxid`.
 
     `max_data_bytes`: length to which the data in the reply is cut; -1 for no limit.
     """

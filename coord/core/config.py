@@ -308,7 +308,7 @@ class ReplicaConfig:
         return max(1, self.max_outstanding_bytes // 2)
 
     @property
-    def max_clock_step(self) -> float:
+    def max_clock_advance(self) -> float:
         """Maximum advance of the lease clock between two turns of the leader. A leader that had no turn for three
         heartbeat intervals was not running, and leases do not run out during that time."""
         return 3 * self.timing.heartbeat

@@ -123,11 +123,11 @@ class HistoryStatus:
     now_ms: int = 0
     """The cluster's present time in ms since 1970. It differs from `wall_ms` if a server's clock is wrong."""
 
-    step_zxid: int = 0
-    """Last zxid before the latest step of the cluster's time; 0 without a step. Later times never decrease."""
+    jump_zxid: int = 0
+    """Last zxid before the latest jump of the cluster's time; 0 without a jump. Later times never decrease."""
 
-    step_ms: int = 0
-    """The cluster's time in ms directly after that step."""
+    jump_ms: int = 0
+    """The cluster's time in ms directly after that jump."""
 
     bytes: int = 0
     """Size of the history's files, rounded down to a hundredth of `max_bytes`."""

@@ -211,7 +211,7 @@ CHANGES_DURING_RESTARTS = recipe("changes", *[kill(at, 1, 0.05) for at in times(
 )
 _WRONG_CLOCKS = SetWall(1.0, LEADER, 0.4, -7_200_000), SetWall(1.6, LEADER, 1000.0, 864_000_000)
 CHANGES_WITH_WRONG_CLOCKS = recipe("changes", *_WRONG_CLOCKS).but(
-    think=0.02, limits={"core.replica.cluster_time.STEP_DELAY": 1}
+    think=0.02, limits={"core.replica.cluster_time.JUMP_DELAY": 1}
 )
 CHANGES_DURING_EXPIRIES = recipe("changes", *_EXPIRIES).but(think=0.04)
 

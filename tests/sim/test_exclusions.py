@@ -61,7 +61,7 @@ EXCLUSIONS = (
         "guarantees/performance.md#slow-disks",
     ),
     Exclusion(
-        "a query by time is judged although the cluster's time steps during the query",
+        "a query by time is judged although the cluster's time jumps during the query",
         "programs.past:PastReader",
         "guides/history.md#times-and-wrong-clocks",
     ),

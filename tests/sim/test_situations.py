@@ -76,7 +76,7 @@ REPLICATION_SITUATIONS = {
     "watch position too old": scenarios.CHANGES_IN_SHORT_HISTORY,
     "past too old": scenarios.CHANGES_IN_SHORT_HISTORY,
     "past read by time": scenarios.CHANGES_WITH_WRONG_CLOCKS,
-    "past before a step": scenarios.CHANGES_WITH_WRONG_CLOCKS,
+    "past before a jump": scenarios.CHANGES_WITH_WRONG_CLOCKS,
     "past value dropped": scenarios.CHANGES_WITH_DROPPED_VALUES,
     "past read": scenarios.CHANGES_IN_FILES,
 }

@@ -26,7 +26,7 @@ in the next period. The lock of a dead worker stays until its session expires. M
 Long jobs: calls during a run get None. With `wait`, the next run starts when the long run has ended.
 Delays: the time of a claim is the time at which the worker reads the cluster's clock. If a failover or a pause delays
 the worker after that, its run begins later, and so closer to the next run.
-The cluster's time: a step forward shortens one period. After a step back, the current period ends at most one
+The cluster's time: a jump forward shortens one period. After a jump back, the current period ends at most one
 interval after the next call. The time follows the leader's clock, on coord a large difference only after ten minutes.
 So if the servers' clocks differ by d seconds, two runs can be d seconds closer than stated above. They do not overlap.
 

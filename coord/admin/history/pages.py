@@ -39,17 +39,17 @@ class Bound(NamedTuple):
     """A moment as the server takes it: a zxid, or a time in ms."""
 
     zxid: int = 0
-    """For a time, the last zxid before the latest step of the cluster's time. Earlier changes have no usable times."""
+    """For a time, the last zxid before the latest jump of the cluster's time. Earlier changes have no usable times."""
 
     ms: int = 0
 
-    step: Gap | None = None
-    """That step; None if there was no step, and for a zxid."""
+    jump: Gap | None = None
+    """That jump; None if there was no jump, and for a zxid."""
 
     @property
     def gap(self) -> Gap | None:
-        """The step, if the moment is before it."""
-        return self.step if self.step and time_of(self.ms) < self.step.time else None
+        """The jump, if the moment is before it."""
+        return self.jump if self.jump and time_of(self.ms) < self.jump.time else None
 
 
 class Selection(NamedTuple):
@@ -111,8 +111,8 @@ class HistoryReader:
                 f"{path}: {time.isoformat(timespec='seconds')} is in the future, because the cluster's time is"
                 f" {now.isoformat(timespec='seconds')}; pass an earlier time, or check the time zone"
             )
-        step = Gap(status.step_zxid, time_of(status.step_ms), is_clock_step=True) if status.step_zxid else None
-        return Bound(status.step_zxid, max((time - EPOCH) // MILLISECOND, 1), step)
+        jump = Gap(status.jump_zxid, time_of(status.jump_ms), is_clock_jump=True) if status.jump_zxid else None
+        return Bound(status.jump_zxid, max((time - EPOCH) // MILLISECOND, 1), jump)
 
     async def period(
         self, path: str, since: Moment | None, until: Moment | None
@@ -121,8 +121,8 @@ class HistoryReader:
         present = await self.present(path)
         oldest = None if since is None else await self.bound(path, "since", since)
         last = None if until is None else await self.bound(path, "until", until, may_be_future=True)
-        if last and last.step and (oldest or Bound()).zxid < last.zxid:
-            oldest = last._replace(ms=0)  # `until` cannot be compared with the times before the step
+        if last and last.jump and (oldest or Bound()).zxid < last.zxid:
+            oldest = last._replace(ms=0)  # `until` cannot be compared with the times before the jump
         return max(present, (oldest or Bound()).zxid), oldest, last
 
     async def read_period(

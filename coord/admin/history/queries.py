@@ -19,7 +19,7 @@ class ClusterHistory:
     (`timedelta`). A moment in the future raises `ValueError`, except for a time as `until`.
 
     Times are the cluster's time, which follows the leader's clock. After that clock was set, a query with a time has a
-    gap before this step. Zxids still reach the earlier changes.
+    gap before this jump. Zxids still reach the earlier changes.
 
     A query covers all writes that were acknowledged before the call, unless a client with `read_only` is connected to a
     server without a quorum.

@@ -114,8 +114,8 @@ class Gap(NamedTuple):
     time: datetime
     """Time of that zxid."""
 
-    is_clock_step: bool = False
-    """Whether the cluster's time has stepped at this point. A query without times can still read earlier changes."""
+    is_clock_jump: bool = False
+    """Whether the cluster's time has jumped at this point. A query without times can still read earlier changes."""
 
 
 class History(NamedTuple, Generic[T]):

@@ -83,7 +83,7 @@ class _Rewind:
 def _require_all(path: str, coverage: Coverage) -> None:
     if gap := coverage.gap:
         begin = f"zxid {gap.zxid}, {gap.time.isoformat(timespec='milliseconds')}"
-        if gap.is_clock_step:
+        if gap.is_clock_jump:
             raise HistoryCompacted(path, f"the cluster's clock was set at {begin}; choose a later time, or a zxid")
         raise HistoryCompacted(path, f"the history begins at {begin}; choose a later moment, or use a backup")
     if coverage.is_filtered:

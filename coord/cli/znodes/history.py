@@ -188,7 +188,7 @@ async def _may_have_inner_znodes(client: Client, path: str) -> bool:
 def _warnings(report: _Report) -> Iterator[str]:
     if report.gap is not None:
         start = f"{format_time(report.gap.time)} (zxid {report.gap.zxid})"
-        if report.gap.is_clock_step:
+        if report.gap.is_clock_jump:
             yield f"GAP: the cluster's clock was set at {start}; for earlier changes, pass zxids instead of times"
         else:
             yield f"GAP: changes up to {start} are unknown, because the history does not reach back further"

@@ -8,9 +8,9 @@ clock only by these rules:
     ahead by at most MAX_SKEW               advances to it at once
     behind by at most MAX_SKEW              runs at half speed until they agree
     further away                            ignores it
-    further away for STEP_DELAY             steps to it
+    further away for JUMP_DELAY             jumps to it
 
-A step is marked in the log, and queries by time report a gap before the last step. Without steps, one wrong time in the
+A jump is marked in the log, and queries by time report a gap before the last jump. Without jumps, one wrong time in the
 future would spoil all later times. A median of the members' clocks would not help a single server, nor members that
 share a wrong time server.
 
@@ -26,9 +26,9 @@ from coord.core.limits import Limit
 from coord.core.state.machine import Machine
 
 MAX_SKEW: Final = 30
-"""Seconds by which two clocks may differ without a step. This also covers the delay with which entries are applied."""
+"""Seconds by which two clocks may differ without a jump. This also covers the delay with which entries are applied."""
 
-STEP_DELAY: Final[Annotated[int, Limit(smallest=1)]] = 600
+JUMP_DELAY: Final[Annotated[int, Limit(smallest=1)]] = 600
 """Seconds after which a different wall clock is believed. ntpd waits 300 s before it corrects a large error."""
 
 
@@ -41,7 +41,7 @@ class ClusterTime:
         self._offset: float | None = None
         """The cluster's time minus the monotonic clock, in seconds; None until `observe` is called."""
         self._source = (0, 0)
-        """Term of the last observed batch, and the zxid of the last step before it."""
+        """Term of the last observed batch, and the zxid of the last jump before it."""
         self._jumped_at = inf
         """Time of the first estimate, or of its last change by more than `MAX_SKEW`."""
 
@@ -56,13 +56,13 @@ class ClusterTime:
         return max(clock.wall_ms if offset is None else round((clock.now + offset) * 1000), self._machine.time_ms)
 
     def has_lasted(self, at_most: float) -> bool:
-        """Return whether the time has run without a jump for `STEP_DELAY`, or for `at_most` seconds if that is less."""
-        return self._clock.now >= self._jumped_at + min(STEP_DELAY, at_most)
+        """Return whether the time has run without a jump for `JUMP_DELAY`, or for `at_most` seconds if that is less."""
+        return self._clock.now >= self._jumped_at + min(JUMP_DELAY, at_most)
 
     def observe(self, term: int) -> None:
         """Take the time of the batch that was just applied. That batch must be younger than this process."""
         machine, now = self._machine, self._clock.now
-        offset, source = machine.time_ms / 1000 - now, (term, machine.step_zxid)
+        offset, source = machine.time_ms / 1000 - now, (term, machine.jump_zxid)
         if self._offset is None or abs(offset - self._offset) > MAX_SKEW:
             if self._offset is not None and offset < self._offset and source == self._source:
                 return  # the batch was delayed, for example because all machines were suspended
@@ -78,14 +78,14 @@ class LeaderTime:
         self._clock = clock
         self._ms: float = estimate.now_ms
         self._advanced_at = clock.now
-        self._step_at = inf
-        """Time of the next step; infinite while the wall clock agrees."""
+        self._jump_at = inf
+        """Time of the next jump; infinite while the wall clock agrees."""
         self._logged_ms = logged_ms
-        self._unsure_until = clock.now + STEP_DELAY if logged_ms and not estimate.is_known else -inf
-        """Time until which a wall clock that is set back causes a step at once. Machines often start with a wrong
+        self._unsure_until = clock.now + JUMP_DELAY if logged_ms and not estimate.is_known else -inf
+        """Time until which a wall clock that is set back causes a jump at once. Machines often start with a wrong
         clock, and correct it soon."""
-        self.has_stepped = False
-        """Whether a step is still to be marked in the log. The proposer resets this flag."""
+        self.has_jumped = False
+        """Whether a jump is still to be marked in the log. The proposer resets this flag."""
 
     @property
     def now_ms(self) -> int:
@@ -96,8 +96,8 @@ class LeaderTime:
         now, wall_ms = self._clock.now, self._clock.wall_ms
         elapsed_ms, self._advanced_at = (now - self._advanced_at) * 1000, now
         if abs(self._ms + elapsed_ms - wall_ms) <= MAX_SKEW * 1000:
-            self._ms, self._step_at = max(wall_ms, self._ms + elapsed_ms / 2), inf
-        elif now >= self._step_at or (now < self._unsure_until and self._logged_ms <= wall_ms < self._ms):
-            self._ms, self._step_at, self._unsure_until, self.has_stepped = wall_ms, inf, -inf, True
+            self._ms, self._jump_at = max(wall_ms, self._ms + elapsed_ms / 2), inf
+        elif now >= self._jump_at or (now < self._unsure_until and self._logged_ms <= wall_ms < self._ms):
+            self._ms, self._jump_at, self._unsure_until, self.has_jumped = wall_ms, inf, -inf, True
         else:
-            self._ms, self._step_at = self._ms + elapsed_ms, min(self._step_at, now + STEP_DELAY)
+            self._ms, self._jump_at = self._ms + elapsed_ms, min(self._jump_at, now + JUMP_DELAY)

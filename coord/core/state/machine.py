@@ -178,8 +178,8 @@ class Machine:
         """The cluster's time in the current entry batch (`coord.core.replica.cluster_time`). Used only for ctime, mtime
         and the history."""
 
-        self.step_zxid = self.step_ms = 0
-        """Last zxid before the latest step of the cluster's time, and the time after that step; 0 without a step."""
+        self.jump_zxid = self.jump_ms = 0
+        """Last zxid before the latest jump of the cluster's time, and the time after that jump; 0 without a jump."""
 
         self._handlers: list[Handler] = [_refuse] * _KINDS
         self._handlers_without_session: list[HandlerWithoutSession] = [_refuse] * _KINDS
@@ -221,14 +221,14 @@ class Machine:
             if self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
                 yield from self.watches.pause_and_deliver()
         elif data:
-            version, clock_ms, self.time_ms, is_step = _unpack_batch_head(data)
+            version, clock_ms, self.time_ms, is_jump = _unpack_batch_head(data)
             self._recorder.time_ms = self.time_ms
             if version != VERSION:
                 raise UnreadableLog(
                     f"entry {zxid} has log version {version}; this is version {VERSION}: use the release that wrote it"
                 )
-            if is_step:
-                self.step_zxid, self.step_ms = zxid - 1, self.time_ms
+            if is_jump:
+                self.jump_zxid, self.jump_ms = zxid - 1, self.time_ms
             if clock_ms > self.clock_ms:
                 self.clock_ms = self.tree.clock_ms = clock_ms
                 if clock_ms > self.leases.bound_ms or clock_ms > self.tree.queues.next_end_ms:
@@ -268,7 +268,7 @@ class Machine:
         self.tree, self.znodes, self.leases = state.tree, state.tree.znodes, state.leases
         self.cluster, self.members, self.origins = state.cluster, state.members, state.origins
         self.applied_index, self.clock_ms, self.time_ms = state.applied_index, state.clock_ms, state.time_ms
-        self.step_zxid, self.step_ms = state.step_zxid, state.step_ms
+        self.jump_zxid, self.jump_ms = state.jump_zxid, state.jump_ms
         self.tree.clock_ms = self.clock_ms
         self.feature_levels = FeatureLevels(self.feature_levels.known)
         self.feature_levels.activate(state.level, f"the snapshot at index {state.applied_index}")

@@ -19,8 +19,8 @@ class ReplicatedState:
     applied_index: int = 0
     clock_ms: int = 0
     time_ms: int = 0
-    step_zxid: int = 0
-    step_ms: int = 0
+    jump_zxid: int = 0
+    jump_ms: int = 0
     cluster: ClusterIdentity | None = None
     members: Members = field(default_factory=Members)
     merging: bytes = field(default_factory=lambda: Merging().encode())

@@ -98,7 +98,7 @@ def restore_cluster(
         leases.renew(leases.table[session], leases.table[session].ttl_ms, clock_ms)
     first, term = first_index(end.index, bootstrap_ms), Term(end.term + 1)
     machine.applied_index = first - 1
-    data = commands.batch_data(clock_ms, bootstrap_ms, [], is_step=bootstrap_ms < machine.time_ms)
+    data = commands.batch_data(clock_ms, bootstrap_ms, [], is_jump=bootstrap_ms < machine.time_ms)
     machine.apply(EntryBatch(first, 1, term, data), _NO_ORIGIN, _ignore_outcome)
     assert machine.clock_ms == clock_ms, "the deadlines of the ending leases have passed"
     last = Index(first + 1)

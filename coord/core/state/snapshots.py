@@ -9,7 +9,7 @@ A piece is one msgpack array that starts with its kind. Znodes are stored as col
 
     0  HEAD    level, applied_index, clock_ms, time_ms, cluster or nil, members, origins, leases, znodes (how many),
                the state of `coord.core.state.subtrees.merging`, the chain, the limit of the state, the ids of the
-               imported sessions, step_zxid, step_ms
+               imported sessions, jump_zxid, jump_ms
     1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, remembered outcomes, znodes in order, their
                numbers, znodes_made] …
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
@@ -127,8 +127,8 @@ class _Head(msgspec.Struct, array_like=True, tag=HEAD, forbid_unknown_fields=Tru
     chain: Chain
     max_bytes: Int64
     imported: list[Int64]
-    step_zxid: _Count
-    step_ms: Int64
+    jump_zxid: _Count
+    jump_ms: Int64
 
 
 _decode_start: Final = msgspec.msgpack.Decoder(_Start).decode
@@ -197,8 +197,8 @@ class FrozenState:
             machine.chain.copy(),
             machine.tree.max_bytes,
             sorted(machine.leases.imported),
-            machine.step_zxid,
-            machine.step_ms,
+            machine.jump_zxid,
+            machine.jump_ms,
         ]
         copied = 0
         for lease in machine.leases.table.values():
@@ -361,7 +361,7 @@ class Loader:
         state = self._state
         state.level = head.level
         state.applied_index, state.clock_ms, state.time_ms = head.applied_index, head.clock_ms, head.time_ms
-        state.step_zxid, state.step_ms = head.step_zxid, head.step_ms
+        state.jump_zxid, state.jump_ms = head.jump_zxid, head.jump_ms
         state.cluster = None if head.cluster is None else ClusterIdentity(*head.cluster)
         state.members = decode_members(head.members)
         state.merging, state.chain = head.merging, head.chain

@@ -21,18 +21,18 @@ from coord_client import Client, HistoryCompacted
 pytestmark = pytest.mark.ci
 
 HOUR, DAY = 3600, 86_400
-STEP_DELAY = 20
+JUMP_DELAY = 20
 """Shorter than in production, so that the tests simulate fewer heartbeats."""
 
 BRIEFLY = CHECK_INTERVAL + 1
-LONG = STEP_DELAY + CHECK_INTERVAL + 1
+LONG = JUMP_DELAY + CHECK_INTERVAL + 1
 
 ERRORS = [-2 * HOUR, 10 * DAY]
 
 
 @pytest.fixture(autouse=True)
 def _short_delay(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_time, "STEP_DELAY", STEP_DELAY)
+    monkeypatch.setattr(cluster_time, "JUMP_DELAY", JUMP_DELAY)
 
 
 class Story:
@@ -117,7 +117,7 @@ async def test_clocks_that_are_briefly_wrong_have_no_effect(servers: int, error:
     async with story_of(servers) as story:
         good = await story.write()
         await story.store()
-        await trio.sleep(STEP_DELAY)
+        await trio.sleep(JUMP_DELAY)
 
         story.set_clocks(error)
         await story.write()
@@ -163,7 +163,7 @@ async def test_follower_with_a_wrong_clock_answers_rightly_and_continues_the_tim
 
 
 @pytest.mark.parametrize("error", ERRORS)
-async def test_clock_that_stays_different_makes_a_step_with_a_gap_and_erases_nothing(error: int) -> None:
+async def test_clock_that_stays_different_makes_a_jump_with_a_gap_and_erases_nothing(error: int) -> None:
     async with story_of(1) as story:
         history = Admin(story.client).history
         async with story.client.lock("/lock"):
@@ -182,7 +182,7 @@ async def test_clock_that_stays_different_makes_a_step_with_a_gap_and_erases_not
         for found in since, until:
             assert [change.zxid for change in found.items] == story.zxids[1:]
             assert found.gap is not None
-            assert found.gap.is_clock_step
+            assert found.gap.is_clock_jump
         assert (len(holders.items), holders.gap) == (1, None)
         with pytest.raises(HistoryCompacted, match="clock was set"):
             await story.value_at(timedelta(hours=1))
@@ -220,7 +220,7 @@ async def test_clock_that_is_ahead_at_the_start_erases_nothing_and_is_corrected_
 
 
 async def test_wrong_time_that_the_next_leader_continues_erases_nothing() -> None:
-    """The next leader steps later than the members end the wait after their start."""
+    """The next leader jumps later than the members end the wait after their start."""
     async with story_of(3) as story:
         await story.write()
         await story.store()
@@ -228,7 +228,7 @@ async def test_wrong_time_that_the_next_leader_continues_erases_nothing() -> Non
         await story.write()
         story.world.kill_leader()
         await story.world.wait_for_leader()
-        await trio.sleep(STEP_DELAY / 2)
+        await trio.sleep(JUMP_DELAY / 2)
 
         story.set_clocks(0)
         await trio.sleep(LONG)

@@ -159,21 +159,21 @@ async def test_run_of_a_dead_worker_is_not_repeated_in_its_period() -> None:
     assert job.gaps == pytest.approx([INTERVAL], abs=0.2)
 
 
-@pytest.mark.parametrize("step_ms", [YEAR_MS, -YEAR_MS])
-async def test_runs_continue_after_a_step_of_the_leaders_clock(step_ms: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_time, "STEP_DELAY", 0)
+@pytest.mark.parametrize("jump_ms", [YEAR_MS, -YEAR_MS])
+async def test_runs_continue_after_a_jump_of_the_leaders_clock(jump_ms: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_time, "JUMP_DELAY", 0)
     job, wall_ms = Job(), MachineClock.wall_ms
     async with workers(job, wait=True):
         await trio.sleep(INTERVAL / 2)
-        monkeypatch.setattr(MachineClock, "wall_ms", lambda clock: wall_ms(clock) + step_ms)
+        monkeypatch.setattr(MachineClock, "wall_ms", lambda clock: wall_ms(clock) + jump_ms)
         await trio.sleep(3 * INTERVAL)
 
-    assert [round(gap / INTERVAL) for gap in job.gaps] == ([1, 1, 1] if step_ms > 0 else [2, 1])
+    assert [round(gap / INTERVAL) for gap in job.gaps] == ([1, 1, 1] if jump_ms > 0 else [2, 1])
 
 
 @pytest.mark.parametrize("seed", seeds(range(20), default=1))
 async def test_runs_keep_their_distance_under_faults(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The servers' wall clocks are equal here. Otherwise each election would be a step of the cluster's clock."""
+    """The servers' wall clocks are equal here. Otherwise each election would be a jump of the cluster's clock."""
     monkeypatch.setattr(MachineClock, "wall_ms", lambda clock: YEAR_MS + int(clock._timeline.now * 1000))
     job = Job()
     async with workers(job, wait=seed % 2 == 0, seed=seed, servers=3) as world:
@@ -200,8 +200,8 @@ async def test_runs_keep_their_distance_under_faults(seed: int, monkeypatch: pyt
 
 
 async def test_record_has_the_time_and_the_worker_of_the_last_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The period begins half a day before the run. After a step of the clock, another worker rewrites the record."""
-    monkeypatch.setattr(cluster_time, "STEP_DELAY", 0)
+    """The period begins half a day before the run. After a jump of the clock, another worker rewrites the record."""
+    monkeypatch.setattr(cluster_time, "JUMP_DELAY", 0)
     wall_ms, day = MachineClock.wall_ms, 24 * HOUR
     async with coord.simulated(servers=1) as world:
         runner, other = await world.connect("runner"), await world.connect("other")

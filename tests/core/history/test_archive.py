@@ -544,8 +544,8 @@ def test_last_acls_keep_their_memory_limit(monkeypatch: pytest.MonkeyPatch) -> N
     assert user.past("/").has_gap
 
 
-def test_age_of_changes_from_the_future_is_counted_from_the_step_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_time, "STEP_DELAY", 1)
+def test_age_of_changes_from_the_future_is_counted_from_the_jump_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_time, "JUMP_DELAY", 1)
     world = small_world(max_age=30.0)
     world.wall_error_ms = 10**12
     world.pass_time(2.0, step=0.1)

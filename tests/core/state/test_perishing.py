@@ -56,7 +56,7 @@ def test_znode_is_deleted_after_its_ttl(world: MachineWorld, client: Client) -> 
     assert not world.exists("/t")
 
 
-def test_step_of_wall_clock_deletes_nothing(world: MachineWorld, client: Client) -> None:
+def test_jump_of_wall_clock_deletes_nothing(world: MachineWorld, client: Client) -> None:
     """TTLs are counted by the lease clock."""
     client.create("/t", mode=TTL, ttl_ms=3_600_000)
     world.time_ms += 86_400_000

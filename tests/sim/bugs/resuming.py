@@ -107,7 +107,7 @@ def gap_looks_like_no_changes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(changes, "_add_history", without_gap)
 
 
-@bug(scenarios.CHANGES_WITH_WRONG_CLOCKS, "times decrease only at a step", is_slow=True)
+@bug(scenarios.CHANGES_WITH_WRONG_CLOCKS, "times decrease only at a jump", is_slow=True)
 def leader_records_its_wall_clock(patch: pytest.MonkeyPatch) -> None:
     """A clock that is late for a moment hides all earlier changes from queries by time."""
     patch.setattr(LeaderTime, "now_ms", property(lambda self: self._clock.wall_ms))
@@ -129,8 +129,8 @@ def dropped_value_looks_like_null(patch: pytest.MonkeyPatch) -> None:
 
 
 @bug(scenarios.CHANGES_WITH_WRONG_CLOCKS, BY_TIME, is_slow=True)
-def step_of_the_time_is_no_gap(patch: pytest.MonkeyPatch) -> None:
-    """A query for a time before a step answers with the state at that step."""
+def jump_of_the_time_is_no_gap(patch: pytest.MonkeyPatch) -> None:
+    """A query for a time before a jump answers with the state at that jump."""
     patch.setattr(Bound, "gap", None)
 
 

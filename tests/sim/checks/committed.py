@@ -74,8 +74,8 @@ class Committed:
         self._machine.tree.index_all()
         self._changes: list[Change] = []
         self._stamps = [Stamp(0, 0)]
-        self._step = 0
-        """Index in `_stamps` of the latest step of the cluster's time."""
+        self._jump = 0
+        """Index in `_stamps` of the latest jump of the cluster's time."""
         self.beginning: int = self._machine.applied_index
         """Zxid of the cluster's initial state."""
         self.initial: Mapping[str, Znode] = dict(self._znodes)
@@ -95,17 +95,17 @@ class Committed:
         return self._changes
 
     def _add_stamp(self, batch: EntryBatch) -> None:
-        _, _, ms, is_step = BATCH_HEAD.unpack_from(batch.data)
-        if is_step:
-            self._step = len(self._stamps)
+        _, _, ms, is_jump = BATCH_HEAD.unpack_from(batch.data)
+        if is_jump:
+            self._jump = len(self._stamps)
         elif ms < self._stamps[-1].ms:
-            raise Violation("times decrease only at a step", f"{batch.first} has {ms}, after {self._stamps[-1]}")
+            raise Violation("times decrease only at a jump", f"{batch.first} has {ms}, after {self._stamps[-1]}")
         self._stamps.append(Stamp(batch.first, ms))
 
     def stamps(self) -> Sequence[Stamp]:
-        """Return the times from the latest step on. Without a step, the first item has only zeros."""
+        """Return the times from the latest jump on. Without a jump, the first item has only zeros."""
         self.changes()
-        return self._stamps[self._step :]
+        return self._stamps[self._jump :]
 
     def time_of(self, zxid: int) -> int:
         """Return the cluster's time at the zxid of a change."""

@@ -59,12 +59,12 @@ class PastReader:
             else:
                 await self._list_recent(root, rng.choice((timedelta(0), timedelta(minutes=10))), stamps[-1].ms)
         except (Violation, ValueError) as error:
-            # After a step or a restore during the query, it is unknown which clock the time has referred to.
+            # After a jump or a restore during the query, it is unknown which clock the time has referred to.
             if self._world.committed is committed and committed.stamps()[0] == stamps[0]:
                 raise Violation(BY_TIME, str(error)) from error
 
     async def _query_at_time(self, root: str, ms: int, stamps: Sequence[Stamp]) -> None:
-        """Query at a time. `stamps` are the times since the last step that were committed before the query."""
+        """Query at a time. `stamps` are the times since the last jump that were committed before the query."""
         later = next((stamp for stamp in stamps if stamp.ms > ms), None)
         if later is None:
             return  # further changes may get this time
@@ -74,9 +74,9 @@ class PastReader:
             if gap:
                 self._on_gap(later.zxid - 2, gap)  # a history that begins directly before a batch may have its time
         elif gap:
-            self._world.cluster.trace.mark("past before a step")
+            self._world.cluster.trace.mark("past before a jump")
         else:
-            raise Violation(BY_TIME, f"{root} at {ms} has no gap, although the time has stepped at {later}")
+            raise Violation(BY_TIME, f"{root} at {ms} has no gap, although the time has jumped at {later}")
 
     async def _list_recent(self, root: str, period: timedelta, known_ms: int) -> None:
         """List the changes of the last `period`. The cluster's time was at least `known_ms` before the query."""

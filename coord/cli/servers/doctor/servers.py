@@ -378,7 +378,7 @@ def _check_history(check: str, status: ServerStatus) -> Iterator[Finding]:
     """Warn if the limit of size has cut the history short. A young or erased history is short without a fault."""
     history = status.history
     hours = (history.now_ms - history.since_ms) / 3_600_000
-    is_measured = history.since_ms and history.step_zxid <= history.zxid  # times before a step are not comparable
+    is_measured = history.since_ms and history.jump_zxid <= history.zxid  # times before a jump are not comparable
     if is_measured and hours < SHORTEST_HISTORY_HOURS and history.bytes > history.max_bytes * NEARLY_FULL:
         yield warn(
             check,

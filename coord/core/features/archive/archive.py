@@ -155,8 +155,8 @@ class Archive(Subsystem):
             zxid=history.start.complete_after,
             since_ms=history.start_ms,
             now_ms=self._context.sender.cluster_time.now_ms,
-            step_zxid=self._context.machine.step_zxid,
-            step_ms=self._context.machine.step_ms,
+            jump_zxid=self._context.machine.jump_zxid,
+            jump_ms=self._context.machine.jump_ms,
             # The exact size would show whether a client's write was compressed together with an equal secret (CRIME).
             bytes=sum(head.size for head in history.files) // unit * unit,
             max_bytes=self._settings.max_bytes,
@@ -244,14 +244,14 @@ class Archive(Subsystem):
             self._flushed_at = self._context.clock.now
             history.flush(machine.applied_index, machine.time_ms)
         time = self._context.sender.cluster_time
-        # The cluster's time may continue the time of a wrong clock, until the next leader steps.
+        # The cluster's time may continue the time of a wrong clock, until the next leader jumps.
         until_ms = min(time.now_ms, self._context.clock.wall_ms) - round(self._settings.max_age * 1000)
-        # A clock may be wrong after a start. The age of the changes before a step is counted from that step.
-        if not time.has_lasted(self._settings.max_age) or until_ms <= machine.step_ms:
+        # A clock may be wrong after a start. The age of the changes before a jump is counted from that jump.
+        if not time.has_lasted(self._settings.max_age) or until_ms <= machine.jump_ms:
             return
 
         def is_too_old(part: FileHead | Segment) -> bool:
-            return part.end_ms < until_ms or part.end.zxid <= machine.step_zxid
+            return part.end_ms < until_ms or part.end.zxid <= machine.jump_zxid
 
         while history.files and is_too_old(history.files[0]):
             self._forget_oldest_file()

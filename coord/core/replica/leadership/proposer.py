@@ -4,9 +4,9 @@ A proposer is created when the leader has applied the no-op entry of its term. F
 everything that earlier leaders committed, so it knows the lease clock and the last command of every member. The
 proposer is dropped, with all its state, when leadership ends.
 
-The lease clock advances with the local monotonic clock, but by at most `max_clock_step` between two calls of
+The lease clock advances with the local monotonic clock, but by at most `max_clock_advance` between two calls of
 `advance_time`. A leader process that was stopped, or a leader that was partitioned, therefore never advances the clock
-by more than `max_clock_step` at once. So leases do not expire because of time in which clients could not renew them.
+by more than `max_clock_advance` at once. So leases do not expire because of time in which clients could not renew them.
 
 Group commit: blocks are held while the leader's disk writes the previous entry batch, because they would wait for that
 disk anyway. All members then sync the same batches, one after another. The hold also ends when the followers commit
@@ -40,7 +40,7 @@ class Proposer:
 
     def __init__(self, config: ReplicaConfig, raft: Raft, machine: Machine, time: LeaderTime, now: float) -> None:
         self._time = time
-        self._max_step = config.max_clock_step
+        self._max_advance = config.max_clock_advance
         self._raft = raft
         assert raft.is_leader, "only a leader proposes"
         self._machine = machine
@@ -68,10 +68,10 @@ class Proposer:
         entry."""
 
     def advance_time(self, now: float) -> None:
-        """Advance the lease clock by the time since the last call, but by at most `max_clock_step`."""
+        """Advance the lease clock by the time since the last call, but by at most `max_clock_advance`."""
         self._time.advance()
         if now > self._advanced_at:
-            self._clock += min(now - self._advanced_at, self._max_step)
+            self._clock += min(now - self._advanced_at, self._max_advance)
         self._advanced_at = now
 
     @property
@@ -116,8 +116,8 @@ class Proposer:
 
     def propose(self, now: float) -> None:
         """Propose all accepted blocks, in entry batches of bounded size. Without blocks, propose an empty batch if a
-        lease is due, or if the time has stepped. The blocks wait during a leadership transfer, and for group commit."""
-        is_due = self._is_lease_due or self._time.has_stepped
+        lease is due, or if the time has jumped. The blocks wait during a leadership transfer, and for group commit."""
+        is_due = self._is_lease_due or self._time.has_jumped
         if not (self._blocks or is_due) or not self._raft.can_propose:
             self._held_until, self._has_waited_for_disk = inf, False
             return
@@ -140,9 +140,9 @@ class Proposer:
         self._blocks = []
 
     def _propose_batch(self, blocks: list[bytes], count: int, now: float) -> None:
-        data = commands.batch_data(self._clock_in_flight, self._time.now_ms, blocks, is_step=self._time.has_stepped)
+        data = commands.batch_data(self._clock_in_flight, self._time.now_ms, blocks, is_jump=self._time.has_jumped)
         self._raft.propose(data, count, now)
-        self._time.has_stepped = False
+        self._time.has_jumped = False
 
     def _hold_blocks(self, now: float) -> bool:
         """Start or continue a wait for group commit, until `_held_until`. Return False if the blocks must not wait."""

@@ -3,7 +3,7 @@
 A *command* is a client's request as it was sent; it is validated only when it is applied. The log does not use the
 records of the client protocol, so the two formats can change independently. Each format has its own version.
 
-    batch    version u8 · clock_ms i64 · time_ms i64 · is_step u8 · blocks; without blocks it only advances the clocks
+    batch    version u8 · clock_ms i64 · time_ms i64 · is_jump u8 · blocks; without blocks it only advances the clocks
     block    member u32 · incarnation u64 · first_seq u64 · count u32 · length u32 of what follows · commands
     command  kind u8 · length u32 of the whole command · session i64 · epoch i64
              · number i32 · path_length i32 · body
@@ -234,10 +234,10 @@ def describe(command: bytes) -> str:
 # Entry batches and blocks
 
 
-def batch_data(clock_ms: int, time_ms: int, blocks: Sequence[bytes], *, is_step: bool = False) -> bytes:
+def batch_data(clock_ms: int, time_ms: int, blocks: Sequence[bytes], *, is_jump: bool = False) -> bytes:
     """Return the data of an entry batch. The batch takes one log index for each command in its blocks, or one if there
-    are no blocks. `is_step`: whether `time_ms` does not continue the times of the earlier batches."""
-    return BATCH_HEAD.pack(VERSION, clock_ms, time_ms, is_step) + b"".join(blocks)
+    are no blocks. `is_jump`: whether `time_ms` does not continue the times of the earlier batches."""
+    return BATCH_HEAD.pack(VERSION, clock_ms, time_ms, is_jump) + b"".join(blocks)
 
 
 def block(member: int, incarnation: int, first_seq: int, commands: Sequence[bytes]) -> bytes:

@@ -71,7 +71,7 @@ class Process:
         self.loop = TurnLoop(self.member, environment, clock, observer, self._run)
         self.frozen_seconds = 0.0
         """Total seconds of freezes that the lease clock must not count. The lease clock does count the first
-        `max_clock_step` seconds of each freeze."""
+        `max_clock_advance` seconds of each freeze."""
         self.kill_loses_power = False
         """Whether the machine also loses power when the process is killed at `TurnLoop.kill_at`."""
         self._frozen_at = 0.0
@@ -115,7 +115,7 @@ class Process:
         if not self.loop.is_frozen or self.loop.has_ended:
             return
         self.loop.is_frozen = False
-        counted = self.replica.config.max_clock_step / self.loop.clock.rate
+        counted = self.replica.config.max_clock_advance / self.loop.clock.rate
         self.frozen_seconds += max(0.0, self.environment.timeline.now - self._frozen_at - counted)
         self.loop.reschedule()
 
