@@ -38,7 +38,6 @@ from coord.core.replica.leadership.priorities import Priorities
 from coord.core.replica.leadership.tasks import LeaderTasks
 from coord.core.replica.replica import Replica
 from coord.core.replica.reporting.closed_root import ClosedRootCheck
-from coord.core.replica.round_trips import RoundTrips
 from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.subtrees.policies import SubtreeKind
@@ -123,7 +122,6 @@ def build_server(
         subsystems=[
             state_comparison,
             LogComparison(context),
-            RoundTrips(context),
             disk_space,
             exchange,
             LeaderTasks(context, Departures(context)),

@@ -24,8 +24,6 @@ from coord_protocol.errors import MarshallingError
 
 T = TypeVar("T")
 
-PINGS_KEPT: Final = 5  # highest number of samples in `MemberStatus.pings_ms`
-
 _MAX_NUMBER: Final = 1 << 63  # session ids are signed, and have 64 bits
 
 
@@ -226,10 +224,6 @@ class MemberStatus:
     link_problem: str = ""
     """Reason why the server has no link to the member; "" if it has one, or knows no reason."""
 
-    pings_ms: tuple[float, ...] = ()
-    """Round-trip times of the server's last five pings to the member within 10 s. Each request for the status starts a
-    ping, whose result is in a later status."""
-
     match_index: int | None = None
     """Last index up to which the member's log is durable and equal to the leader's."""
 
@@ -338,29 +332,6 @@ class CertificateStatus:
 
     not_after_s: int
     """End of the period, in seconds since 1970."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class TimingStatus:
-    """The settings of the table `timing` that should be equal on all members. The fields have the settings' names."""
-
-    heartbeat: float
-    """Seconds between two heartbeats."""
-
-    election: float
-    """Election timeout in seconds."""
-
-    min_session: float
-    """Shortest session timeout in seconds."""
-
-    max_session: float
-    """Longest session timeout in seconds."""
-
-    tick: float
-    """Seconds for which keep-alives are collected."""
-
-    max_clock_drift: float
-    """Highest relative difference between the speeds of two members' clocks."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -521,8 +492,8 @@ class ServerStatus:
     certificates: tuple[CertificateStatus, ...] = ()
     """The certificates that the server uses for new connections, with one item for each file."""
 
-    timing: TimingStatus | None = None
-    """The server's timing settings; None if the server does not report them."""
+    election_timeout_ms: float = 0.0
+    """The server's setting `timing.election`; 0 if the server does not report it."""
 
     setting_warnings: tuple[SettingWarning, ...] = ()
     """The server's settings whose values are implausible."""

@@ -109,7 +109,7 @@ def describe_preferred(statuses: Iterable[ServerStatus], leader: int | None) -> 
 
 def max_silence_ms(leader: ServerStatus) -> float:
     """Return the time for which a healthy member may be silent. With long round trips, heartbeats are rare."""
-    return MAX_SILENCE_MS if leader.timing is None else max(MAX_SILENCE_MS, leader.timing.election * 1000)
+    return max(MAX_SILENCE_MS, leader.election_timeout_ms)
 
 
 def link_problems(status: ServerStatus) -> dict[int, str]:

@@ -7,7 +7,6 @@
     applier              applies committed entries within the time budget of a turn
     cluster_time         the time that entry batches carry
     subsystem            the interface for features that have timers, or messages of their own
-    round_trips          measures the round trips to the other members
     leadership/          tasks that only the leader has
     snapshots/           writing and installing snapshots
     integrity/           comparisons of the members' data, and the reaction to full disks

@@ -106,20 +106,6 @@ class StateDiffers(WireStruct, frozen=True, tag=73):
     index: Index
 
 
-class Ping(WireStruct, frozen=True, tag=74):
-    """Asks for a `Pong`, to measure the round trip (`coord.core.replica.round_trips`)."""
-
-    sent_us: Number
-    """The sender's monotonic clock in microseconds, modulo 2⁶³."""
-
-
-class Pong(WireStruct, frozen=True, tag=75):
-    """Answer to `Ping`."""
-
-    sent_us: Number
-    """Copy of `Ping.sent_us`."""
-
-
 class Deltas(WireStruct, frozen=True, gc=True, tag=76):
     """Changes of CRDT deltas that the receiver lacks (`coord.core.features.crdt.exchange`)."""
 
@@ -188,8 +174,6 @@ ReplicaMessage = (
     | CompareLog
     | LogHashed
     | StateDiffers
-    | Ping
-    | Pong
     | Deltas
     | ChainReport
     | RelayedAppend

@@ -18,7 +18,7 @@ from coord.cli.servers.doctor.findings import Finding, Verdict, bad
 from coord.cli.servers.doctor.machine import check_data, evaluate_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
 from coord.core.state.znodes.acl import open_entry
-from coord.core.status import DurationStatistics, HistoryCopy, HistoryStatus, Role
+from coord.core.status import DurationStatistics, HistoryCopy, HistoryStatus, Part, Role
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
 from coord_client import Create
@@ -271,6 +271,22 @@ def test_member_unreachable_for_leader_is_bad() -> None:
     found = verdicts(list(check_servers([probe(1, members=members), probe(2)])))
 
     assert found["member 2"] is Verdict.BAD
+
+
+def test_member_may_be_silent_between_rare_heartbeats() -> None:
+    members = {1: statuses.LEADER.members[1], 2: replace(statuses.LEADER.members[2], silent_ms=1400)}
+
+    assert "member 2" not in verdicts(list(check_servers([probe(1, members=members, election_timeout_ms=6000.0)])))
+
+
+@pytest.mark.parametrize(("part", "verdict"), [(Part.VOTER, Verdict.WARN), (Part.LEARNER, Verdict.OK)])
+def test_only_a_distant_voter_needs_a_longer_election_timeout(part: Part, verdict: Verdict) -> None:
+    members = {number: replace(known, round_trip_ms=60.0) for number, known in statuses.LEADER.members.items()}
+    members[3] = replace(members[3], part=part, round_trip_ms=300.0)
+
+    found = verdicts(list(check_servers([probe(1, members=members, election_timeout_ms=500.0)])))
+
+    assert found["round trips"] is verdict
 
 
 def test_server_short_of_file_descriptors_is_bad() -> None:

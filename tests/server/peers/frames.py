@@ -57,8 +57,6 @@ EXAMPLES: dict[str, tuple[int, dict[str, Any]]] = {
     "CompareLog": (71, {"log_id": [7, 2]}),
     "LogHashed": (72, {"index": 7, "hash": bytes(16)}),
     "StateDiffers": (73, {"index": 7}),
-    "Ping": (74, {"sent_us": 123}),
-    "Pong": (75, {"sent_us": 123}),
     "Deltas": (
         76,
         {

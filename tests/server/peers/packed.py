@@ -1,10 +1,10 @@
-"""Hypothesis strategies for the messages of CRDT subtrees and of the chain, and for pings. All values are arbitrary,
-within the limits of the decoder."""
+"""Hypothesis strategies for the messages of CRDT subtrees and of the chain. All values are arbitrary, within the
+limits of the decoder."""
 
 from hypothesis import strategies as st
 
 from coord.core.raft.types import MAX_NUMBER
-from coord.core.replica.messages import ChainReport, Deltas, Ping, Pong, PriorityReport, RelayedAppend, ReplicaMessage
+from coord.core.replica.messages import ChainReport, Deltas, PriorityReport, RelayedAppend, ReplicaMessage
 from coord.core.state.subtrees.crdt.delta import Addition, Additions, DeltaChanges, DeltaId, DeltaPart
 from coord.core.state.subtrees.crdt.entries import Element, Entry, Highest, Sum, Text
 from tests.core.raft.strategies import appends
@@ -53,6 +53,5 @@ RELAYED = st.builds(
     appends(),
     st.lists(st.integers(0, 4) | st.integers(0, (1 << 32) - 1), max_size=4).map(tuple),
 )
-PINGS = st.builds(Ping, st.integers(0, MAX_NUMBER)) | st.builds(Pong, st.integers(0, MAX_NUMBER))
 
-PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, PRIORITIES, RELAYED, PINGS)
+PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, PRIORITIES, RELAYED)

@@ -17,7 +17,7 @@ from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict
 from coord.cli.servers.doctor.machine import check_data, check_machine
 from coord.cli.servers.doctor.security import is_trial
-from coord.cli.servers.doctor.servers import Probe, check_servers, measurements, probe_cluster
+from coord.cli.servers.doctor.servers import check_servers, probe_cluster
 from coord.platform import IS_UNIX, require_unix
 from coord_protocol.printable import printable
 
@@ -40,14 +40,11 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
     """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
 
     Checks of the servers: reachability, TLS, the quorum and the failures that it tolerates, versions, settings, lag,
-    disks, clocks, the size of the state, and the ACLs of the root, its children and the system znodes. The files
-    in --tls-cert and --tls-ca get a warning 14 days before they expire.
+    the leader's round trips, disks, clocks, the size of the state, and the ACLs of the root, its children and the
+    system znodes. The files in --tls-cert and --tls-ca get a warning 14 days before they expire.
 
     Plain text, an open root, other unsafe settings, and settings for security that differ between the members get a
     warning. A single server on loopback needs no protection.
-
-    The round trips between all members and the syncs of their disks are measured, and the timing settings are checked
-    against them. With --json, `links` and `syncs` have these measurements.
 
     Checks of this machine: Python and its limits; with --config, the configuration file and the secrets in it;
     with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. If
@@ -66,7 +63,6 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
             data = settings.data
     if data is not None:
         findings += check_data(data)
-    probes: list[Probe] = []
     given = click.get_current_context().params
     if given["servers"] or given["profile"] or (config is None and data is None):
         with errors_as_exit_codes():
@@ -80,9 +76,7 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
                     findings += trio.run(check_chroot, cluster.at(serving[0]), cluster.chroot)
     worst = max(finding.verdict for finding in findings)
     if as_json:
-        click.echo(
-            json.dumps({"verdict": worst.name.lower(), "findings": _documents(findings), **measurements(probes)})
-        )
+        click.echo(json.dumps({"verdict": worst.name.lower(), "findings": _documents(findings)}))
     else:
         _print(findings)
     if worst is Verdict.BAD:

@@ -4,7 +4,7 @@ import statistics
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import trio
@@ -29,8 +29,7 @@ from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown
 from coord.cli.servers.doctor.handshake import diagnose_connection
 from coord.cli.servers.doctor.machine import evaluate_median_sync
 from coord.cli.servers.doctor.security import check_security
-from coord.cli.servers.doctor.timing import check_timing, links_of, syncs_of
-from coord.core.status import PINGS_KEPT, HistoryCopy, Part, Role, SecuritySetting, ServerStatus
+from coord.core.status import HistoryCopy, Part, Role, SecuritySetting, ServerStatus
 from coord.version import __version__
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
@@ -40,7 +39,7 @@ from coord_protocol.errors import CoordError, NoAuth
 SHORTEST_HISTORY_HOURS: Final = 24  # an operator must be able to look at last night
 PROBE_TIMEOUT: Final = 2.0  # seconds; timeout of each step in probing one server
 ROUND_TRIPS: Final = 7
-PING_PAUSE: Final = 0.02  # seconds between two requests for the status, each of which makes the server ping its peers
+MIN_ELECTION_ROUND_TRIPS: Final = 4  # a leadership transfer takes two round trips, and load can double them
 SLOW_ROUND_TRIP: Final = 0.1  # seconds; acquiring and releasing a lock takes four round trips
 MAX_CLOCK_SKEW: Final = 1.0  # seconds of clock difference above which logs of two machines cannot be compared
 MAX_LAG: Final = 1000  # log entries; a healthy server is less far behind
@@ -83,10 +82,13 @@ async def probe_cluster(cluster: ClusterOptions) -> list[Probe]:
     """Survey the cluster. Then measure each server that has answered, and find out why the others have not."""
     answers = await ask_cluster(cluster.addresses, cluster.status_of)
     probes = {answer.address: Probe(answer.address, status=answer.status) for answer in answers}
+    # A new session takes up to two writes, each with up to two round trips between the members.
+    members = [known for answer in answers if answer.status is not None for known in answer.status.members.values()]
+    session_wait = PROBE_TIMEOUT + 4 * max((known.round_trip_ms or 0.0 for known in members), default=0.0) / 1000
 
     async def examine(answer: StatusAnswer) -> None:
         if answer.status is not None or answer.why_no_status == NOT_COORD:
-            await _measure(cluster, probes[answer.address])
+            await _measure(cluster, probes[answer.address], session_wait)
         else:
             probes[answer.address].needs_login = answer.why_no_status == LOGIN_NEEDED
             probes[answer.address].failure = await _explain(cluster, answer)
@@ -128,17 +130,15 @@ async def _direct_address(cluster: ClusterOptions, probe: Probe) -> Address:
     return probe.address
 
 
-async def _measure(cluster: ClusterOptions, probe: Probe) -> None:
+async def _measure(cluster: ClusterOptions, probe: Probe, timeout: float) -> None:
+    """Fill in the measurements of a server. `timeout` is the number of seconds to wait for a new session."""
     direct = await _direct_address(cluster, probe)
     with suppress(CoordError):  # if the server has failed since the survey, the session below fails too
-        await _measure_clock_and_links(cluster.at(direct), probe)
+        await _measure_clock(cluster.at(direct), probe)
     with suppress(OSError):
         probe.mntr = await cluster.monitor(direct, PROBE_TIMEOUT)
     if probe.status is not None and probe.status.leader is None:
         return
-    # A new session takes up to two writes, each with up to two round trips between the members.
-    links = links_of([probe.status] if probe.status is not None else [])
-    timeout = PROBE_TIMEOUT + 4 * max((link.round_trip_ms / 1000 for link in links), default=0.0)
     try:
         async with cluster.at(probe.address).connect(session_timeout=2 * timeout, connect_timeout=timeout) as client:
             probe.round_trip = await _round_trip(client)
@@ -154,7 +154,7 @@ async def _measure(cluster: ClusterOptions, probe: Probe) -> None:
         )
 
 
-async def _measure_clock_and_links(server: ClusterOptions, probe: Probe) -> None:
+async def _measure_clock(server: ClusterOptions, probe: Probe) -> None:
     if probe.status is None:
         return
     async with server.connect(status_only=True, connect_timeout=PROBE_TIMEOUT) as client:
@@ -162,10 +162,6 @@ async def _measure_clock_and_links(server: ClusterOptions, probe: Probe) -> None
             before = time.time()
             wall_ms = (await Admin(client).status()).wall_ms
             probe.skew = wall_ms / 1000 - (before + time.time()) / 2
-            while any(known.is_linked and len(known.pings_ms) < PINGS_KEPT for known in probe.status.members.values()):
-                await trio.sleep(PING_PAUSE)
-                # Only the members are updated, so that the indexes of all servers are of about the same time.
-                probe.status = replace(probe.status, members=(await Admin(client).status()).members)
 
 
 async def _round_trip(client: Client) -> float:
@@ -192,7 +188,6 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
         if (cluster_id := main_cluster_id(statuses)) is not None:
             yield ok("cluster", cluster_id)
         yield from check_served_certificates(list(_members(probes).values()))
-        yield from check_timing(list(_members(probes).values()))
         yield from check_security(list(_members(probes).values()))
         yield from _check_refusals(probes)
     elif any(probe.round_trip is not None for probe in probes):
@@ -203,15 +198,6 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
     for probe in probes:
         yield from _check_resources(probe)
     yield from _check_clocks(probes)
-
-
-def measurements(probes: Sequence[Probe]) -> dict[str, list[dict[str, object]]]:
-    """Return the round trips between the members, and their syncs, for JSON."""
-    statuses = list(_members(probes).values())
-    return {
-        "links": [asdict(each) for each in links_of(statuses)],
-        "syncs": [asdict(each) for each in syncs_of(statuses)],
-    }
 
 
 def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
@@ -288,17 +274,16 @@ def _check_quorum(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
             remedy = "if that member runs and does not lag, wait, or name it in `coord member transfer`"
             yield warn("priority", preferred, remedy)
     yield check_voters(sum(known.part is Part.VOTER for known in newest.members.values()))
-    yield from _check_members(statuses)
+    if (leader := leader_status(statuses)) is not None:
+        yield from _check_members(leader, statuses)
+        yield from _check_round_trips(leader)
     yield _check_lag(led)
     yield _check_state(newest)
 
 
-def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
+def _check_members(leader: ServerStatus, statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     """Report the members that the leader has not heard from. Only the leader is in constant contact with all
     members."""
-    leader = leader_status(statuses)
-    if leader is None:
-        return
     for number, member in leader.members.items():
         if member.silent_ms is not None and member.silent_ms > max_silence_ms(leader):
             reason = f": {member.link_problem}" if member.link_problem else ""
@@ -308,6 +293,28 @@ def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
                 f"the leader has not heard from it for {member.silent_ms / 1000:.1f} s{reason}",
                 f"{'see its log, and' if runs else 'start it, or'} check that the leader reaches it at {member.peer}",
             )
+
+
+def _check_round_trips(leader: ServerStatus) -> Iterator[Finding]:
+    """Compare the election timeout with the round trip of the leader's newest heartbeat to the farthest voter."""
+    round_trips = {
+        number: known.round_trip_ms
+        for number, known in leader.members.items()
+        if known.part is not Part.LEARNER and known.round_trip_ms
+    }
+    if not round_trips or not leader.election_timeout_ms:
+        return
+    farthest = max(round_trips, key=lambda number: round_trips[number])
+    message = f"up to {round_trips[farthest]:.1f} ms, between the leader and member {farthest}"
+    if leader.election_timeout_ms < MIN_ELECTION_ROUND_TRIPS * round_trips[farthest]:
+        yield warn(
+            "round trips",
+            f"{message}: with timing.election = {leader.election_timeout_ms:g}ms, a delay can cause an election",
+            "if the round trip stays so long, set timing.heartbeat to it, timing.election to 5 times it, and"
+            " timing.min_session to 20 times it, on all members",
+        )
+    else:
+        yield ok("round trips", message)
 
 
 def _check_lag(statuses: Sequence[ServerStatus]) -> Finding:
@@ -361,7 +368,6 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
 
 
 def _check_disk(check: str, status: ServerStatus) -> Finding:
-    """Show the syncs of a member. `check_timing` judges whether they fit the settings."""
     if status.hung_disk_s:
         message = (
             f"member {status.member} has synced nothing for {status.hung_disk_s:.0f} s, and so is no part of a quorum"
@@ -369,9 +375,8 @@ def _check_disk(check: str, status: ServerStatus) -> Finding:
         return bad(check, message, "check its volume, and stop no other member")
     if status.disk.p50_ms is None:
         return unknown(check, "no data: it has not synced anything yet")
-    [syncs] = syncs_of([status])
-    message = f"a sync of member {syncs.member} takes {syncs.median_ms:.2f} ms, a slow sync {syncs.slow_ms:.2f} ms"
-    return evaluate_median_sync(check, message, syncs.median_ms)
+    message = f"a sync of member {status.member} usually takes {status.disk.p50_ms:.2f} ms"
+    return evaluate_median_sync(check, message, status.disk.p50_ms)
 
 
 def _check_history(check: str, status: ServerStatus) -> Iterator[Finding]:

@@ -3,7 +3,6 @@
 from dataclasses import replace
 from typing import Annotated, Final
 
-from coord.core.config import ReplicaConfig
 from coord.core.frontend.frontend import Frontend
 from coord.core.frontend.visibility import Viewer
 from coord.core.limits import Limit
@@ -24,7 +23,6 @@ from coord.core.status import (
     ServerStatus,
     SnapshotStatus,
     SubtreeStatus,
-    TimingStatus,
 )
 from coord.version import __version__
 from coord_protocol.policies import policy_path
@@ -54,17 +52,6 @@ def role_of(raft: Raft) -> Role:
     if isinstance(raft.role, Candidate) or raft.leader is None:
         return Role.CANDIDATE
     return Role.RECOVERING if raft.integrity else Role.FOLLOWER
-
-
-def _timing(config: ReplicaConfig) -> TimingStatus:
-    return TimingStatus(
-        heartbeat=config.timing.heartbeat,
-        election=config.timing.election,
-        min_session=config.timing.min_session,
-        max_session=config.timing.max_session,
-        tick=config.timing.tick,
-        max_clock_drift=config.timing.max_clock_drift,
-    )
 
 
 class StatusCollector:
@@ -127,7 +114,7 @@ class StatusCollector:
             operator_socket=context.config.operator_socket,
             subtrees=subtrees,
             more_subtrees=0 if machine.tree.policies is None else len(machine.tree.policies.reads) - len(subtrees),
-            timing=_timing(context.config),
+            election_timeout_ms=context.config.timing.election * 1000,
             setting_warnings=context.config.setting_warnings,
             is_filtered=viewer.refusals > 0,
         )
