@@ -32,7 +32,6 @@ from coord.core.replica.handlers.members import MemberRequests
 from coord.core.replica.handlers.proofs import ProofRequests
 from coord.core.replica.handlers.status import StatusRequests
 from coord.core.replica.integrity.disk_space import DiskSpace
-from coord.core.replica.integrity.log_comparison import LogComparison
 from coord.core.replica.integrity.state_comparison import StateComparison
 from coord.core.replica.leadership.priorities import Priorities
 from coord.core.replica.leadership.tasks import LeaderTasks
@@ -121,7 +120,6 @@ def build_server(
         frontend,
         subsystems=[
             state_comparison,
-            LogComparison(context),
             disk_space,
             exchange,
             LeaderTasks(context, Departures(context)),

@@ -14,12 +14,10 @@ from coord.core.replica.disk_requests import (
     DiskRequest,
     EndSnapshot,
     HistoryAnswer,
-    LogHashRead,
     PiecesRead,
     ProofRead,
     ReadChunk,
     ReadHistory,
-    ReadLogHash,
     ReadPieces,
     ReadProof,
     SnapshotAnswer,
@@ -45,8 +43,6 @@ class SnapshotDisk:
         self.cut: list[int] = []
         """Indexes at which the log was cut."""
         self.reads: list[ReadChunk] = []
-        self.log_hash = bytes(16)
-        """Hash of the log, the same at all positions."""
         self.deleted = Index(0)
         """Answer to requests for proofs: the index up to which the log is deleted."""
         self.directory = MemoryFiles()
@@ -102,8 +98,6 @@ class SnapshotDisk:
             case CutLog(before):
                 self.cut.append(before)
                 return []
-            case ReadLogHash(place):
-                return [LogHashRead(place, self.log_hash)]
             case ReadProof():
                 return [ProofRead(item, self.deleted)]
 

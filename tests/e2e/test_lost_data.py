@@ -43,11 +43,9 @@ FAULTY_MEMORY = """
 import dataclasses, os, sys
 from coord.cli import main
 from coord.core.replica.integrity.state_comparison import StateComparison
-from coord.server.storage import wal
 from coord.core.state import machine
-from msgspec.structs import replace
 
-begin, create, encode = StateComparison.__init__, machine.create, wal.encode_batch
+begin, create = StateComparison.__init__, machine.create
 
 def compare_often(self, context):
     context.config = dataclasses.replace(context.config, compare_interval=1.0)
@@ -62,13 +60,7 @@ def changed_once(data):
 def change_state(tree, leases, session, path, data, *rest):
     return create(tree, leases, session, path, changed_once(data or b""), *rest)
 
-def change_log(batch, chain):
-    return encode(replace(batch, data=changed_once(batch.data)), chain)
-
-if {changes_log}:
-    wal.encode_batch = change_log
-else:
-    StateComparison.__init__, machine.create = compare_often, change_state
+StateComparison.__init__, machine.create = compare_often, change_state
 sys.argv[0] = "coord"
 main()
 """
@@ -77,15 +69,12 @@ main()
 VICTIM = 2
 
 
-def with_faulty_memory(directory: Path, *, changes_log: bool) -> LocalCluster:
-    """Return a cluster in which the memory of member `VICTIM` changes a value.
-
-    `changes_log`: the value changes on its way to the disk, and not in the state.
-    """
+def with_faulty_memory(directory: Path) -> LocalCluster:
+    """Return a cluster in which the memory of member `VICTIM` changes a value."""
 
     def program(member: int) -> list[str]:
         flag = str(directory / "changed")
-        source = FAULTY_MEMORY.format(is_faulty=member == VICTIM, flag=flag, changes_log=changes_log)
+        source = FAULTY_MEMORY.format(is_faulty=member == VICTIM, flag=flag)
         return [sys.executable, "-c", source, "serve"]
 
     return LocalCluster(directory, free_ports(3), free_ports(3), program=program)
@@ -268,10 +257,9 @@ async def test_byte_changed_between_members_is_noticed(tmp_path: Path, monkeypat
         assert "WARNING" in "".join(cluster.log(member).read_text() for member in cluster.members)
 
 
-@pytest.mark.parametrize("changes_log", [False, True])
-async def test_member_with_other_data_restores_it(tmp_path: Path, changes_log: bool) -> None:
+async def test_member_with_other_data_restores_it(tmp_path: Path) -> None:
     """The server starts again by itself. It disconnects its clients, which keep their sessions."""
-    async with with_faulty_memory(tmp_path, changes_log=changes_log) as cluster:
+    async with with_faulty_memory(tmp_path) as cluster:
         await cluster.start()
         log = cluster.log(VICTIM)
         async with connect(cluster.address(1)) as client, connect(cluster.address(VICTIM), session_timeout=30) as own:

@@ -29,7 +29,6 @@ from coord.core.raft.types import MAX_NUMBER
 from coord.core.replica.messages import (
     MAX_CHUNK_BYTES,
     FetchSnapshot,
-    LogHashed,
     PeerMessage,
     RelayedAppend,
     SnapshotChunk,
@@ -101,7 +100,7 @@ def assert_usable(message: PeerMessage) -> None:
         case SnapshotChunk(log_id, _, size, offset, data):
             assert min(log_id.index, log_id.term) > 0
             assert offset + len(data) <= size
-        case StateDigested(_, digest) | LogHashed(_, digest):
+        case StateDigested(_, digest):
             assert len(digest) == 16
 
 

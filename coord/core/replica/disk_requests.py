@@ -13,7 +13,6 @@ delay the log. The disk executes them in order. Its answers come back as inputs 
   WriteReceived      SnapshotReceived, one for each write
   ReadPieces         PiecesRead: pieces of state of a received snapshot, to be loaded
   CutLog             none; deletes log segments that are older than all snapshots
-  ReadLogHash        LogHashRead: the log's hash chain at a position; no answer if the log does not have it
   ReadProof          ProofRead: proofs about the log, for a client
   WriteHistory       HistoryWritten, when the files of the history of changes are durable, or after an error
   ReadHistory        HistoryRead: the content of such a file
@@ -96,12 +95,6 @@ class CutLog(msgspec.Struct, frozen=True, gc=False):
     before: Index
 
 
-class ReadLogHash(msgspec.Struct, frozen=True, gc=False):
-    """Read the log hash at `log_id`, for the comparison with other members' logs."""
-
-    log_id: LogId
-
-
 class ReadProof(msgspec.Struct, frozen=True, gc=False):
     """Compute the proofs that a client has requested about the log up to `committed`. `ProveRequest` describes
     `old_size` and `zxid`."""
@@ -145,18 +138,10 @@ DiskRequest = (
     | WriteReceived
     | ReadPieces
     | CutLog
-    | ReadLogHash
     | ReadProof
     | WriteHistory
     | ReadHistory
 )
-
-
-class LogHashRead(msgspec.Struct, frozen=True, gc=False):
-    """Answer to `ReadLogHash`."""
-
-    log_id: LogId
-    log_hash: bytes
 
 
 class ProofRead(msgspec.Struct, frozen=True, gc=False):
@@ -258,12 +243,5 @@ OnChunk = Callable[[ChunkRead], None]
 """Callback for bytes of a snapshot file that the disk has read for a client."""
 
 SnapshotAnswer = (
-    SnapshotWritten
-    | SnapshotSaved
-    | SnapshotAbandoned
-    | ChunkRead
-    | SnapshotReceived
-    | PiecesRead
-    | LogHashRead
-    | ProofRead
+    SnapshotWritten | SnapshotSaved | SnapshotAbandoned | ChunkRead | SnapshotReceived | PiecesRead | ProofRead
 )

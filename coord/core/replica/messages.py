@@ -87,21 +87,8 @@ class StateDigested(WireStruct, frozen=True, tag=70):
     digest: _Digest
 
 
-class CompareLog(WireStruct, frozen=True, tag=71):
-    """Asks for the hash of the log up to `log_id` (`coord.core.replica.integrity.log_comparison`)."""
-
-    log_id: LogId
-
-
-class LogHashed(WireStruct, frozen=True, tag=72):
-    """Answer to `CompareLog`."""
-
-    index: Index
-    hash: _Digest
-
-
 class StateDiffers(WireStruct, frozen=True, tag=73):
-    """Tells a member that its state at `index`, or its log up to there, differs from the majority's data."""
+    """Tells a member that its state at `index` differs from the majority's state."""
 
     index: Index
 
@@ -171,8 +158,6 @@ ReplicaMessage = (
     | PriorityReport
     | CompareState
     | StateDigested
-    | CompareLog
-    | LogHashed
     | StateDiffers
     | Deltas
     | ChainReport

@@ -31,7 +31,6 @@ from coord.core.replica.disk_requests import (
     DiskRequest,
     HistoryRead,
     HistoryWritten,
-    LogHashRead,
     PiecesRead,
     ProofRead,
     SnapshotAbandoned,
@@ -213,8 +212,6 @@ class Replica:
                 installation.on_received(item, self.now)
             case PiecesRead():
                 installation.on_pieces(item)
-            case LogHashRead():
-                self._subsystems.on_input(item)
             case ProofRead(question, proof):
                 question.answer(proof)
             case _:

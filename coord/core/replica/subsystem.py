@@ -28,7 +28,7 @@ LONGEST_PAUSE: Final = 0.04
 
 MessageHandlers = Mapping[type, Callable[[MemberId, Any], None]]
 """Functions that handle the messages of other members, by the type of the message: (sender, message). They may raise
-`MalformedMessage`."""
+`MalformedMessage`. Each type has a handler in only one subsystem."""
 
 InputHandlers = Mapping[type, Callable[[Any], None]]
 """Functions that handle inputs from this member's own disk, by the type of the input."""
@@ -119,17 +119,14 @@ class Subsystems:
         self._progress_listeners = [one for one in subsystems if type(one).on_progress is not Subsystem.on_progress]
         """The subsystems that override `on_progress`. Only these are called, because each write causes two calls on
         each member."""
-        self._by_message: dict[type, list[Subsystem]] = {}
-        for subsystem in subsystems:
-            for message_type in subsystem.message_handlers:
-                self._by_message.setdefault(message_type, []).append(subsystem)
+        self._by_message = {message_type: one for one in subsystems for message_type in one.message_handlers}
 
     def on_message(self, sender: MemberId, message: ReplicaMessage) -> None:
-        """Give a message of another member to each subsystem that has a handler for its type."""
-        for subsystem in self._by_message[type(message)]:
-            if not subsystem.is_urgent:
-                self._schedule.wake()
-            subsystem.message_handlers[type(message)](sender, message)
+        """Give a message of another member to the subsystem that has the handler for its type."""
+        subsystem = self._by_message[type(message)]
+        if not subsystem.is_urgent:
+            self._schedule.wake()
+        subsystem.message_handlers[type(message)](sender, message)
 
     def on_input(self, item: object) -> None:
         """Give an input from the disk to each subsystem that has a handler for its type."""

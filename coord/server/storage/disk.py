@@ -23,9 +23,7 @@ from coord.core.replica.disk_requests import (
     CutLog,
     DiskRequest,
     HistoryAnswer,
-    LogHashRead,
     ProofRead,
-    ReadLogHash,
     ReadProof,
     SnapshotAnswer,
 )
@@ -61,7 +59,7 @@ class _CheckRoom(NamedTuple):
 
 
 _SnapshotWork = tuple[DiskRequest | _RemoveSegments, _SummaryRequest | None]
-_OrderedWork = _ClusterId | _SummaryRequest | _CheckRoom | CutLog | ReadLogHash | ReadProof
+_OrderedWork = _ClusterId | _SummaryRequest | _CheckRoom | CutLog | ReadProof
 _LogWork = Persist | _OrderedWork | None
 
 
@@ -109,7 +107,7 @@ class Disk:
             raise self._failure
         for item in items:
             match item:
-                case CutLog() | ReadLogHash() | ReadProof():
+                case CutLog() | ReadProof():
                     self._queue.put(item)
                 case BeginSnapshot(log_id):
                     summary = _SummaryRequest(log_id, SimpleQueue())
@@ -184,10 +182,6 @@ class Disk:
             case _CheckRoom():
                 self._store.check_room()
                 self._report_room()
-            case ReadLogHash(log_id):
-                log_hash = self._store.comparable_hash_at(log_id)
-                if log_hash is not None:
-                    self._post(LogHashRead(log_id, log_hash))
             case ReadProof():
                 self._post(ProofRead(item, self._store.prove(item)))
 

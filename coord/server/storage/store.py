@@ -50,7 +50,6 @@ from coord.server.storage.identity import IDENTITY_NAME, Identity, is_copy, read
 from coord.server.storage.records import segment_name
 from coord.server.storage.recovery import Recovered, TornBatch, recover
 from coord.server.storage.repair import remove_damaged, repair, undo_repair
-from coord.server.storage.skipped import read_skipped
 from coord.server.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotFiles
 from coord.server.storage.snapshot_format import Head, name_of
 from coord.server.storage.wal import SEGMENT_BYTES, Wal, remove_segments
@@ -242,14 +241,6 @@ class Store:
         """Return the proofs that a client has requested. If they need deleted entries, return the last deleted index
         instead (`HashChain.prove`)."""
         return self._wal.hashes.prove(question.committed, question.old_size, question.zxid)
-
-    def comparable_hash_at(self, log_id: LogId) -> bytes | None:
-        """Return the log hash at `log_id` for the comparison with other members; None if no entry batch ends there.
-
-        Also returns None if this member skips entries (`coord.server.storage.skipped`): a peer that received such
-        entries without their commands has other hashes.
-        """
-        return None if read_skipped(self._files) else self._wal.hashes.hash_at(log_id)
 
     def cut_log(self, before: Index) -> None:
         """Do `release_log` and `remove_segments` in one thread. Raises `DiskFailed`."""

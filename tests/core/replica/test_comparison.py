@@ -1,16 +1,13 @@
 """Members compare their states, and one that differs from the majority starts again without its data."""
 
-from typing import TypeVar
-
 import pytest
 from msgspec.structs import replace
 
-from coord.core.raft.types import Index, LogId, MemberId, Term
+from coord.core.raft.types import Index, MemberId
 from coord.core.replica.inputs import FromPeer
-from coord.core.replica.integrity.log_comparison import LogComparison
 from coord.core.replica.integrity.restart import MemberDiverged
 from coord.core.replica.integrity.state_comparison import StateComparison
-from coord.core.replica.messages import LogHashed, StateDiffers
+from coord.core.replica.messages import StateDiffers
 from coord.core.replica.replica import Replica
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest
@@ -18,11 +15,9 @@ from tests.core.world import World
 
 INTERVAL = 300.0
 
-C = TypeVar("C", StateComparison, LogComparison)
 
-
-def comparison_of(replica: Replica, kind: type[C]) -> C:
-    return next(subsystem for subsystem in replica._subsystems._all if isinstance(subsystem, kind))
+def comparison_of(replica: Replica) -> StateComparison:
+    return next(subsystem for subsystem in replica._subsystems._all if isinstance(subsystem, StateComparison))
 
 
 def written(world: World) -> None:
@@ -73,11 +68,11 @@ def test_new_leader_does_not_mix_the_comparison_with_its_last_one(
     second = MemberId(first % 3 + 1)
     for leader, other in ((first, second), (second, first)):
         for replica in world.replicas.values():
-            comparison_of(replica, StateComparison)._compare_at = world.now
+            comparison_of(replica)._compare_at = world.now
         world.settle()  # the comparison begins, and waits for the next entry
         client.request(OpCode.SET_DATA, SetDataRequest("/a", b"z", -1))
         world.pass_time(0.2 if leader == first else 0.004)
-        assert comparison_of(world.replicas[leader], StateComparison)._digests or leader == second
+        assert comparison_of(world.replicas[leader])._digests or leader == second
         world.replicas[leader].raft.transfer_leadership(world.now, other)
         world.pass_time(0.2)
 
@@ -90,32 +85,7 @@ def test_only_the_leader_is_believed(world: World) -> None:
     follower, differs = world.replicas[MemberId(leader % 3 + 1)], StateDiffers(Index(1))
 
     follower.handle(FromPeer(leader, [differs]))
-    comparison_of(follower, StateComparison)._digested = Index(1)
+    comparison_of(follower)._digested = Index(1)
     follower.handle(FromPeer(MemberId((leader + 1) % 3 + 1), [differs]))
     with pytest.raises(MemberDiverged):
         follower.handle(FromPeer(leader, [differs]))
-
-
-@pytest.mark.parametrize("is_leader", [True, False])
-def test_member_with_another_log_is_found(world: World, is_leader: bool) -> None:
-    """Its memory has changed an entry before it was written. Found within seconds."""
-    world.pass_time(3.0, step=0.1)
-    leader = world.leader.member
-    victim = leader if is_leader else MemberId(leader % 3 + 1)
-    world.disks[victim].log_hash = bytes([1]) * 16
-
-    with pytest.raises(MemberDiverged, match="the data of this member differs from the others' data at index"):
-        world.pass_time(3.0, step=0.1)
-
-
-def test_leader_without_a_comparable_log_finds_no_difference(world: World) -> None:
-    """Members that differ from it would restore the same log from it again and again."""
-    leader = world.leader
-    comparison_of(leader, LogComparison)._target = LogId(Index(1), Term(1))
-    others = [member for member in world.replicas if member != leader.member]
-
-    for member in others:
-        leader.handle(FromPeer(member, [LogHashed(Index(1), bytes(16))]))
-    leader.handle(FromPeer(MemberId(9), [LogHashed(Index(1), bytes([1]) * 16)]))
-
-    assert leader.context.outbox.messages == []

@@ -54,8 +54,6 @@ EXAMPLES: dict[str, tuple[int, dict[str, Any]]] = {
     "PriorityReport": (68, {"priority": 1000, "links": 2, "ready_ms": 500, "wants_answer": True}),
     "CompareState": (69, {"index": 7}),
     "StateDigested": (70, {"index": 7, "digest": bytes(16)}),
-    "CompareLog": (71, {"log_id": [7, 2]}),
-    "LogHashed": (72, {"index": 7, "hash": bytes(16)}),
     "StateDiffers": (73, {"index": 7}),
     "Deltas": (
         76,

@@ -19,7 +19,7 @@ from coord.core.replica.disk_requests import (
     DiskRequest,
     EndSnapshot,
     HistoryAnswer,
-    ReadLogHash,
+    ReadProof,
     SnapshotAbandoned,
     SnapshotAnswer,
     SnapshotReceived,
@@ -179,14 +179,14 @@ def test_slow_disk_groups_writes() -> None:
 
 
 def test_work_between_writes_costs_no_sync() -> None:
-    """The members compare their logs every second, and a slow disk would fall behind further and further."""
+    """Clients can ask for a proof after each write, and a slow disk would fall behind further and further."""
     files = SlowFiles()
     disk, loop, _ = make(files)
     with files.stuck():
         disk.submit(entry(1))
         assert files.is_reached.wait(WAIT)
         for token in range(2, 10):
-            disk.work([ReadLogHash(place(token - 1))])
+            disk.work([ReadProof(lambda proof: None, Index(token - 1), 0, 0)])
             disk.submit(entry(token))
 
     assert len(loop.wait_for_answers(8)) == 8

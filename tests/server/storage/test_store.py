@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from coord.core.raft.stored import Stored
-from coord.core.raft.types import EntryBatch, HardState, Index, LogId, MemberId, Term
+from coord.core.raft.types import EntryBatch, HardState, MemberId, Term
 from coord.server.storage.errors import (
     CorruptIdentity,
     CorruptLog,
@@ -17,7 +17,6 @@ from coord.server.storage.errors import (
     NewerFormat,
 )
 from coord.server.storage.files import Files, RealFiles
-from coord.server.storage.skipped import write_skipped
 from coord.server.storage.store import Store
 from coord.testing.sim.servers.disk import PowerLost
 from tests.server.storage.building import ME, append, open_store, run, stored, truncate, vote
@@ -341,18 +340,3 @@ def test_invalid_write_does_not_reach_disk() -> None:
     store.close()
 
     assert stored(files).batches == [run(1)]
-
-
-def test_log_with_skipped_entries_is_not_compared() -> None:
-    """Members that receive such an entry from this one have it without its command, and so another hash."""
-    files = SimulatedFiles()
-    store = open_store(files)
-    store.write([append(run(1))])
-    place = LogId(Index(1), Term(1))
-    summary = store.summary_at(place)
-    assert summary is not None
-    assert store.comparable_hash_at(place) == summary.log_hash
-
-    write_skipped(files, [1])
-
-    assert store.comparable_hash_at(place) is None

@@ -1,8 +1,6 @@
 """Subsystems that protect the data.
 
 state_comparison      compares the states of the members
-log_comparison        compares the logs of the members
-digests               finds the members whose data differs, by a majority decision about digests
 disk_space            the reaction to full disks
 stored_incarnations   the incarnations of the members, as the log on disk records them
 restart               the errors after which a server restarts itself

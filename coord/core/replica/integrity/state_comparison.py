@@ -6,13 +6,15 @@ differs from the majority's digest. Such a member restarts without its data, and
 members.
 """
 
+from collections import Counter
+from collections.abc import Mapping
 from math import inf
 from typing import Annotated, Final
 
 from coord.core.limits import Limit
-from coord.core.raft import EntryBatch, Index, MemberId
+from coord.core.raft import Configuration, EntryBatch, Index, MemberId
+from coord.core.raft.quorum import is_majority
 from coord.core.replica.context import ReplicaContext
-from coord.core.replica.integrity.digests import report_outvoted
 from coord.core.replica.integrity.restart import MemberDiverged
 from coord.core.replica.messages import CompareState, StateDiffers, StateDigested
 from coord.core.replica.subsystem import Subsystem
@@ -110,10 +112,16 @@ class StateComparison(Subsystem):
             self._context.outbox.send(self._raft.leader, answer)
 
     def _on_digest(self, member: MemberId, answer: StateDigested) -> None:
-        """As the leader, compare a member's digest with the digests of the other members."""
-        if answer.index == self._target and self._raft.is_leader:
-            self._digests[member] = answer.digest
-            report_outvoted(self._raft, self._digests, answer.index, self._context.outbox)
+        """As the leader, compare a member's digest with the digests of the other members, and tell each member whose
+        state differs from the majority's state."""
+        if answer.index != self._target or not self._raft.is_leader:
+            return
+        self._digests[member] = answer.digest
+        differing = _outvoted(self._digests, self._raft.configuration)
+        if self._raft.member in differing:
+            raise MemberDiverged(answer.index)
+        for other in differing:
+            self._context.outbox.send(other, StateDiffers(answer.index))
 
     def _on_differs(self, sender: MemberId, message: StateDiffers) -> None:
         if sender == self._raft.leader and message.index == self._digested:
@@ -122,3 +130,19 @@ class StateComparison(Subsystem):
     def _end(self) -> None:
         """Forget the state that is being compared."""
         self._frozen, self.is_freezing, self._is_waiting, self._step_at = None, False, False, inf
+
+
+def _outvoted(digests: Mapping[MemberId, bytes], configuration: Configuration) -> list[MemberId]:
+    """Return the members whose digest differs from a majority's digest; no member if no majority agrees.
+
+    >>> _outvoted({1: b"a", 2: b"b", 3: b"a"}, Configuration((1, 2, 3)))
+    [2]
+    >>> _outvoted({1: b"a", 2: b"b"}, Configuration((1, 2, 3)))
+    []
+    """
+    assert digests, "the leader has received at least one digest"
+    digest = Counter(digests.values()).most_common(1)[0][0]
+    agreeing = [member for member, found in digests.items() if found == digest]
+    if not all(is_majority(voters, agreeing) for voters in configuration.majorities):
+        return []
+    return [member for member, found in digests.items() if found != digest]

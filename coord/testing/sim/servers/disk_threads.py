@@ -15,9 +15,7 @@ from coord.core.replica.disk_requests import (
     DiskRequest,
     EndSnapshot,
     HistoryAnswer,
-    LogHashRead,
     ProofRead,
-    ReadLogHash,
     ReadProof,
     SnapshotAnswer,
     WriteHistory,
@@ -103,11 +101,6 @@ class VirtualDisk:
                 self.store.cut_log(item.before)
                 self._timeline.after(_mean_delay(loop, self.files), self._finish_cut)
                 loop.kill_point("cut")
-                continue
-            if isinstance(item, ReadLogHash):
-                log_hash = self.store.comparable_hash_at(item.log_id)
-                if log_hash is not None:
-                    loop.deliver(LogHashRead(item.log_id, log_hash))
                 continue
             if isinstance(item, ReadProof):
                 loop.deliver(ProofRead(item, self.store.prove(item)))
