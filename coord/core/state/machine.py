@@ -174,6 +174,8 @@ class Machine:
         self._removed = 0
         """Number of leases ended, and of znodes deleted with them, since the last pause."""
 
+        self._is_pause_requested = False
+
         self.time_ms = 0
         """The cluster's time in the current entry batch (`coord.core.replica.cluster_time`). Used only for ctime, mtime
         and the history."""
@@ -208,6 +210,10 @@ class Machine:
             self.tree.sizes.propagate_if_many()
             yield
         self.tree.sizes.propagate_if_many()
+
+    def request_pause(self) -> None:
+        """Pause after the current command. Call this from `on_outcome` after work that the machine cannot see."""
+        self._is_pause_requested = True
 
     def _steps(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
         zxid: int = batch.first
@@ -392,8 +398,8 @@ class Machine:
                     if tree.touches_chain:
                         self._note_chain_access(zxid)
                     zxid += 1
-                    if offset > pause:
-                        pause = offset + STEP_BYTES
+                    if offset > pause or self._is_pause_requested:
+                        pause, self._is_pause_requested = offset + STEP_BYTES, False
                         yield from watches.pause_and_deliver()
             if watches.events_since_pause > MAX_EVENTS_PER_STEP:
                 yield from watches.pause_and_deliver()

@@ -17,6 +17,7 @@ from typing import Annotated, Final
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import (
     MAX_ANSWERED_BYTES,
+    MAX_QUEUED_BYTES,
     MAX_UNSENT_BYTES,
     OPEN,
     SLOT_BYTES,
@@ -42,7 +43,6 @@ from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.limits import Limit
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine, OnOutcome, Outcome
-from coord.core.state.outcomes import MAX_EVENTS_PER_STEP
 from coord.core.state.znodes.watches import TooManyWatches
 from coord_protocol.errors import Code, MarshallingError, TooManyItems
 
@@ -86,6 +86,8 @@ class ReplyQueue:
         self._on_event = on_event
         self._newest_write: Slot | None = None
         """The write that was answered last since `take_latency`."""
+        self._drained_bytes = 0
+        """Bytes of waiting requests and their replies since `_drain` last asked the machine to pause."""
 
     # Requests that the log answers
 
@@ -288,8 +290,12 @@ class ReplyQueue:
             for _ in self._answer(connection, slot.read, answer, slot.xid, slot.frame) or ():
                 pass  # all steps are taken now, before the next write changes the state
             large = outbox.large_bytes - large_before
-            # The machine pauses after a megabyte of replies, as it does after 1,000 watch events.
-            self._machine.watches.events_since_pause += max(large, slot.weight) // MAX_EVENTS_PER_STEP
+            self._drained_bytes += max(large, slot.weight)
+            if self._drained_bytes > MAX_QUEUED_BYTES:
+                # Each write of an entry batch may have a full queue of reads behind it. Without a pause, one turn would
+                # answer all these reads.
+                self._drained_bytes = 0
+                self._machine.request_pause()
             if large and (large > MAX_ANSWERED_BYTES or outbox.large_bytes > MAX_UNSENT_BYTES):
                 self._cut_off(connection)
                 return
