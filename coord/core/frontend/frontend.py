@@ -18,7 +18,7 @@ from typing import assert_never
 from coord.core.config import ReplicaConfig
 from coord.core.frontend.connection import Connection, Phase
 from coord.core.frontend.connections import Connections
-from coord.core.frontend.dispatcher import Dispatcher, Handlers
+from coord.core.frontend.dispatcher import DispatchContext, Dispatcher, Handlers
 from coord.core.frontend.events import ClientEvent
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.fair_queue import FairQueue
@@ -160,7 +160,7 @@ class Frontend:
             external=features.handlers,
             handshake=self._on_handshake,
         )
-        serve = Dispatcher(handlers, clock, reply_context, backlog, keep_alives, router, mounted).serve
+        serve = Dispatcher(handlers, DispatchContext(clock, reply_context, backlog, keep_alives, router, mounted)).serve
         if features.listener is not None:
             serve = ListenerPauses(serve, features.listener, backlog).serve
         self._intake = Intake(
