@@ -32,8 +32,8 @@ from coord.core.state.subtrees.policies import is_policy_path, policy_in
 from coord.core.state.znodes import system
 from coord.core.state.znodes.acl import CLOSED, SUPER, is_storable, shared
 from coord.core.state.znodes.quotas import STATS
-from coord.core.state.znodes.tree import CONFIG_PATH, ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
-from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, Znode
+from coord.core.state.znodes.tree import CONFIG_PATH, SYSTEM_PATHS, Tree
+from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, ROOT, SYSTEM_ROOT, Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, is_valid_path, parent_of
@@ -79,10 +79,10 @@ def validate(machine: Machine) -> list[DroppedItem]:
     validation.check_znodes()
     validation.check_system_znodes()
     tree = machine.tree
-    tree.index_all()
-    if tree.quotas is not None:  # ZooKeeper does not log the usage, and also counts it again when it starts
-        tree.quotas.outdated.update(dict.fromkeys(tree.quotas.limits))
-        tree.update_stats()
+    tree.indexes.finish_loading()
+    if tree.indexes.quotas is not None:  # ZooKeeper does not log the usage, and also counts it again when it starts
+        tree.indexes.quotas.outdated.update(dict.fromkeys(tree.indexes.quotas.limits))
+        tree.indexes.update_stats()
     return sorted(validation.dropped)
 
 
@@ -198,7 +198,7 @@ class _Validation:
         znode, fresh = self._znodes[path], self._accepted.znodes[path]
         if znode.owner:
             self._machine.leases.remove_znode(self._machine.leases.table[znode.owner], path)
-        self._tree.expirable.pop(path, None)
+        self._tree.indexes.expirable.pop(path, None)
         self._replace(path, owner=0, expiry=NO_EXPIRY, renewed_ms=0)
         data = znode.data or b""
         # The new cluster replaces this data.
@@ -271,7 +271,7 @@ class _Validation:
     def _replace(self, path: str, **fields: object) -> None:
         old = self._znodes[path]
         self._znodes[path] = replace(old, body=None, **fields)
-        self._tree.changed(path, old, self._znodes[path])
+        self._tree.indexes.on_changed(path, old, self._znodes[path])
 
     def _walk(self, root: str) -> Iterator[str]:
         """Yield the paths of a subtree, parents before their children."""

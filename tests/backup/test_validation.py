@@ -167,8 +167,8 @@ def test_policy_is_dropped_if_the_subtree_does_not_fit(
 
     assert [one.path for one in validate(machine)] == [POLICY_PATH + subtree]
 
-    assert machine.tree.policies is not None
-    assert machine.tree.policies.reads.keys() == _POLICIES.keys() - {subtree}
+    assert machine.indexes.policies is not None
+    assert machine.indexes.policies.reads.keys() == _POLICIES.keys() - {subtree}
     assert before.items() <= machine.znodes.items()
     check_invariants(machine)
 

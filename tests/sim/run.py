@@ -566,7 +566,7 @@ class Simulation:
         return (
             all(replica.raft.integrity is Integrity.INTACT for replica in replicas)
             and not any(machine.leases.table for machine in machines)
-            and all(_stays(machine.znodes[path]) for machine in machines for path in machine.tree.expirable)
+            and all(_stays(machine.znodes[path]) for machine in machines for path in machine.indexes.expirable)
             and len({machine.applied_index for machine in machines}) == 1
         )
 
@@ -577,7 +577,7 @@ class Simulation:
                 states.append(f"member {server.member} is down")
             else:
                 machine, raft = server.process.replica.machine, server.process.replica.raft
-                leases = [*sorted(machine.leases.table), *machine.tree.expirable]
+                leases = [*sorted(machine.leases.table), *machine.indexes.expirable]
                 states.append(f"member {server.member}, {raft.integrity.name}, at {machine.applied_index}: {leases}")
         return ", ".join(states)
 

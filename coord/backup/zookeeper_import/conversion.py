@@ -22,8 +22,8 @@ from coord.core.state.machine import Machine
 from coord.core.state.replicated_state import ReplicatedState
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.sizes import Sizes
-from coord.core.state.znodes.tree import ROOT, SYSTEM_PATHS, Tree
-from coord.core.state.znodes.znode import CONTAINER_EXPIRY, NO_EXPIRY, Expiry, Znode
+from coord.core.state.znodes.tree import SYSTEM_PATHS, Tree
+from coord.core.state.znodes.znode import CONTAINER_EXPIRY, NO_EXPIRY, ROOT, Expiry, Znode
 from coord.server.storage.records import LOG_HASH_BYTES
 from coord_protocol.paths import parent_of
 
@@ -54,9 +54,9 @@ def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Virt
     # The state has the first feature level, so that all releases compute the same state. The first leader raises it.
     state = ReplicatedState(applied_index=zxid, cluster=ClusterIdentity(1, secret=b""))
     own = state.tree.znodes
-    state.tree.znodes = {path: old.converted or _znode(path, old) for path, old in tree.znodes.items()}
+    state.tree.replace_znodes({path: old.converted or _znode(path, old) for path, old in tree.znodes.items()})
     for path, znode in state.tree.znodes.items():
-        state.tree.index(path, znode)
+        state.tree.indexes.track(path, znode)
     _add_own(state.tree, {path: own[path] for path in sorted(SYSTEM_PATHS) if path not in tree.znodes})
     znodes = state.tree.znodes
     assert sum(one.child_count for one in znodes.values()) == len(znodes) - 1, "each znode except the root has a parent"
@@ -68,7 +68,7 @@ def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Virt
         state.leases.restore(lease, deadline_ms=0)
         for path in sorted(tree.ephemerals.get(session, {}), key=lambda path: (tree.znodes[path].czxid, path)):
             state.leases.add_znode(lease, path)
-    state.tree.sizes = Sizes.of(znodes)
+    state.tree.indexes.sizes = Sizes.of(znodes)
     machine = machine_without_clients()
     machine.adopt(state)
     return machine, VirtualLogEnd(LogId(Index(zxid), Term(0)), sha256(fingerprint).digest()[:LOG_HASH_BYTES])

@@ -162,7 +162,7 @@ def _size_warnings(machine: Machine) -> list[str]:
         warnings.append(
             f"the state takes {machine.state_bytes:,} bytes: raise limits.max_state_bytes, or no znode can be created"
         )
-    quotas = machine.tree.quotas
+    quotas = machine.indexes.quotas
     if quotas is None:
         return warnings
     for subtree, limits in sorted(quotas.limits.items()):
@@ -177,7 +177,7 @@ def _size_warnings(machine: Machine) -> list[str]:
 
 def policy_warnings(machine: Machine) -> list[str]:
     """Return a warning for each subtree that may have acknowledged writes outside the log."""
-    policies = machine.tree.policies
+    policies = machine.indexes.policies
     if policies is None:
         return []
     return [

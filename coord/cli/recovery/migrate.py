@@ -170,7 +170,7 @@ def _finish(plan: BootstrapPlan, ensemble: Ensemble, command_line: Sequence[str]
 
 def _warn_of_policies(machine: Machine) -> None:
     """Warn of each imported policy. ZooKeeper gives policy znodes no meaning, so any client may have created them."""
-    policies = machine.tree.policies
+    policies = machine.indexes.policies
     if policies is None:
         return
     for subtree in sorted(policies.reads):

@@ -220,34 +220,37 @@ class ReadDispatcher:
         self._handler = scheduler.handlers[operation.opcode]
         """The method of `ReadHandler` that answers from the plain tree."""
         self._context = context
+        self._clock = context.clock
+        self._router = context.router
+        self._output = context.reply.output
 
     def serve(self, connection: Connection, xid: int, frame: bytes) -> Served:
         """Answer a read now, or let it wait for the earlier requests of its connection."""
-        context, operation = self._context, self._operation
-        if connection.liveness.touched_at != context.clock.now:  # a call of `touch` costs 2 % of a pipelined read
-            context.keep_alives.touch(connection)
-        if context.router.has_mounts:
-            router = context.router
+        if connection.liveness.touched_at != self._clock.now:  # a call of `touch` costs 2 % of a pipelined read
+            self._context.keep_alives.touch(connection)
+        if self._router.has_mounts:
+            router, operation = self._router, self._operation
             if len(frame) > LONG_READ_BYTES and (steps := router.steps_to_route(operation, frame)) is not None:
                 return self._serve_after(steps, connection, frame)
             if (route := router.route_read(operation, frame)) is not None:
                 if connection.phase is not OPEN or not route.backend.reads_like_plain_tree():
-                    return context.mounted.read(route, connection, operation, xid, frame)
+                    return self._context.mounted.read(route, connection, operation, xid, frame)
                 connection.queue.confirmed_xid = None
-        if connection.queue.pending or not operation.is_cheap:
-            return self._scheduler.serve(connection, operation, xid, frame, self._answer_in_turn)
+        if connection.queue.pending or not self._operation.is_cheap:
+            return self._scheduler.serve(connection, self._operation, xid, frame, self._answer_in_turn)
         # `ReadScheduler.serve` would do the same for a cheap read, but a pipelined read would take 29 % longer.
+        handler = self._handler
         try:
-            reply = self._handler(connection.caller, xid, frame)
+            reply = handler(connection.caller, xid, frame)
         except Exception as error:
-            context.reply.replies.send_failure(connection, xid, error)
+            self._context.reply.replies.send_failure(connection, xid, error)
             return FAST
-        context.reply.output.enqueue(connection, reply)  # type: ignore[arg-type]  # a cheap read has no steps
+        self._output.enqueue(connection, reply)  # type: ignore[arg-type]  # a cheap read has no steps
         return SLOW if connection.outbox.large_bytes else FAST
 
     def _answer_in_turn(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
         """Answer a read that may have waited. Its znode may have got a backend with data of its own meanwhile."""
-        router, operation = self._context.router, self._operation
+        router, operation = self._router, self._operation
         router.update()  # the earlier write may be in the same entry batch as the policy
         if router.with_own_data and len(frame) <= LONG_READ_BYTES:
             route = router.route_read(operation, frame)

@@ -291,7 +291,7 @@ class Frontend:
         if self._context.machine.departed:
             self.connections.close_departed()
         self._router.update()
-        if self._context.machine.tree.queues.freed:
+        if self._context.machine.indexes.queues.freed:
             self._consumers.on_applied()
         if self.connections.without_leader:
             self._handshakes.continue_waiting()

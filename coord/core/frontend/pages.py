@@ -17,8 +17,7 @@ from coord.core.state.machine import Machine
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.acl import READ, permits
 from coord.core.state.znodes.sorted_children import SortedChildren
-from coord.core.state.znodes.tree import ROOT
-from coord.core.state.znodes.znode import Znode
+from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.extensions import (
     HIDDEN_MZXID,
     ChildrenData,

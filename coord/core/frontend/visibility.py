@@ -13,8 +13,7 @@ from typing import Annotated, Final, Self
 from coord.core.frontend.request import Caller
 from coord.core.limits import Limit
 from coord.core.state.znodes.acl import READ, Identity, permits
-from coord.core.state.znodes.tree import ROOT
-from coord.core.state.znodes.znode import Znode
+from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.paths import parent_of
 
 MAX_CHECKED_ENTRIES: Final[Annotated[int, Limit(smallest=1)]] = 4000

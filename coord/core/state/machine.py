@@ -81,9 +81,9 @@ from coord.core.state.znodes.acl import SUPER, Identity
 from coord.core.state.znodes.multi import apply_multi
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
-from coord.core.state.znodes.tree import CONFIG_PATH, ROOT, Tree
+from coord.core.state.znodes.tree import CONFIG_PATH, Tree
 from coord.core.state.znodes.watches import Watches
-from coord.core.state.znodes.znode import Znode
+from coord.core.state.znodes.znode import ROOT, Znode
 from coord.core.state.znodes.znode_operations import create, delete, set_acl, set_data
 from coord_protocol.errors import Code, CoordError
 from coord_protocol.extensions import LEASE_ENDED
@@ -137,7 +137,7 @@ class Machine:
         self.use_watches(watches)
         self.history = ChangeHistory(history_bytes)
         self.tree = Tree()
-        self.znodes = self.tree.znodes
+        self.znodes, self.indexes = self.tree.znodes, self.tree.indexes
         self.leases = Leases()
         self._recorder = Recorder(self.tree, self.leases)
         self.cluster: ClusterIdentity | None = None
@@ -207,9 +207,9 @@ class Machine:
         unexpectedly, and `UnreadableLog` if the log needs a later release.
         """
         for _ in self._steps(batch, origin, on_outcome):
-            self.tree.sizes.propagate_if_many()
+            self.indexes.sizes.propagate_if_many()
             yield
-        self.tree.sizes.propagate_if_many()
+        self.indexes.sizes.propagate_if_many()
 
     def request_pause(self) -> None:
         """Pause after the current command. Call this from `on_outcome` after work that the machine cannot see."""
@@ -220,7 +220,7 @@ class Machine:
         assert zxid == self.applied_index + 1, "entry batches are applied once, in the order of the log"
         self.departed = []
         self.ended = []
-        self.tree.queues.freed.clear()
+        self.indexes.queues.freed.clear()
         data = batch.data
         if batch.is_configuration:
             self._configure(batch)
@@ -237,18 +237,18 @@ class Machine:
                 self.jump_zxid, self.jump_ms = zxid - 1, self.time_ms
             if clock_ms > self.clock_ms:
                 self.clock_ms = self.tree.clock_ms = clock_ms
-                if clock_ms > self.leases.bound_ms or clock_ms > self.tree.queues.next_end_ms:
+                if clock_ms > self.leases.bound_ms or clock_ms > self.indexes.queues.next_end_ms:
                     yield from self._expire(zxid)
             if len(data) > _BATCH_HEAD_BYTES:
                 zxid = yield from self._apply_blocks(data, zxid, origin, on_outcome)
                 assert zxid == batch.first + batch.count, "an entry batch has an index for each command"
-        if self.tree.contenders.removed:
+        if self.indexes.contenders.removed:
             yield from self._grant_turns(batch.last)
         self.applied_index = batch.first + batch.count - 1
 
     def _grant_turns(self, zxid: int) -> Iterator[None]:
         """Tell the waiting clients of this member that the entry batch has made them holders of their locks."""
-        for number, grant in enumerate(self.tree.contenders.take_grants(), 1):
+        for number, grant in enumerate(self.indexes.contenders.take_grants(), 1):
             if grant is not None:
                 self.watches.fire_turn(grant[1], grant[0].prefix, zxid)
             if number % STEP == 0 or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
@@ -258,20 +258,21 @@ class Machine:
         """End the sessions, leases and delays whose time has passed by the lease clock."""
         for lease in (yield from self.leases.overdue(self.clock_ms)):
             yield from self._end(lease, EndReason.EXPIRED, zxid, None)
-        delays = iter(partial(self.tree.queues.first_ended_delay, self.clock_ms), None)
+        delays = iter(partial(self.indexes.queues.first_ended_delay, self.clock_ms), None)
         yield from self._remove_all(delays, zxid, None, None, EndReason.EXPIRED)
-        self.tree.update_stats()
+        self.indexes.update_stats()
         self._note_chain_access(zxid)
 
     @property
     def next_deadline_ms(self) -> int | None:
         """Lease clock after which a session, a lease or a delay may have ended; None if nothing can end."""
-        deadline_ms = min(self.leases.bound_ms if self.leases.table else NEVER_MS, self.tree.queues.next_end_ms)
+        deadline_ms = min(self.leases.bound_ms if self.leases.table else NEVER_MS, self.indexes.queues.next_end_ms)
         return None if deadline_ms == NEVER_MS else deadline_ms
 
     def adopt(self, state: ReplicatedState) -> None:
         """Replace the replicated state by `state`, which comes from a snapshot or an import. No watch fires."""
-        self.tree, self.znodes, self.leases = state.tree, state.tree.znodes, state.leases
+        self.tree, self.znodes, self.indexes = state.tree, state.tree.znodes, state.tree.indexes
+        self.leases = state.leases
         self.cluster, self.members, self.origins = state.cluster, state.members, state.origins
         self.applied_index, self.clock_ms, self.time_ms = state.applied_index, state.clock_ms, state.time_ms
         self.jump_zxid, self.jump_ms = state.jump_zxid, state.jump_ms
@@ -282,7 +283,7 @@ class Machine:
         self.merging.restore(state.merging)
         self.chain = state.chain
         self._count_hand_overs()
-        self.tree.index_all()
+        self.indexes.finish_loading()
         # A snapshot does not contain these indexes. Without read leases, no reply has to wait for the chain.
         self.chain_index = self.acl_index = state.applied_index if self.chain.leases else 0
         self.departed, self.ended = [], []
@@ -293,7 +294,7 @@ class Machine:
     @property
     def state_bytes(self) -> int:
         """Memory that counts for the limit of the state (`Tree.max_bytes`): znodes and plain leases."""
-        return self.tree.memory + self.leases.plain_bytes
+        return self.indexes.memory + self.leases.plain_bytes
 
     def digest(self) -> bytes:
         """Return a digest (16 bytes) of the whole replicated state, which is equal on all members at the same
@@ -354,7 +355,7 @@ class Machine:
         handlers = self._handlers
         session_of = self.leases.table.get
         clock_ms = self.clock_ms
-        tree, watches = self.tree, self.watches
+        indexes, watches = self.indexes, self.watches
         size = len(data)
         offset = body = _BATCH_HEAD_BYTES
         pause = offset + STEP_BYTES
@@ -387,15 +388,15 @@ class Machine:
                         outcome = Code.SESSION_MOVED
                     if kind >= _FIRST_IN_STEPS and isinstance(outcome, GeneratorType):
                         outcome = yield from outcome
-                    if tree.quotas is not None:
-                        tree.update_stats()
+                    if indexes.quotas is not None:
+                        indexes.update_stats()
                     if is_own:
                         if watches.events_since_pause > MAX_EVENTS_PER_STEP:
                             # a client must get an event before a reply that reveals the change
                             yield from watches.pause_and_deliver()
                         self.applied_index = zxid  # reads from within `on_outcome` see the state at this index
                         on_outcome(zxid, outcome)  # type: ignore[arg-type]  # the Steps have run
-                    if tree.touches_chain:
+                    if indexes.touches_chain:
                         self._note_chain_access(zxid)
                     zxid += 1
                     if offset > pause or self._is_pause_requested:
@@ -413,11 +414,11 @@ class Machine:
 
     def _note_chain_access(self, zxid: int) -> None:
         """Update `chain_index` if the entry `zxid` has touched a chain subtree, and start or stop the chain."""
-        if not self.tree.touches_chain:
+        if not self.indexes.take_chain_access():
             return
         assert zxid >= self.chain_index, "commands are applied in order"
-        self.chain_index, self.tree.touches_chain = zxid, False
-        has_subtrees = self.tree.policies is not None and bool(self.tree.policies.chains)
+        self.chain_index = zxid
+        has_subtrees = self.indexes.policies is not None and bool(self.indexes.policies.chains)
         if has_subtrees and not self.chain.is_started:
             self.chain.start(self.members.membership.configuration.members, self.clock_ms)
         self.chain.is_started = has_subtrees
@@ -480,7 +481,7 @@ class Machine:
         path, acl = decode_set_acl(data, body, end, path_length)
         old = self.znodes.get(path)
         outcome = set_acl(self.tree, self.leases, session, path, acl, version)
-        if self.tree.touches_chain:
+        if self.indexes.touches_chain:
             self.acl_index = zxid
         if old is not None and isinstance(outcome, Znode):
             self.history.record(self._recorder.acl_replaced(path, zxid, old, session))
@@ -525,13 +526,14 @@ class Machine:
         outcome: Outcome = (yield from result) if isinstance(result, GeneratorType) else result
         if session.id in self.leases.table:  # an operator may have ended its own session
             code, reply = int(outcome) if type(outcome) is Code else 0, body_of(outcome, self.cluster)
-            memory.add(outcomes, Remembered(write_number, zxid, code, reply, self.tree.touches_chain))
+            memory.add(outcomes, Remembered(write_number, zxid, code, reply, self.indexes.touches_chain))
         return outcome
 
     def _recall(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
         self.leases.outcomes.acknowledge(session.outcomes, bodies.Recall.decode(data[offset:end]).acknowledged)
         # The reply reveals the writes, so it waits for the chain as their own replies would have.
-        self.tree.touches_chain = any(outcome.touches_chain for outcome in session.outcomes)
+        if any(outcome.touches_chain for outcome in session.outcomes):
+            self.indexes.note_chain_access()
         return Recalled(tuple(session.outcomes))
 
     # Sessions
@@ -583,7 +585,9 @@ class Machine:
     # Leases
 
     def _lease_grant(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        if not self.tree.is_tenant(session.identities):  # a lease can take memory for a year after its client has left
+        if not self.indexes.is_tenant(
+            session.identities
+        ):  # a lease can take memory for a year after its client has left
             return Code.NO_AUTH
         body = bodies.LeaseGrant.decode(data[offset:end])
         lease = Lease(zxid, body.ttl_ms, name=body.name, meta=body.meta)
@@ -656,7 +660,7 @@ class Machine:
         parent_path = parent_of(path)
         znode, parent = self.znodes[path], self.znodes[parent_path]
         assert parent.child_count, f"{parent_path} does not count its child {path}"
-        self.tree.note_access(path)
+        self.indexes.note_access(path)
         self.tree.remove(path, parent_path, parent, zxid)
         if self._watching:
             self.watches.fire_deleted(path, parent_path, zxid, znode.acl, parent.acl)
@@ -727,7 +731,7 @@ class Machine:
             version=-1,
             body=None,
         )
-        self.tree.changed(CONFIG_PATH, old, znode)
+        self.indexes.on_changed(CONFIG_PATH, old, znode)
         self.history.record(self._recorder.written(CONFIG_PATH, zxid, znode, old, None))
         if self._watching:
             self.watches.fire_data_changed(CONFIG_PATH, zxid, old.acl)

@@ -44,8 +44,16 @@ from coord.core.state.subtrees.chain import Chain
 from coord.core.state.subtrees.crdt.entries import Value, is_value_of
 from coord.core.state.znodes.acl import Acl, Identity, shared
 from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
-from coord.core.state.znodes.tree import ROOT, SYSTEM_PATHS
-from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, MAX_INT32, MAX_ZNODE_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
+from coord.core.state.znodes.tree import SYSTEM_PATHS
+from coord.core.state.znodes.znode import (
+    AUTOMATIC_EXPIRY,
+    MAX_INT32,
+    MAX_ZNODE_TTL_MS,
+    MIN_INT32,
+    NEAR_OVERFLOW,
+    ROOT,
+    Znode,
+)
 from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
@@ -282,7 +290,7 @@ class Loader:
         """`known` is the highest feature level that this release knows."""
         self._known = known
         self._state = ReplicatedState()
-        self._state.tree.sizes = Sizes()
+        self._state.tree.indexes.sizes = Sizes()
         self._znodes: dict[str, Znode] = {}
         self._children: dict[str, dict[str, None]] = {}
         self._owned: dict[str, str] = {}
@@ -349,12 +357,12 @@ class Loader:
         if self._children:
             return None
         for _ in range(min(MAX_INDEXED_ITEMS, len(self._in_queues))):
-            state.tree.queues.update(self._znodes, self._in_queues.pop())
+            state.tree.indexes.queues.update(self._znodes, self._in_queues.pop())
         if self._in_queues:
             return None
         if self._child_count != len(self._znodes) - 1:
             raise DamagedState("a znode counts children that do not exist")
-        state.tree.znodes = self._znodes
+        state.tree.replace_znodes(self._znodes)
         return state
 
     def _take_head(self, head: _Head) -> None:
@@ -440,17 +448,17 @@ class Loader:
         self._child_count += sum(counts)
         self._in_queues += [path for path in paths if ITEM_MARK in path]
         for path in [path for path in paths if path[MARKER_END] in MARKER_ENDS]:
-            self._state.tree.contenders.add(path, znodes[path].owner)
-        # Few pieces have a znode that `Tree.index` records, and calling it for each of a million znodes takes 0.1 s.
+            self._state.tree.indexes.contenders.add(path, znodes[path].owner)
+        # Few pieces have a znode that `Indexes.track` records, and calling it for each of a million znodes takes 0.1 s.
         if any(expiries) or max(*creates, *versions) >= NEAR_OVERFLOW:
             for path in paths:
-                self._state.tree.index(path, znodes[path])
+                self._state.tree.indexes.track(path, znodes[path])
         self._add_to_parents(paths, [len(data or b"") for data in datas], own_acls)
 
     def _add_to_parents(self, paths: list[str], lengths: list[int], acls: list[Acl]) -> None:
         """Add znodes to the children and sizes of their parents. `lengths` has the length of each znode's data."""
         tree = self._state.tree
-        tree.longest_data = max(tree.longest_data, *lengths)
+        tree.indexes.longest_data = max(tree.indexes.longest_data, *lengths)
         overheads = list(map(overhead_of, paths, acls))
         end = 0
         # Most znodes follow a sibling. The root, which is its own parent, is not a child.
@@ -460,8 +468,8 @@ class Loader:
             if parent is not None:
                 self._children.setdefault(parent, {}).update(children)
                 size = ZNODE * len(children) + DATA_BYTE * sum(lengths[start:end]) + sum(overheads[start:end])
-                tree.sizes.pending[parent] += size
-        tree.sizes.propagate()
+                tree.indexes.sizes.pending[parent] += size
+        tree.indexes.sizes.propagate()
 
 
 def _untracked_list() -> list[Any]:

@@ -78,7 +78,7 @@ def test_only_znodes_without_a_session_are_deleted(tmp_path: Path) -> None:
     assert {"/c": CONTAINER_EXPIRY, "/t": 1000}.items() <= {
         path: one.expiry for path, one in machine.znodes.items()
     }.items()
-    assert list(machine.tree.expirable) == ["/c", "/t"]
+    assert list(machine.indexes.expirable) == ["/c", "/t"]
     assert "/zookeeper/config" in machine.znodes
     assert (machine.znodes["/p"].creates, machine.znodes["/p"].pzxid) == (5, restored.log_id.index - 1)
     check_invariants(machine)

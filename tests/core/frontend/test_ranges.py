@@ -27,7 +27,7 @@ def test_page_equals_the_sorted_listing(seed: int, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 5)
     world, random = World(), Random(seed)
     client, children = connected(world), {"/a": set[str](), "/b": set[str]()}
-    indexes = world.leader.machine.tree.child_indexes.by_parent
+    indexes = world.leader.machine.indexes.child_indexes.by_parent
     for parent in children:
         create(client, parent)
 

@@ -117,10 +117,10 @@ def test_machine_pauses_while_it_wakes_many_readers(monkeypatch: pytest.MonkeyPa
     for number in range(100):
         join(reader, f"{number}__rlock__")
     state = writer.world.leader.machine
-    state.tree.contenders.remove(path, state.znodes[path].owner)
+    state.tree.indexes.contenders.remove(path, state.znodes[path].owner)
 
     assert sum(1 for _ in state._grant_turns(state.applied_index)) >= 10
-    assert not state.tree.contenders._waiting
+    assert not state.tree.indexes.contenders._waiting
 
 
 def test_server_forgets_waiting_contenders_that_leave() -> None:
@@ -128,7 +128,7 @@ def test_server_forgets_waiting_contenders_that_leave() -> None:
     join(holder, "a__lock__")
     join(waiting, "b__lock__")
     path, _ = join(waiting, "c__lock__")
-    index = holder.world.leader.machine.tree.contenders
+    index = holder.world.leader.machine.indexes.contenders
 
     holder.ask(*deleting(path)[0])
     assert len(index._waiting) == 1
@@ -147,9 +147,9 @@ def test_snapshot_has_the_queues() -> None:
     while (piece := frozen.next_piece(2, 1000)) is not None:
         loader.add(piece)
 
-    loaded = loader.finish().tree.contenders
+    loaded = loader.finish().tree.indexes.contenders
 
-    assert list(loaded._queues) == list(state.tree.contenders._queues)
+    assert list(loaded._queues) == list(state.tree.indexes.contenders._queues)
     assert [loaded.is_holder(place) for place in loaded._queues] == [True, True, False]
 
 

@@ -76,7 +76,7 @@ def test_many_expired_znodes_are_deleted_in_parts() -> None:
     for number in range(2 * MAX_CHECKED_ZNODES + 1):
         client.request(OpCode.CREATE_TTL, create_ttl(f"/{number}", 1))
     world.settle()
-    expirable = world.leader.machine.tree.expirable
+    expirable = world.leader.machine.indexes.expirable
     sizes = [len(expirable)]
 
     while expirable:

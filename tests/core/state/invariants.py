@@ -25,32 +25,32 @@ def check_invariants(machine: Machine) -> None:
             children_of[parent_of(path)].add(path)
     for path, znode in znodes.items():
         _check_znode(machine, path, znode, children_of[path])
-    assert set(machine.tree.expirable) == {path for path, znode in znodes.items() if znode.expiry}
+    assert set(machine.indexes.expirable) == {path for path, znode in znodes.items() if znode.expiry}
     _check_quotas(machine)
     _check_policies(machine)
     _check_queues(machine)
-    assert machine.tree.longest_data >= max(len(znode.data or b"") for znode in znodes.values())
+    assert machine.indexes.longest_data >= max(len(znode.data or b"") for znode in znodes.values())
     measured = Sizes.of(znodes)
     _, data_bytes, overhead_bytes = measured.below("/")
-    assert machine.tree.memory == data_bytes + overhead_bytes - len(znodes[EXTENSIONS_PATH].data or b"")
+    assert machine.indexes.memory == data_bytes + overhead_bytes - len(znodes[EXTENSIONS_PATH].data or b"")
     for path in znodes:
-        assert machine.tree.sizes.below(path) == measured.below(path), f"what is below {path} is counted wrongly"
+        assert machine.indexes.sizes.below(path) == measured.below(path), f"what is below {path} is counted wrongly"
     _check_leases(machine)
 
 
 def _check_quotas(machine: Machine) -> None:
-    znodes, quotas = machine.znodes, machine.tree.quotas
+    znodes, quotas = machine.znodes, machine.indexes.quotas
     if quotas is None:
         assert not znodes[QUOTA_PATH].children, "quotas that are not enforced"
         return
-    assert quotas.limits == Quotas(znodes, machine.tree.sizes).limits, "the index of quotas differs from its znodes"
+    assert quotas.limits == Quotas(znodes, machine.indexes.sizes).limits, "the index of quotas differs from its znodes"
     for subtree in quotas.limits:
         if stats := znodes.get(f"{QUOTA_PATH}{subtree}{STATS}"):
             assert parse_quota(stats.data)[:2] == quotas.usage(subtree)[:2], f"the stats of {subtree} are wrong"
 
 
 def _check_policies(machine: Machine) -> None:
-    policies = machine.tree.policies
+    policies = machine.indexes.policies
     if policies is None:
         assert POLICY_PATH not in machine.znodes, "policies that have no effect"
         return
@@ -62,7 +62,7 @@ def _check_policies(machine: Machine) -> None:
 
 def _check_queues(machine: Machine) -> None:
     """A member that loads a snapshot builds the index anew, and must give out the same items at the same time."""
-    queues, index = machine.tree.queues, QueueIndex()
+    queues, index = machine.indexes.queues, QueueIndex()
     for path in machine.znodes:
         if ITEM_MARK in path:
             index.update(machine.znodes, path)

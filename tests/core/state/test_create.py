@@ -251,7 +251,7 @@ def test_alert_before_numbers_overflow(world: MachineWorld, client: Client) -> N
     client.create("/p")
     creates_so_far(world, "/p", NEAR_OVERFLOW - 2)
     client.create("/p/a")
-    assert not world.machine.tree.alerts
+    assert not world.machine.indexes.alerts
     client.create("/p/b")
     client.create("/p/c")
 
@@ -260,10 +260,10 @@ def test_alert_before_numbers_overflow(world: MachineWorld, client: Client) -> N
     client.set_data("/v")
     client.set_data("/v")
 
-    assert world.machine.tree.alerts == [
+    assert world.machine.indexes.alerts == [
         CounterNearOverflow("/p", "sequence numbers of its children"),
         CounterNearOverflow("/v", "versions"),
     ]
-    assert list(world.machine.tree.near_overflow) == ["/p", "/v"]
+    assert list(world.machine.indexes.near_overflow) == ["/p", "/v"]
     client.delete("/v")
-    assert list(world.machine.tree.near_overflow) == ["/p"]
+    assert list(world.machine.indexes.near_overflow) == ["/p"]

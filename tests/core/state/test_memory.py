@@ -176,7 +176,7 @@ def fill(world: MachineWorld, client: Client, store: Store) -> int:
                 break
         for znode in machine.znodes.values():
             znode.get_data_body()
-        machine.tree.sizes.propagate()
+        machine.indexes.sizes.propagate()
         frozen = freeze(machine)  # encoding a text outside ASCII leaves a copy of it in memory
         while frozen.next_piece(100, 1 << 20):
             pass
@@ -243,7 +243,7 @@ def test_refusal_for_overhead_is_reported_once_a_minute(world: MachineWorld, cli
     outcomes = [client.create(f"/t/{number}", acl=acl) for number in range(5)]
 
     assert outcomes[3:] == [Code.QUOTA_EXCEEDED] * 2
-    assert world.machine.tree.alerts == [WritesRefused("/t", quotas.BASE_OVERHEAD_BYTES)]
+    assert world.machine.indexes.alerts == [WritesRefused("/t", quotas.BASE_OVERHEAD_BYTES)]
 
 
 def test_sessions_releases_and_deletions_go_on_at_the_limit(world: MachineWorld, client: Client) -> None:
@@ -255,7 +255,7 @@ def test_sessions_releases_and_deletions_go_on_at_the_limit(world: MachineWorld,
 
     assert client.create("/t/new") == client.set_data("/t/data", b"123456") == Code.QUOTA_EXCEEDED
     assert client.set_acl("/t/data", acl_of("", 1)) == Code.QUOTA_EXCEEDED
-    assert world.machine.tree.alerts == [WritesRefused("/", 1)]
+    assert world.machine.indexes.alerts == [WritesRefused("/", 1)]
     assert isinstance(client.set_data("/t/data", b"54321"), Znode)
     assert world.session(name="new").add_auth("digest", "ann:x") is None
     assert client.keep_lease_alive(lease) == [5000]
@@ -292,8 +292,8 @@ def test_lease_and_tree_share_their_paths_after_a_snapshot(world: MachineWorld, 
 
 def test_member_that_loaded_a_snapshot_refuses_the_same_writes(world: MachineWorld, client: Client) -> None:
     def figures(machine: Machine) -> tuple[object, ...]:
-        assert machine.tree.quotas is not None
-        return machine.state_bytes, machine.tree.max_bytes, machine.tree.quotas.usage("/t"), machine.digest()
+        assert machine.indexes.quotas is not None
+        return machine.state_bytes, machine.tree.max_bytes, machine.indexes.quotas.usage("/t"), machine.digest()
 
     world.do(commands.limit_state(10 * LIMIT))
     client.create(LIMITS, b"countHardLimit=1000")

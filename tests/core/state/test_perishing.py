@@ -128,7 +128,7 @@ def test_refused_multi_reverts_prune_index(world: MachineWorld, client: Client) 
 
     client.multi(creating("/d", mode=CONTAINER), commands.delete(0, 0, "/c", -1), commands.delete(0, 0, "/none", -1))
 
-    assert list(world.machine.tree.expirable) == ["/c"]
+    assert list(world.machine.indexes.expirable) == ["/c"]
 
 
 def test_snapshot_restores_prune_index(world: MachineWorld, client: Client) -> None:
@@ -142,5 +142,5 @@ def test_snapshot_restores_prune_index(world: MachineWorld, client: Client) -> N
 
     machine.adopt(loader.finish())
 
-    assert set(machine.tree.expirable) == {"/c", "/t"}
+    assert set(machine.indexes.expirable) == {"/c", "/t"}
     assert machine.digest() == world.machine.digest()

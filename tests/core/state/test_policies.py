@@ -29,7 +29,7 @@ def client(world: MachineWorld) -> Client:
 
 
 def needs_quorum(world: MachineWorld, path: str) -> bool:
-    policies = world.machine.tree.policies
+    policies = world.machine.indexes.policies
     return policies is not None and policies.kind_of(path) in (SubtreeKind.LINEARIZABLE, SubtreeKind.CHAIN)
 
 
@@ -52,7 +52,7 @@ def test_policy_ends_with_its_znode(world: MachineWorld, client: Client) -> None
     client.delete(policy)
     assert not needs_quorum(world, "/config")
     client.delete(POLICY_PATH)
-    assert world.machine.tree.policies is None
+    assert world.machine.indexes.policies is None
 
 
 def test_refused_multi_leaves_policies_unchanged(world: MachineWorld, client: Client) -> None:

@@ -202,7 +202,7 @@ def test_many_delays_end_in_steps(world: MachineWorld, client: Client) -> None:
     world.clock_ms += 2
 
     assert sum(1 for _ in world.steps()) > 10
-    assert world.machine.tree.queues.count_free(ITEMS) == 500
+    assert world.machine.indexes.queues.count_free(ITEMS) == 500
 
 
 # Settlements

@@ -70,7 +70,7 @@ def test_soft_limit_causes_alert_only(world: MachineWorld, client: Client) -> No
     for name in ("a", "b", "c"):
         assert isinstance(client.create(f"/app/{name}", b"1"), Created)
 
-    assert world.machine.tree.alerts == [
+    assert world.machine.indexes.alerts == [
         SoftQuotaPassed("/app", "znodes", 3, 2),
         SoftQuotaPassed("/app", "bytes", 7, 6),
     ]
@@ -135,8 +135,8 @@ def test_refused_multi_changes_neither_use_nor_limits(world: MachineWorld, clien
 
     assert outcome == MultiFailed(5, Code.NO_NODE, 6)
     assert world.znode(f"{QUOTA}/zookeeper_stats") == before
-    assert world.machine.tree.quotas is not None
-    assert world.machine.tree.quotas.limits["/app"].hard_znodes == 5
+    assert world.machine.indexes.quotas is not None
+    assert world.machine.indexes.quotas.limits["/app"].hard_znodes == 5
 
 
 def test_refused_multi_does_not_create_first_quota(world: MachineWorld, client: Client) -> None:

@@ -35,4 +35,4 @@ def test_refused_multi_leaves_the_count(operations: list[bytes], code: Code) -> 
 
     assert outcome == MultiFailed(len(operations) - 1, code, len(operations))
     assert world.machine.znodes["/a"].creates == 7
-    assert not world.machine.tree.near_overflow
+    assert not world.machine.indexes.near_overflow

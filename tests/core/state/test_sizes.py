@@ -41,7 +41,7 @@ def test_few_parents_wait_at_each_pause() -> None:
     world.apply(*(commands.create(*connection, f"/{number}/key", b"", ANYONE, EPHEMERAL) for number in range(PARENTS)))
     assert world.machine.tree.descendants("/0") == 1
 
-    waiting = [len(world.machine.tree.sizes.pending) for _ in world.steps(commands.close_session(*connection))]
+    waiting = [len(world.machine.indexes.sizes.pending) for _ in world.steps(commands.close_session(*connection))]
 
     assert len(waiting) >= PARENTS // STEP
     assert max(waiting) <= MAX_PENDING_PARENTS
@@ -61,6 +61,6 @@ def test_snapshot_with_many_parents_is_loaded_in_steps(monkeypatch: pytest.Monke
     while (state := loader.finish_some()) is None:
         calls += 1
     assert calls == 5, "32 znodes have children"
-    assert not state.tree.sizes.pending
+    assert not state.tree.indexes.sizes.pending
     world.machine.adopt(state)
     check_invariants(world.machine)

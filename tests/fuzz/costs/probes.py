@@ -192,7 +192,7 @@ def _prune(scene: Scene) -> None:
 
 def _search_expired_znodes(scene: Scene) -> None:
     """Do the first step of a search. A whole search looks at all containers and TTL znodes, in steps like this."""
-    expirable = scene.machine.tree.expirable
+    expirable = scene.machine.indexes.expirable
     for _ in range(REPEATS):
         ZnodeExpiry(scene.machine, 0.0, 1.0).tick(1.0, scene.machine.clock_ms)
         # The next step looks at the same znodes. Otherwise only the small scene would fit in the processor's cache.

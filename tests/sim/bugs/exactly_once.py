@@ -134,7 +134,7 @@ def recall_does_not_wait_for_the_chain(patch: pytest.MonkeyPatch) -> None:
 
     def at_once(self: Machine, *arguments: Any) -> Outcome:
         outcome = recall(self, *arguments)
-        self.tree.touches_chain = False
+        self.indexes.take_chain_access()
         return outcome
 
     patch.setattr(Machine, "_recall", at_once)

@@ -315,7 +315,7 @@ def expiry_is_not_reported(patch: pytest.MonkeyPatch) -> None:
     def remove(self: Machine, path: str, zxid: int) -> None:
         parent_path = parent_of(path)
         self.tree.remove(path, parent_path, self.znodes[parent_path], zxid)
-        self.tree.contenders.removed.clear()
+        self.indexes.contenders.removed.clear()
 
     patch.setattr(Machine, "_remove", remove)
 

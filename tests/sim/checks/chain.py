@@ -79,7 +79,7 @@ class ChainChecks:
 
     def on_requests(self, process: ProcessView, connection: ConnectionId, frames: list[bytes]) -> None:
         machine = process.machine
-        if machine.tree.policies is None:
+        if machine.indexes.policies is None:
             return
         for frame in frames:
             xid, opcode = REQUEST_HEADER.unpack_from(frame)
@@ -88,12 +88,12 @@ class ChainChecks:
                 self._requests[connection, xid] = request
                 if xid >= FIRST_NUMBERED_XID and (number := split_numbered(frame)[1]) is not None:
                     self._numbered[request.session, number.number] = request
-            if opcode in _READS and machine.tree.policies.chains:
+            if opcode in _READS and machine.indexes.policies.chains:
                 _mark_read(process, _path_of(frame))
 
     def on_output(self, process: ProcessView, connection: ConnectionId, frames: list[bytes]) -> None:
         """Check the replies and events that a process sends at this moment."""
-        policies = process.machine.tree.policies
+        policies = process.machine.indexes.policies
         for frame in frames:
             xid, zxid, error = REPLY_HEADER.unpack_from(frame)
             request = self._requests.pop((connection, xid), None)

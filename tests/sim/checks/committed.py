@@ -70,8 +70,9 @@ class Committed:
         self._applied = 0
         """Number of entry batches that `_machine` has applied."""
         self._machine = machine or Machine(Watches(), NEXT_FEATURE_LEVEL)
-        self._znodes = self._machine.znodes = self._machine.tree.znodes = _RecordedZnodes(self._machine.znodes)
-        self._machine.tree.index_all()
+        self._znodes = self._machine.znodes = _RecordedZnodes(self._machine.znodes)
+        self._machine.tree.replace_znodes(self._znodes)
+        self._machine.indexes.finish_loading()
         self._changes: list[Change] = []
         self._stamps = [Stamp(0, 0)]
         self._jump = 0

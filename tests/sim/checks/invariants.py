@@ -467,7 +467,7 @@ class Invariants:
 
     def _on_new_state(self, machine: Machine) -> None:
         """Record the newest state that any member has reached."""
-        self.members, self.znodes, self.policies = machine.members, machine.znodes, machine.tree.policies
+        self.members, self.znodes, self.policies = machine.members, machine.znodes, machine.indexes.policies
         table = machine.leases.table
         ended = [lease for lease in self.living if lease not in table]
         if ended or len(table) != len(self.living):

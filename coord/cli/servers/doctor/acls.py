@@ -17,7 +17,8 @@ from coord.cli.servers.doctor.findings import Finding, ok, unknown, warn
 from coord.core.state.znodes.acl import open_entry
 from coord.core.state.znodes.quotas import QUOTA_PATH
 from coord.core.state.znodes.system import is_system_path
-from coord.core.state.znodes.tree import CLOSED_ROOT, ROOT, SYSTEM_ROOT
+from coord.core.state.znodes.tree import CLOSED_ROOT
+from coord.core.state.znodes.znode import ROOT, SYSTEM_ROOT
 from coord_client import ACL, Client
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import CoordError, NoAuth, NoNode

@@ -50,7 +50,7 @@ class ChainBackend(Backend, OutputBarrier):
     # Gates
 
     def gate_for_write(self, zxid: int) -> int:
-        return zxid if self._machine.tree.touches_chain else NO_GATE
+        return zxid if self._machine.indexes.touches_chain else NO_GATE
 
     def gate_for_event(self, path: str, zxid: int) -> int:
         return zxid if self._is_in_chain(path) else NO_GATE
@@ -73,11 +73,11 @@ class ChainBackend(Backend, OutputBarrier):
         return min(self._machine.chain_index, self._last_change(path))
 
     def _is_in_chain(self, path: str) -> bool:
-        policies = self._machine.tree.policies
+        policies = self._machine.indexes.policies
         return policies is not None and policies.is_in_chain(path)
 
     def _overlaps_chain(self, path: str) -> bool:
-        policies = self._machine.tree.policies
+        policies = self._machine.indexes.policies
         return policies is not None and policies.overlaps_chain(path)
 
     def _last_change(self, path: str) -> int:

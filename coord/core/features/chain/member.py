@@ -102,7 +102,7 @@ class ChainMember(Subsystem):
     def on_progress(self) -> None:
         """Advance the stable index, and compute the next deadline."""
         machine, backend = self._machine, self.backend
-        if self.is_idle and machine.tree.policies is None and not machine.chain_index:
+        if self.is_idle and machine.indexes.policies is None and not machine.chain_index:
             return  # this cluster has never had a chain subtree
         self.is_idle = not self._is_needed()
         if self.is_idle:
@@ -118,7 +118,7 @@ class ChainMember(Subsystem):
 
     def _is_needed(self) -> bool:
         """Return whether there is a chain subtree, or work that is left after the last policy was cleared."""
-        policies, chain_index = self._machine.tree.policies, self._machine.chain_index
+        policies, chain_index = self._machine.indexes.policies, self._machine.chain_index
         if policies is not None and policies.chains:
             return True
         has_waiting_output, owes_report = self.backend.stable_index < chain_index, self._reported.index < chain_index

@@ -148,7 +148,7 @@ class Relay:
         """Return whether new entries contain only chain writes and heartbeats. Heartbeats alone are relayed only while
         earlier relayed entries are unacknowledged: to send the heartbeats itself, Raft would have to send these earlier
         entries again."""
-        policies = self._machine.tree.policies
+        policies = self._machine.indexes.policies
         if policies is None or any(batch.is_configuration or not batch.data for batch in batches):
             return False
         is_useful = bool(self._in_flight)

@@ -284,8 +284,8 @@ class CrdtBackend(Backend, Subsystem):
     def _accept(self, path: str, data: bytes, seen: bytes | None = None, addition: AdditionId | None = None) -> Znode:
         """Add a write to the own delta if all limits allow it, and return the znode after the write."""
         machine, store, view, type_ = self._machine, self._store, self._store.view, self._type(path)
-        assert machine.tree.policies is not None, "a znode with a data type has a policy"
-        if machine.tree.policies.is_closed(path):
+        assert machine.indexes.policies is not None, "a znode with a data type has a policy"
+        if machine.indexes.policies.is_closed(path):
             raise Unsupported(
                 "this subtree accepts no writes while its policy is cleared; if that was interrupted, run"
                 " `coord policy clear` again, or reopen the subtree with `coord policy set` and the same policy"

@@ -55,7 +55,7 @@ class Departures(ChangeGuard):
 
     def _not_handed_over(self, target: TargetMembers, present: Configuration, now: float) -> dict[MemberId, float]:
         """Return the leaving members that may have unmerged writes, with the seconds since their last answer."""
-        policies, role = self._machine.tree.policies, self._raft.role
+        policies, role = self._machine.indexes.policies, self._raft.role
         if policies is None or not policies.types:
             return {}
         assert isinstance(role, Leader), "only the leader changes the members"

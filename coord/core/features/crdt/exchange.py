@@ -238,7 +238,7 @@ class Exchange(Subsystem):
             self._hand_over_token = None
             return [commands.hand_over(self._raft.member, *self._hand_over)]
         machine, store = self._machine, self._store
-        policies = machine.tree.policies
+        policies = machine.indexes.policies
         if policies is None or not policies.types:
             return []
         leaves_at = machine.members.leaves_at(self._raft.member)

@@ -18,8 +18,7 @@ from coord.core.state.subtrees.crdt.entries import Entry, Value
 from coord.core.state.subtrees.merging import fits_policy, new_znode, work_for
 from coord.core.state.znodes.acl import CLOSED, OPEN, Acl, memory_of
 from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Size, overhead_of
-from coord.core.state.znodes.tree import ROOT
-from coord.core.state.znodes.znode import Znode, wrap32
+from coord.core.state.znodes.znode import ROOT, Znode, wrap32
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
 
@@ -145,7 +144,7 @@ class DeltaView:
 
     def type_of(self, path: str) -> DataType | None:
         """Return the data type that a znode's policy sets, or None outside of CRDT subtrees."""
-        policies = self._machine.tree.policies
+        policies = self._machine.indexes.policies
         return policies.type_of(path) if policies is not None else None
 
     def _fitting(self, path: str, changed: dict[DeltaId, Entry] = _NO_ENTRIES) -> list[Entry]:

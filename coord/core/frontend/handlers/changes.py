@@ -31,9 +31,8 @@ from coord.core.state.machine import Machine
 from coord.core.state.restore import INDEX_JUMP
 from coord.core.state.sessions.leases import Identification
 from coord.core.state.znodes.acl import READ, Acl, memory_of, permits, shown_to
-from coord.core.state.znodes.tree import ROOT
 from coord.core.state.znodes.watches import Watches
-from coord.core.state.znodes.znode import Znode
+from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     DROPPED_ACL,
@@ -233,7 +232,7 @@ class ChangesHandler:
         machine, start = self._machine, self._history.start
         scope = HistoryScope.SUBTREE if request.is_recursive else HistoryScope.CHILDREN
         selection = _Selection(machine, caller, request.path, scope)
-        policies = machine.tree.policies
+        policies = machine.indexes.policies
         is_partial = policies is not None and policies.has_writes_outside_log(request.path)
         page = ChangesPage(changes=[], after=machine.applied_index, skip=0, has_more=False, is_partial=is_partial)
         if request.after >= machine.applied_index:  # the client may come from a member that is ahead

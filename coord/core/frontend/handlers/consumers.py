@@ -44,7 +44,7 @@ class ConsumerWakeups:
 
     def on_applied(self) -> None:
         """Wake a consumer for each item that the latest entry batch has left free."""
-        queues = self._machine.tree.queues
+        queues = self._machine.indexes.queues
         for directory, count in queues.freed.items():
             self._wake(directory, min(count, queues.count_free(directory)))
         queues.freed.clear()
@@ -55,7 +55,7 @@ class ConsumerWakeups:
             if self.next_deadline() > self._clock.now:
                 return
             directory, check = self.checks.popitem(last=False)
-            if self._machine.tree.queues.count_free(directory):
+            if self._machine.indexes.queues.count_free(directory):
                 self._wake(directory, check.consumers)
 
     def _wake(self, directory: str, count: int) -> None:

@@ -13,8 +13,7 @@ from typing import Annotated, Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from coord.core.limits import Limit
-from coord.core.state.znodes.tree import ROOT
-from coord.core.state.znodes.znode import Znode
+from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.jute import encode_texts
 
 MAX_CACHED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=100)]] = 64 * 1024 * 1024

@@ -205,9 +205,9 @@ class ReadHandler:
     def _weigh_page_with_data(self, path: str, children: int) -> int:
         """Weigh one page if the children are sorted. Otherwise weigh all children, because the read must sort them."""
         tree = self._machine.tree
-        items = min(children, MAX_PAGE_ITEMS) if tree.child_indexes.is_sorted(path) else children
+        items = min(children, MAX_PAGE_ITEMS) if tree.indexes.child_indexes.is_sorted(path) else children
         longest_page = max(MAX_PAGE_CHARACTERS, self._view.longest_data())
-        return _weigh_page(items, min(tree.sizes.below(path).data_bytes, longest_page))
+        return _weigh_page(items, min(tree.indexes.sizes.below(path).data_bytes, longest_page))
 
     def _weigh_changes(self, request: ReadChangesRequest) -> int:
         """Weigh the changes of all paths, because the page examines them all."""
@@ -315,7 +315,7 @@ class ReadHandler:
             if parent.children and (path not in tree.znodes or parent.children is not tree.znodes[path].children):
                 # The index lacks the unmerged children of a CRDT znode.
                 return self._ok(xid, ChildrenData([], [], [], has_more=True))
-            if (children := tree.child_indexes.find(path, parent.children or ())) is not None:
+            if (children := tree.indexes.child_indexes.find(path, parent.children or ())) is not None:
                 return self._ok(xid, page_by_name(children, request, tree.znodes, caller))
             yield None
         return self._error(xid, Code.NO_NODE)
@@ -407,7 +407,7 @@ class ReadHandler:
     # Locks
 
     def _turn(self, caller: Caller, xid: int, frame: bytes) -> bytes:
-        request, contenders = TurnRequest.decode(frame, BODY), self._machine.tree.contenders
+        request, contenders = TurnRequest.decode(frame, BODY), self._machine.indexes.contenders
         if not self._is_tree:
             raise explained(
                 caller, "a lock needs one order of all writes, and CRDT znodes have none: choose another path"
@@ -429,7 +429,7 @@ class ReadHandler:
         found = self._look_up(caller, path, READ)
         if isinstance(found, Code):
             return self._error(xid, found)
-        first = self._machine.tree.contenders.first(path)
+        first = self._machine.indexes.contenders.first(path)
         return self._ok(xid, FirstContenderResponse("" if first is None else split(first.path)[1]))
 
     # Watches

@@ -82,12 +82,12 @@ class Router:
     def update(self) -> None:
         """Recompute the routes if the policies have changed. The frontend calls this after each entry batch, and
         before a read that it answers within a batch."""
-        policies = self._machine.tree.policies
+        policies = self._machine.indexes.policies
         if policies is not self._policies or (policies is not None and policies.version != self._version):
             self._recompute()
 
     def _recompute(self) -> None:
-        policies = self._policies = self._machine.tree.policies
+        policies = self._policies = self._machine.indexes.policies
         self._version = 0 if policies is None else policies.version
         kinds = [] if policies is None else policies.kinds_in_use()
         backends = [*self.mounts.by_path.values(), *(self.mounts.by_kind[kind] for kind in kinds)]
@@ -98,7 +98,7 @@ class Router:
     def needs_read_only_mode(self) -> bool:
         """Return whether a policy promises service without a quorum, so that read-only mode is used whatever the
         settings are."""
-        policies = self._machine.tree.policies
+        policies = self._machine.indexes.policies
         return policies is not None and policies.is_any_served_without_quorum()
 
     def route(self, path: str) -> Route | None:
@@ -106,7 +106,7 @@ class Router:
         for prefix, route in self._by_prefix.items():
             if f"{path}/".startswith(prefix):
                 return route
-        policies = self._machine.tree.policies
+        policies = self._machine.indexes.policies
         kind = None if policies is None else policies.kind_of(path)
         return None if kind is None else self._by_kind[kind]
 

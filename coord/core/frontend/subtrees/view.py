@@ -51,7 +51,7 @@ class TreeView(View):
         return self._machine.tree.descendants(path)
 
     def longest_data(self) -> int:
-        return self._machine.tree.longest_data
+        return self._machine.indexes.longest_data
 
 
 class ViewWithTreeAcls(View):

@@ -86,10 +86,10 @@ class ZnodeExpiry:
         self._interval = interval
         self._check_at = now + interval
         self._unchecked = 0
-        """Number of znodes that the current search has not checked yet. They come first in `Tree.expirable`."""
+        """Number of znodes that the current search has not checked yet. They come first in `Indexes.expirable`."""
 
     def next_deadline(self) -> float:
-        return self._check_at if self._unchecked or self._machine.tree.expirable else inf
+        return self._check_at if self._unchecked or self._machine.indexes.expirable else inf
 
     def tick(self, now: float, clock_ms: int) -> bytes | None:
         """Return the command that deletes the znodes that have expired, or None if no znode has expired.
@@ -99,7 +99,7 @@ class ZnodeExpiry:
             return None
         # The search rotates the table instead of copying it: a copy of a million paths would take too long for one
         # turn.
-        expirable = self._machine.tree.expirable
+        expirable = self._machine.indexes.expirable
         rest = min(self._unchecked or len(expirable), len(expirable))
         paths = list(islice(expirable, min(rest, MAX_CHECKED_ZNODES)))
         for path in paths:

@@ -63,8 +63,8 @@ class Reporter:
             self._on_event(FeatureLevelRaised(self._feature_level))
         if machine.ended:
             self.report_ended()
-        while machine.tree.alerts:
-            self._on_event(machine.tree.alerts.pop(0))
+        for alert in machine.indexes.take_alerts():
+            self._on_event(alert)
         if not self._is_cluster_known and batch.data and not batch.is_configuration:
             self._report_cluster()
 

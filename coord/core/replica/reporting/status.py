@@ -113,7 +113,9 @@ class StatusCollector:
             events=context.reporter.event_log.events(),
             operator_socket=context.config.operator_socket,
             subtrees=subtrees,
-            more_subtrees=0 if machine.tree.policies is None else len(machine.tree.policies.reads) - len(subtrees),
+            more_subtrees=0
+            if machine.indexes.policies is None
+            else len(machine.indexes.policies.reads) - len(subtrees),
             election_timeout_ms=context.config.timing.election * 1000,
             setting_warnings=context.config.setting_warnings,
             is_filtered=viewer.refusals > 0,
@@ -122,7 +124,7 @@ class StatusCollector:
 
     def _subtrees(self, viewer: Viewer) -> tuple[SubtreeStatus, ...]:
         """Return the first subtrees with a policy, as far as `viewer` may see them."""
-        policies = self._context.machine.tree.policies
+        policies = self._context.machine.indexes.policies
         if policies is None:
             return ()
         return tuple(

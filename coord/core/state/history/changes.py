@@ -12,7 +12,7 @@ from coord.core.raft.types import Number
 from coord.core.state.history.last_acls import LastAcl
 from coord.core.state.sessions.leases import Identification
 from coord.core.state.znodes.acl import OPEN, Acl
-from coord.core.state.znodes.tree import AncestorAcls
+from coord.core.state.znodes.indexes import AncestorAcls
 from coord.core.state.znodes.znode import NO_EXPIRY, Znode
 from coord_protocol.extensions import ZnodeVersion
 

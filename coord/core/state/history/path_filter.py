@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from hashlib import blake2s
 from typing import Final
 
-from coord.core.state.znodes.tree import ROOT
+from coord.core.state.znodes.znode import ROOT
 
 BITS_PER_PATH: Final = 8
 """With this size, a query reads one in eight of the files that it does not need."""

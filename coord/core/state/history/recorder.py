@@ -38,7 +38,7 @@ class Recorder:
 
     def written(self, path: str, zxid: int, znode: Znode, old: Znode | None, author: Session | None) -> RecordedChange:
         """Describe a write of data, or a creation if `old` is None."""
-        ancestor_acls = self._tree.ancestor_acls(path)
+        ancestor_acls = self._tree.indexes.ancestor_acls(path)
         return RecordedChange(
             zxid,
             self.time_ms,

@@ -45,7 +45,7 @@ def claim(transaction: Transaction, directory: str, request: Claim) -> Claimed |
     tree = transaction.tree
     if refusal := _directory_refusal(tree, directory) or _consumer_refusal(transaction, directory):
         return refusal
-    path = tree.queues.first_free(directory, only_new=request.only_new)
+    path = tree.indexes.queues.first_free(directory, only_new=request.only_new)
     if path is None:
         return None
     item = tree.znodes[path]
@@ -62,7 +62,7 @@ def claim(transaction: Transaction, directory: str, request: Claim) -> Claimed |
 def settle(transaction: Transaction, claim_path: str, request: Settle) -> Code | None:
     """End a claim of the transaction's session."""
     tree = transaction.tree
-    tree.note_access(claim_path)
+    tree.indexes.note_access(claim_path)
     if claim_path not in tree.znodes:
         return Code.NO_NODE
     path, name = split(claim_path)
@@ -109,8 +109,10 @@ def _directory_refusal(tree: Tree, directory: str) -> Code | None:
     """Return the error code if the log cannot keep claimed items below this path."""
     if not is_valid_path(directory + _LONGEST_SUFFIX) or not directory or is_system_path(directory):
         return Code.BAD_ARGUMENTS
-    tree.note_access(directory)
-    return Code.BAD_ARGUMENTS if tree.policies is not None and tree.policies.is_crdt(directory) else None
+    tree.indexes.note_access(directory)
+    return (
+        Code.BAD_ARGUMENTS if tree.indexes.policies is not None and tree.indexes.policies.is_crdt(directory) else None
+    )
 
 
 def _consumer_refusal(transaction: Transaction, directory: str) -> Code | None:
@@ -179,7 +181,9 @@ def _add_moved(transaction: Transaction, old_path: str, item: Znode, target: str
         return Code.BAD_ARGUMENTS
     if path in tree.znodes:
         return Code.NODE_EXISTS
-    enters_quota = tree.quotas is not None and set(tree.quotas.containing(target)) - set(tree.quotas.containing(source))
+    enters_quota = tree.indexes.quotas is not None and set(tree.indexes.quotas.containing(target)) - set(
+        tree.indexes.quotas.containing(source)
+    )
     size = len(item.data or b""), overhead_of(path, item.acl)
     if enters_quota and tree.refuses(path, transaction.leases.plain_bytes, 1, *size):
         return Code.QUOTA_EXCEEDED

@@ -188,7 +188,7 @@ class Lease:
 
     @property
     def size(self) -> int:
-        """Memory of the lease in bytes, without its znodes, which count for `Tree.memory`."""
+        """Memory of the lease in bytes, without its znodes, which count for `Indexes.memory`."""
         return LEASE_BYTES + len(self.meta) + _size_of(self.name) + _size_of_identities(self.identities)
 
     def info(self, clock_ms: int) -> LeaseInfo:

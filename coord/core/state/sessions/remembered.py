@@ -36,7 +36,7 @@ class Remembered(msgspec.Struct, frozen=True, array_like=True, gc=False):
     body: bytes
 
     touches_chain: bool
-    """Whether a reply with this outcome must wait for the chain: see `Tree.touches_chain`."""
+    """Whether a reply with this outcome must wait for the chain: see `Indexes.touches_chain`."""
 
     @property
     def size(self) -> int:

@@ -173,7 +173,7 @@ class Merging:
         version = wrap32(old.version + entry.writes)
         znode = replace(old, data=data, siblings=siblings, mzxid=zxid, mtime_ms=time_ms, version=version, body=None)
         tree.znodes[path] = znode
-        tree.changed(path, old, znode)
+        tree.indexes.on_changed(path, old, znode)
         return [(EventType.CREATED, each) for each in created] or [(EventType.DATA_CHANGED, path)]
 
     def encode(self) -> bytes:
@@ -187,7 +187,7 @@ class Merging:
 
 def fits_policy(tree: Tree, path: str, entry: Entry) -> bool:
     """Return whether `path` is in a CRDT subtree whose data type matches the type of `entry`."""
-    type_ = tree.policies.type_of(path) if tree.policies is not None else None
+    type_ = tree.indexes.policies.type_of(path) if tree.indexes.policies is not None else None
     return type_ is not None and ENTRY_OF[type_] is type(entry)
 
 

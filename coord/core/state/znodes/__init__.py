@@ -1,7 +1,8 @@
 """The tree of znodes, and the operations on it. Begin with `znode_operations`.
 
 znode              one immutable znode
-tree               all znodes, and the values that are derived from them
+tree               all znodes, and the effect of a create or delete on the parent
+indexes            the values that are derived from the znodes; it holds `sizes`, `quotas` and the other indexes
 znode_operations   create, delete, set_data, set_acl and check: the permissions, and the order of the checks
 transaction        several changes with one zxid, of which all take effect or none
 multi              the operations of a multi

@@ -91,7 +91,7 @@ def _ensure_path(transaction: Transaction, data: bytes, body: int, end: int, num
     """Apply ensurePath: see `EnsurePathRequest`."""
     path, content, acl, mode, _, ttl_ms = decode_create(data, body, end, number, path_length)
     znodes = transaction.tree.znodes
-    transaction.tree.note_access(path)
+    transaction.tree.indexes.note_access(path)
     if path in znodes:
         return None
     if mode not in (PERSISTENT, AUTOMATIC, TTL_MODES[0]) or not is_valid_path(path):

@@ -22,8 +22,8 @@ from typing import Final
 from coord.core.state.subtrees.policies import is_policy_path, policy_in
 from coord.core.state.znodes.acl import ADMIN, Identity, permits
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS, is_quota_text
-from coord.core.state.znodes.tree import ROOT, SYSTEM_ROOT, Tree
-from coord.core.state.znodes.znode import Znode
+from coord.core.state.znodes.tree import Tree
+from coord.core.state.znodes.znode import ROOT, SYSTEM_ROOT, Znode
 from coord_protocol.errors import Code
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH, POLICY_PATH, Policy
@@ -103,8 +103,8 @@ def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -
         if count >= (MAX_SYSTEM_ZNODES if administers(tree.znodes, ROOT, identities) else MAX_SYSTEM_ZNODES // 2):
             return Code.QUOTA_EXCEEDED
     if is_policy_path(path):
-        assert tree.policies is not None, "the parent of all policies exists"
-        return tree.policies.conflict(subtree, policy_in(data) or Policy(), tree.handed_over)
+        assert tree.indexes.policies is not None, "the parent of all policies exists"
+        return tree.indexes.policies.conflict(subtree, policy_in(data) or Policy(), tree.handed_over)
     return None
 
 

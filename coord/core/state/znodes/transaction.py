@@ -164,7 +164,7 @@ class Transaction:
             tree.znodes[parent_path],
             Znode.new(data, acl, self.zxid, self._time_ms, owner, expiry, renewed_ms),
         )
-        tree.note_access(path)
+        tree.indexes.note_access(path)
         if is_ephemeral:
             self.leases.add_znode(self.session, path)
         tree.add(path, znode, parent_path, parent, self.zxid)
@@ -176,7 +176,7 @@ class Transaction:
         tree, parent_path = self.tree, parent_of(path)
         parent, znode = tree.znodes[parent_path], tree.znodes[path]
         order = self._order_of(path, znode)
-        tree.note_access(path)
+        tree.indexes.note_access(path)
         if znode.owner:
             self.leases.remove_znode(self.leases.table[znode.owner], path)
         tree.remove(path, parent_path, parent, self.zxid)

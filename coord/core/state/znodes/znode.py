@@ -20,6 +20,9 @@ from coord.core.limits import Limit
 from coord.core.state.znodes.acl import Acl
 from coord_protocol.records import STAT_STRUCT, Stat
 
+ROOT: Final = "/"
+SYSTEM_ROOT: Final = "/zookeeper"
+
 _LENGTH: Final = struct.Struct(">i")
 _NULL: Final = _LENGTH.pack(-1)
 

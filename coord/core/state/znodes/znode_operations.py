@@ -7,7 +7,7 @@ as in ZooKeeper. Operations are checked here, when the command is applied, so th
 A path that names an existing znode is valid, because only valid paths can be created. So the syntax of a path is
 checked only if the znode does not exist.
 
-Each operation reports its path to `Tree.note_access`. A change below /zookeeper must pass `system.refusal`. A change
+Each operation reports its path to `Indexes.note_access`. A change below /zookeeper must pass `system.refusal`. A change
 that adds memory must pass `Tree.refuses`, which checks the quotas and the limit of the state.
 
 Create, delete and set_data make a cheap test before they call `note_access`, `permits` and `is_system_path`. The three
@@ -26,7 +26,7 @@ from coord.core.state.znodes import system
 from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, OPEN, READ, SUPER, WRITE, Acl, fix_up, permits
 from coord.core.state.znodes.sizes import overhead_of
 from coord.core.state.znodes.system import is_system_path
-from coord.core.state.znodes.tree import ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
+from coord.core.state.znodes.tree import SYSTEM_PATHS, Tree
 from coord.core.state.znodes.znode import (
     AUTOMATIC_EXPIRY,
     CONTAINER_EXPIRY,
@@ -35,6 +35,8 @@ from coord.core.state.znodes.znode import (
     MIN_INT32,
     NEAR_OVERFLOW,
     NO_EXPIRY,
+    ROOT,
+    SYSTEM_ROOT,
     Expiry,
     Znode,
     wrap32,
@@ -65,8 +67,8 @@ def create(
     If `lease_id` is not 0, that lease owns the znode, also if the mode is ephemeral. Containers and znodes with a TTL
     have no owner. `ttl_ms` is used only by the modes with a TTL.
     """
-    if tree.policies is not None:
-        tree.note_access(path)
+    if tree.indexes.policies is not None:
+        tree.indexes.note_access(path)
     owner = renewed_ms = 0
     expiry = NO_EXPIRY
     if mode > _LAST_PLAIN_MODE:
@@ -103,7 +105,7 @@ def create(
         if (numbered := with_sequence(path, parent.creates)) is None:
             return Code.BAD_ARGUMENTS
         path = numbered
-        tree.note_access(path)
+        tree.indexes.note_access(path)
     # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.6 µs less
     # than `is_valid_path`, about 5 % of a pipelined create; measured). The exceptions are: names that end like "", "."
     # or ".."; "//name", whose parent seems to be the root; and paths that are long enough to be too deep.
@@ -121,7 +123,7 @@ def create(
             return refusal or Code.BAD_ARGUMENTS
     elif tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl)):
         return Code.QUOTA_EXCEEDED
-    elif tree.policies is not None and tree.policies.is_crdt(path):
+    elif tree.indexes.policies is not None and tree.indexes.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
     if holder is not None:
         owner = holder.id
@@ -156,8 +158,8 @@ def _system_refusal(
 
 def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int, zxid: int) -> Znode | Code:
     """Apply delete. Return the deleted znode."""
-    if tree.policies is not None:
-        tree.note_access(path)
+    if tree.indexes.policies is not None:
+        tree.indexes.note_access(path)
     above, slash, _ = path.rpartition("/")
     if not slash or "\0" in path or path in SYSTEM_PATHS:
         return Code.BAD_ARGUMENTS
@@ -178,7 +180,7 @@ def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int
     if SYSTEM_ROOT in path and is_system_path(path):
         if refusal := system.refusal(tree, session.identities, path, None):
             return refusal
-    elif tree.policies is not None and tree.policies.is_crdt(path):
+    elif tree.indexes.policies is not None and tree.indexes.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
     if znode.owner:
         leases.remove_znode(leases.table[znode.owner], path)
@@ -190,8 +192,8 @@ def set_data(
     tree: Tree, leases: Leases, session: Session, path: str, data: bytes | None, version: int, zxid: int, time_ms: int
 ) -> Znode | Code:
     """Apply setData."""
-    if tree.policies is not None:
-        tree.note_access(path)
+    if tree.indexes.policies is not None:
+        tree.indexes.note_access(path)
     old = tree.znodes.get(path)
     if old is None:
         return Code.NO_NODE if is_valid_path(path) else Code.BAD_ARGUMENTS
@@ -205,7 +207,7 @@ def set_data(
             return refusal
     elif growth > 0 and tree.refuses(path, leases.plain_bytes, data_bytes=growth):
         return Code.QUOTA_EXCEEDED
-    elif tree.policies is not None and tree.policies.is_crdt(path):
+    elif tree.indexes.policies is not None and tree.indexes.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
     if ANY_VERSION != version != old.version:
         return Code.BAD_VERSION
@@ -215,15 +217,15 @@ def set_data(
         old, data=data, mzxid=zxid, mtime_ms=time_ms, version=version, renewed_ms=renewed_ms, body=None, siblings=None
     )
     tree.znodes[path] = znode
-    # `Tree.changed` takes 1.1 µs, a tenth of a pipelined write (measured), and most writes change no derived value.
+    # `on_changed` takes 1.1 µs, a tenth of a pipelined write (measured), and most writes change no derived value.
     if growth or is_system or old.expiry or version == NEAR_OVERFLOW:
-        tree.changed(path, old, znode)
+        tree.indexes.on_changed(path, old, znode)
     return znode
 
 
 def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, version: int) -> Znode | Code:
     """Apply setACL. It changes only ACL and aversion, and none of ZooKeeper's watches fires."""
-    tree.note_access(path)
+    tree.indexes.note_access(path)
     znodes = tree.znodes
     old = znodes.get(path)
     if old is None and not is_valid_path(path):
@@ -246,13 +248,13 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
     aversion = wrap32(old.aversion + 1)
     znode = replace(old, acl=fixed, aversion=aversion, body=None)
     znodes[path] = znode
-    tree.changed(path, old, znode)
+    tree.indexes.on_changed(path, old, znode)
     return znode
 
 
 def raise_sequence(tree: Tree, session: Session, path: str, creates: int, zxid: int) -> Znode | Code:
     """Apply raiseSequence, inside a multi: see `RaiseSequenceRequest`."""
-    tree.note_access(path)
+    tree.indexes.note_access(path)
     old = tree.znodes.get(path)
     if old is None:
         return Code.NO_NODE if is_valid_path(path) else Code.BAD_ARGUMENTS
@@ -260,7 +262,11 @@ def raise_sequence(tree: Tree, session: Session, path: str, creates: int, zxid: 
         return Code.NO_AUTH
     if path == ROOT and SUPER not in session.identities:  # a root without sequence numbers cannot be replaced
         return Code.NO_AUTH
-    if creates > MAX_SEQUENCE or is_system_path(path) or (tree.policies is not None and tree.policies.is_crdt(path)):
+    if (
+        creates > MAX_SEQUENCE
+        or is_system_path(path)
+        or (tree.indexes.policies is not None and tree.indexes.policies.is_crdt(path))
+    ):
         return Code.BAD_ARGUMENTS
     if creates < old.creates:
         return Code.BAD_VERSION
@@ -271,7 +277,7 @@ def raise_sequence(tree: Tree, session: Session, path: str, creates: int, zxid: 
 
 def check(tree: Tree, session: Session, path: str, version: int) -> Code | None:
     """Apply check, inside a multi. Return None if the znode has this version."""
-    tree.note_access(path)
+    tree.indexes.note_access(path)
     znode = tree.znodes.get(path)
     if znode is None:
         return Code.NO_NODE if is_valid_path(path) else Code.BAD_ARGUMENTS

@@ -40,7 +40,7 @@ def limited_world(type_: str, limits: bytes) -> World:
 def usage(world: World) -> Size:
     """Return the size of the znodes below /m, on which all members agree."""
     assert not any(parts.deltas.unmerged for parts in world.parts.values())
-    (size,) = {replica.machine.tree.sizes.below("/m") for replica in world.replicas.values()}
+    (size,) = {replica.machine.indexes.sizes.below("/m") for replica in world.replicas.values()}
     return size
 
 

@@ -1,0 +1,276 @@
+"""The values that are derived from the znodes, so that no request has to search the tree.
+
+`Tree` reports each change to `on_added`, `on_removed` or `on_changed`. A snapshot contains none of these values: each
+member derives them again when it loads the znodes.
+
+Most indexes concern few znodes. So a cheap test precedes each call of an index, and a plain znode costs no such call.
+"""
+
+from collections import OrderedDict
+from typing import Annotated, Final
+
+from msgspec.structs import replace
+
+from coord.core.limits import Limit
+from coord.core.state.alerts import Alert, CounterNearOverflow, WritesRefused
+from coord.core.state.queues.queue_index import QueueIndex
+from coord.core.state.subtrees.policies import Policies
+from coord.core.state.znodes.acl import CREATE, READ, Acl, Identity, LongAcl, permits
+from coord.core.state.znodes.contenders import Contenders
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, Quotas
+from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
+from coord.core.state.znodes.sorted_children import ChildIndexes
+from coord.core.state.znodes.znode import NEAR_OVERFLOW, ROOT, SYSTEM_ROOT, Znode
+from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
+from coord_protocol.paths import parent_of
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.queues import ITEM_MARK
+from coord_protocol.turns import MARKER_END, MARKER_ENDS
+
+REPORT_INTERVAL_MS: Final = 60_000
+"""Minimum time between two alerts about refused writes of the same kind."""
+
+MAX_CACHED_PARENTS: Final[Annotated[int, Limit(smallest=1)]] = 2000
+"""Number of parents for which `Indexes.ancestor_acls` keeps its result."""
+
+MAX_CACHED_PARENT_LENGTH: Final = 200
+"""Longest path of such a parent. The cache has a copy of each path, which no quota counts."""
+
+AncestorAcls = tuple[tuple[int, Acl], ...]
+"""The ACLs of the ancestors of a znode that not every client may list, each with the length of the ancestor's path."""
+
+
+class Indexes:
+    """The indexes, sums and caches of one tree, and the alerts that they cause."""
+
+    def __init__(self, znodes: dict[str, Znode]) -> None:
+        """`znodes` are the system znodes of a new tree."""
+        self.znodes = znodes
+
+        self.expirable: OrderedDict[str, None] = OrderedDict()
+        """Paths of containers and znodes with a TTL. The order differs between members, because the leader's search for
+        expired znodes rotates it."""
+
+        self.near_overflow: dict[str, None] = {}
+        """Paths of znodes that run out of versions or sequence numbers (`NEAR_OVERFLOW`)."""
+
+        self.sizes = Sizes.of(znodes)
+        """Size of everything below each znode."""
+
+        self.memory = self._count_memory()
+        """Memory of all znodes in bytes, as `coord.core.state.znodes.sizes` counts it."""
+
+        self.longest_data = len(extensions_document())
+        """Upper limit for the length of a znode's data. It does not decrease when znodes are deleted, so it differs
+        between members."""
+
+        self.quotas: Quotas | None = None
+        """None until there is a znode below /zookeeper/quota, so that other trees do no work for quotas."""
+
+        self.policies: Policies | None = None
+        """None while /zookeeper/policy does not exist, so that such a tree does no work for policies."""
+
+        self.child_indexes = ChildIndexes()
+        """Sorted children of the znodes whose ranges clients have read at this member."""
+
+        self.queues = QueueIndex()
+        """Free items and delays of the queues."""
+
+        self.contenders = Contenders()
+        """Queues of the locks."""
+
+        self.touches_chain = False
+        """Whether the current command names or changes a chain znode, or changes a chain policy. Its reply must then
+        wait for the chain, or the client could still read the old data at another member. See `take_chain_access`."""
+
+        self.alerts: list[Alert] = []
+        """Alerts since the last call of `take_alerts`."""
+
+        self._ancestor_acls: dict[str, AncestorAcls] = {}
+        """Results of `ancestor_acls` by the path of the parent, with "" for the root."""
+
+        self._tenants: LongAcl | None = None
+        """The entries of all ACLs that `is_tenant` checks below the root; None until they are needed again."""
+
+        self._reported_ms: dict[str, int] = {}
+        """Lease clock at the latest `WritesRefused` of each kind: "state" and "quota"."""
+
+    # Changes of the tree
+
+    def on_added(self, path: str, znode: Znode, parent_path: str) -> None:
+        """Record a znode that the tree has just added."""
+        length = len(znode.data or b"")
+        self._count(parent_path, 1, length, overhead_of(path, znode.acl))
+        if length > self.longest_data:
+            self.longest_data = length
+        if self._tenants is not None:
+            self._forget_tenants(path, parent_path)
+        if parent_path in self.child_indexes.by_parent:
+            self.child_indexes.on_added(parent_path, path)
+        if path[MARKER_END] in MARKER_ENDS:
+            self.contenders.add(path, znode.owner)
+        if ITEM_MARK in path:
+            self.queues.update(self.znodes, path)
+        if znode.expiry:
+            self.expirable[path] = None
+        if self.quotas is not None:
+            self.quotas.changed(path)
+        elif parent_path == QUOTA_PATH:
+            self.quotas = Quotas(self.znodes, self.sizes)
+        if self.policies is not None:
+            self.touches_chain |= self.policies.changed(path, znode.data)
+        elif path == POLICY_PATH:
+            self.policies = Policies(self.znodes)
+
+    def on_removed(self, path: str, znode: Znode, parent_path: str) -> None:
+        """Forget a znode that the tree has just removed."""
+        self._count(parent_path, -1, -len(znode.data or b""), -overhead_of(path, znode.acl))
+        self._ancestor_acls.pop(path, None)
+        self.near_overflow.pop(path, None)
+        if self._tenants is not None:
+            self._forget_tenants(path, parent_path)
+        if parent_path in self.child_indexes.by_parent:
+            self.child_indexes.on_removed(parent_path, path)
+        if path[MARKER_END] in MARKER_ENDS:
+            self.contenders.remove(path, znode.owner)
+        if ITEM_MARK in path:
+            self.queues.update(self.znodes, path)
+        if znode.expiry:
+            del self.expirable[path]
+        if self.quotas is not None:
+            self.quotas.changed(path)
+        if path == POLICY_PATH:
+            self.policies = None
+        elif self.policies is not None:
+            self.touches_chain |= self.policies.changed(path, None)
+
+    def on_changed(self, path: str, old: Znode, znode: Znode) -> None:
+        """Update the derived values after a write of data or of an ACL. The caller may skip this after a write of data
+        if the data's length is unchanged, the znode is not a system znode and has no TTL, and its version has not just
+        reached `NEAR_OVERFLOW`."""
+        assert self.znodes[path] is znode, "the tree contains the written znode"
+        length = len(znode.data or b"")
+        if znode.acl is not old.acl:
+            self._ancestor_acls.clear()
+            self._forget_tenants(path, parent_of(path))
+        if path != ROOT:  # the root is not below any znode
+            overhead = 0 if znode.acl is old.acl else overhead_of(path, znode.acl) - overhead_of(path, old.acl)
+            self._count(parent_of(path), 0, length - len(old.data or b""), overhead)
+        self.longest_data = max(self.longest_data, length)
+        if znode.version == NEAR_OVERFLOW and old.version < NEAR_OVERFLOW:  # not again for a new ACL or an undo
+            self.report_near_overflow(path, "versions")
+        if znode.renewed_ms != old.renewed_ms and ITEM_MARK in path:
+            self.queues.update(self.znodes, path)
+        if self.quotas is not None:
+            self.quotas.changed(path)
+        if self.policies is not None:
+            self.touches_chain |= self.policies.changed(path, znode.data)
+
+    def update_stats(self) -> None:
+        """Write the usage of the quotas into their stats znodes. The machine calls this after each command, so that a
+        multi writes each stats znode only once."""
+        if self.quotas is not None:
+            for path, data in self.quotas.take_stats(self.alerts):
+                old = self.znodes[path]
+                self.znodes[path] = replace(old, data=data, body=None)
+                self._count(parent_of(path), 0, len(data) - len(old.data or b""), 0)
+
+    def _count(self, parent_path: str, znodes: int, data_bytes: int, overhead_bytes: int) -> None:
+        self.sizes.pending[parent_path] += ZNODE * znodes + DATA_BYTE * data_bytes + overhead_bytes
+        self.memory += data_bytes + overhead_bytes
+
+    # Loading
+
+    def track(self, path: str, znode: Znode) -> None:
+        """Record a znode in `expirable` and `near_overflow`, after it was loaded or restored, or got other counters."""
+        if znode.expiry:
+            self.expirable[path] = None
+        if max(znode.creates, znode.version) >= NEAR_OVERFLOW:
+            self.near_overflow[path] = None
+        else:
+            self.near_overflow.pop(path, None)
+
+    def finish_loading(self) -> None:
+        """Derive the memory, the quotas and the policies from the znodes and sizes of a loaded tree.
+
+        The loader fills the other indexes piece by piece, because they need a visit of each znode.
+        """
+        self.memory, self._tenants = self._count_memory(), None
+        self.quotas = Quotas(self.znodes, self.sizes) if self.znodes[QUOTA_PATH].children else None
+        self.policies = Policies(self.znodes) if POLICY_PATH in self.znodes else None
+
+    def _count_memory(self) -> int:
+        size = self.sizes.below(ROOT)
+        # The data of /zookeeper/ext differs between releases, and all members must refuse the same writes.
+        return size.data_bytes + size.overhead_bytes - len(self.znodes[EXTENSIONS_PATH].data or b"")
+
+    # Chain subtrees
+
+    def note_access(self, path: str) -> None:
+        """Record that the outcome of the current command depends on this znode, even if the command fails. This sets
+        `touches_chain` if the znode is in a chain subtree."""
+        if self.policies is not None and not self.touches_chain:
+            self.touches_chain = self.policies.is_in_chain(path)
+
+    def note_chain_access(self) -> None:
+        """Record that the outcome of the current command reveals a chain znode whose path is no longer known."""
+        self.touches_chain = True
+
+    def take_chain_access(self) -> bool:
+        """Return `touches_chain` at the end of a command, and reset it for the next command."""
+        touches_chain, self.touches_chain = self.touches_chain, False
+        return touches_chain
+
+    # ACLs
+
+    def ancestor_acls(self, path: str) -> AncestorAcls:
+        """Return the ACLs that hide a valid path from clients. The path's parent must exist."""
+        above = path.rpartition("/")[0]
+        acls = self._ancestor_acls.get(above)
+        if acls is None:
+            acls, acl = self.ancestor_acls(above) if above else (), self.znodes[above or ROOT].acl
+            if not permits(acl, READ, ()):
+                acls = (*acls, (len(above or ROOT), acl))
+            if len(self._ancestor_acls) >= MAX_CACHED_PARENTS:
+                self._ancestor_acls.clear()
+            if len(above) <= MAX_CACHED_PARENT_LENGTH:
+                self._ancestor_acls[above] = acls
+        return acls
+
+    def is_tenant(self, identities: tuple[Identity, ...]) -> bool:
+        """Return whether a client may create children of the root, of a child of the root, or of the root of a subtree
+        with a quota. These are the places that an operator gives to applications."""
+        znodes = self.znodes
+        if permits(znodes[ROOT].acl, CREATE, identities):
+            return True
+        if self._tenants is None:  # cached, so that the requests of a stranger cause no scan
+            paths = [*(znodes[ROOT].children or ()), *(self.quotas.limits if self.quotas is not None else ())]
+            acls = (znodes[path].acl for path in paths if path in znodes and path != SYSTEM_ROOT)
+            self._tenants = LongAcl(tuple({entry for acl in acls for entry in acl}))
+        return self._tenants.permits(CREATE, identities)
+
+    def _forget_tenants(self, path: str, parent_path: str) -> None:
+        """Clear the cache of `is_tenant` if it depends on a znode that was created or deleted, or has a new ACL."""
+        if parent_path == ROOT or (self.quotas is not None and (path in self.quotas.limits or path.endswith(LIMITS))):
+            self._tenants = None
+
+    # Alerts
+
+    def report_near_overflow(self, path: str, what: str) -> None:
+        """Record that a counter of a znode has just reached `NEAR_OVERFLOW`."""
+        self.near_overflow[path] = None
+        self.alerts.append(CounterNearOverflow(path, what))
+
+    def report_refusal(self, subtree: str, limit: int, clock_ms: int) -> None:
+        """Add a `WritesRefused` to the alerts, unless an alert of the same kind was added within
+        `REPORT_INTERVAL_MS`."""
+        kind = "state" if subtree == ROOT else "quota"
+        last_ms = self._reported_ms.get(kind)
+        if last_ms is None or clock_ms - last_ms >= REPORT_INTERVAL_MS:
+            self._reported_ms[kind] = clock_ms
+            self.alerts.append(WritesRefused(subtree, limit))
+
+    def take_alerts(self) -> list[Alert]:
+        """Return the alerts since the last call."""
+        alerts, self.alerts = self.alerts, []
+        return alerts
