@@ -33,7 +33,7 @@ from coord.core.replica.handlers.proofs import ProofRequests
 from coord.core.replica.handlers.status import StatusRequests
 from coord.core.replica.integrity.disk_space import DiskSpace
 from coord.core.replica.integrity.state_comparison import StateComparison
-from coord.core.replica.leadership.priorities import Priorities
+from coord.core.replica.leadership.successors import Successors
 from coord.core.replica.leadership.tasks import LeaderTasks
 from coord.core.replica.replica import Replica
 from coord.core.replica.reporting.closed_root import ClosedRootCheck
@@ -86,8 +86,7 @@ def build_server(
     chain = ChainMember(context, chain_backend)
     deltas = DeltaStore(context, notifier, stored.values)
     exchange, crdt_backend = Exchange(context, deltas), CrdtBackend(context, deltas, disk_space)
-    priorities = Priorities(context, disk_space)
-    members, freshness = MemberRequests(context, priorities), FreshnessRequests(context)
+    members, freshness = MemberRequests(context), FreshnessRequests(context)
     auditor = Auditor(context) if config.audit else None
 
     def status(viewer: Viewer) -> ServerStatus:
@@ -123,7 +122,7 @@ def build_server(
             disk_space,
             exchange,
             LeaderTasks(context, Departures(context)),
-            priorities,
+            Successors(context),
             chain,
             crdt_backend,
             members,

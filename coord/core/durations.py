@@ -34,11 +34,6 @@ class Durations:
         self.count += 1
         self._newest.append(seconds)
 
-    @property
-    def latest(self) -> float:
-        """The duration that was added last, in seconds; 0 if no duration was added."""
-        return self._newest[-1] if self._newest else 0.0
-
     def forget_extremes(self) -> None:
         """Reset `least` and `greatest`. The totals continue, because rates are computed from them."""
         self.least = inf

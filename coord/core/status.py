@@ -215,8 +215,8 @@ class MemberStatus:
     feature_level: int | None = None
     """Highest feature level that the member supports; None if unknown."""
 
-    priority: int | None = None
-    """The member's setting `priority`: the highest leads. None if the server has not heard from the member."""
+    avoids_leadership: bool = False
+    """Whether the member has the setting `avoid_leadership`, and so leads only when no other member can."""
 
     is_linked: bool = False
     """Whether the server has a link to the member. A link to a frozen member stays open."""

@@ -15,7 +15,7 @@ from coord.core.frontend.connection import Connection
 from coord.core.frontend.events import RequestFailed
 from coord.core.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
 from coord.core.frontend.sessions.logins import LoginSecrets
-from coord.core.raft.config import DEFAULT_PRIORITY, Config
+from coord.core.raft.config import Config
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import MemberId
 from coord.core.replica.environment import Environment
@@ -144,7 +144,7 @@ class World:
         sasl_users: Mapping[str, str] = MappingProxyType({}),
         levels: Mapping[int, int] = MappingProxyType({}),
         cut_off: Iterable[int] = (),
-        priorities: Mapping[int, int] = MappingProxyType({}),
+        avoiding: Iterable[int] = (),
         stopwatch: Callable[[], float] = lambda: 0.0,
         mounts: Mapping[str, NewBackend] = MappingProxyType({}),
         kerberos: NewKerberosExchange | None = None,
@@ -153,8 +153,8 @@ class World:
         """`levels`: highest level that a member knows, if it differs from that of this release. `stopwatch`: clock for
         the time budgets of all members. `publishing`: members that publish their client addresses. `settings`: further
         fields of `ReplicaConfig` or `Limits`."""
-        self.priorities = dict(priorities)
-        """Priority with which a member starts, if it is not the default."""
+        self.avoiding = set(avoiding)
+        """Members that start with the setting `avoid_leadership`."""
         self._publishing = publishing
         self._stopwatch = stopwatch
         self._mounts = mounts
@@ -214,7 +214,7 @@ class World:
 
     def _start(self, member: MemberId, voters: tuple[MemberId, ...], level: int) -> None:
         self.directories += 1
-        raft = replace(self._template.raft, priority=self.priorities.get(member, DEFAULT_PRIORITY))
+        raft = replace(self._template.raft, avoids_leadership=member in self.avoiding)
         config = replace(
             self._template,
             raft=replace(raft, member=member, voters=voters, incarnation=self.directories),

@@ -15,12 +15,12 @@ pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 async def test_stopping_leader_tries_another_member_if_the_preferred_member_has_just_frozen(tmp_path: Path) -> None:
     ports = free_ports(6)
     async with LocalCluster(tmp_path, ports[:3], ports[3:]) as cluster:
-        cluster.environments = {1: {"COORD_PRIORITY": "2"}, 2: {"COORD_PRIORITY": "2"}, 3: {"COORD_PRIORITY": "0"}}
+        cluster.environments = {3: {"COORD_AVOID_LEADERSHIP": "true"}}
         await cluster.start(1, 2, 3)
         with trio.fail_after(TEST_TIMEOUT):
             while (leader := await cluster.leader()) == 3:
                 await trio.sleep(0.1)
-        await until_peers_are(cluster, leader, lambda peer: peer.priority is not None)
+        await until_peers_are(cluster, leader, lambda peer: peer.feature_level is not None)
         preferred = 2 if leader == 1 else 1
 
         with paused(cluster, preferred):

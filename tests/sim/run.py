@@ -139,8 +139,8 @@ SETTLE_WITHIN = 10.0
 END_AFTER = 1.0
 """Maximum seconds between the end of a session's or lease's timeout and the deletion of its znodes."""
 
-PRIORITY_MOVE_TAKES = 6
-"""Election timeouts for which a move of the leadership to a higher priority may stop the lease clock. Such a move can
+HAND_OVER_TAKES = 6
+"""Election timeouts for which the hand-over of a member that avoids the leadership may stop the lease clock. It can
 come long after healing, and its election can fail on a lossy network."""
 
 END_ANYHOW_WITHIN = 30.0
@@ -487,8 +487,8 @@ class Simulation:
         await self._wait_for_commands()  # a lossy network can delay the last keep-alives, which then still count
         longest = max((_longest_lease(server) for server in self.cluster.present()), default=0.0)
         timeout = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
-        if len(set(self.profile.priorities)) > 1:
-            timeout += PRIORITY_MOVE_TAKES * self.profile.election_timeout
+        if self.profile.avoid_leadership:
+            timeout += HAND_OVER_TAKES * self.profile.election_timeout
         await self._wait(
             "sessions and leases expire in time", timeout, lambda: not self.invariants.living, self._describe_members
         )

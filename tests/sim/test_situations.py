@@ -25,7 +25,7 @@ ALL_SUBTREES = "texts tally stale_reads register"
         (scenario(ALL_SUBTREES, 2.0, is_lost=True), "cluster made of what was left"),
         (scenario(ALL_SUBTREES, 2.0, Upgrade(1.0, 1, 0.1), Upgrade(1.5, 2, 0.1), early=(1, 2)), "FeatureLevelRaised"),
         (scenario(ALL_SUBTREES, 4.0, kill(1.0, 2, 9.0), kill(1.0, 3, 9.0), **FAST_ELECTIONS), "read without a quorum"),
-        (scenario(ALL_SUBTREES, 3.0, priorities=(1, 1, 2), **FAST_ELECTIONS), "HigherPriorityFound"),
+        (scenario(ALL_SUBTREES, 4.0, kill(1.0, 3, 1.0), avoid_leadership=(1, 2), **FAST_ELECTIONS), "TransferStarted"),
     ],
 )
 def test_all_kinds_of_subtrees_break_no_rule(mixed: Scenario, situation: str) -> None:

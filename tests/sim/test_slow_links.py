@@ -64,7 +64,7 @@ async def cluster(snapshot_log_bytes: int = NEVER) -> AsyncIterator[SlowWorld]:
     profile = ClusterProfile(
         seed=0,
         members=3,
-        priorities=(1, 1, 0),
+        avoid_leadership=(FAR,),
         heartbeat=timing.heartbeat,
         election_timeout=timing.election,
         network=NetworkProfile(delay=0.01, slowest=0.01),

@@ -88,23 +88,11 @@ def lag_of(status: ServerStatus, statuses: Iterable[ServerStatus]) -> int:
     return max(each.commit_index for each in statuses) - status.applied_index
 
 
-def describe_preferred(statuses: Iterable[ServerStatus], leader: int | None) -> str:
-    """Return a message that names the voter with the highest priority, or "" if no voter outranks `leader`."""
-    priorities = {
-        number: known.priority
-        for status in sorted(statuses, key=lambda status: status.member == leader)  # the leader's knowledge decides
-        for number, known in status.members.items()
-        if known.part is Part.VOTER and known.priority is not None
-    }
-    if leader not in priorities:
-        return ""
-    preferred = max(priorities, key=priorities.__getitem__)
-    if priorities[preferred] == priorities[leader]:
-        return ""
-    return (
-        f"member {preferred} has a higher priority than the leader, member {leader},"
-        " and takes over when it has been healthy for long enough"
-    )
+def describe_avoiding(statuses: Collection[ServerStatus]) -> list[str]:
+    """Return a line for each member that avoids the leadership, according to the most recent of `statuses`."""
+    newest = max(statuses, key=lambda status: status.applied_index, default=None)
+    members = {} if newest is None else newest.members
+    return [f"member {number} avoids the leadership" for number, known in members.items() if known.avoids_leadership]
 
 
 def max_silence_ms(leader: ServerStatus) -> float:

@@ -11,7 +11,7 @@ from rich.text import Text
 from coord.admin import Admin
 from coord.admin.four_letter_words import open_socket
 from coord.cli.common.cluster import ClusterOptions, cluster_options, connection_options, json_option
-from coord.cli.common.diagnosis import describe_preferred, diagnose, leader_status, link_problems
+from coord.cli.common.diagnosis import describe_avoiding, diagnose, leader_status, link_problems
 from coord.cli.common.exit_codes import ExitCode, Failure, exit_code_of
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
@@ -72,7 +72,7 @@ def member() -> None:
 @json_option
 @connection_options
 def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
-    """List the members: role, addresses, priority, and how many log entries each lags behind."""
+    """List the members: role, addresses, and how many log entries each lags behind."""
     answers = _survey(cluster)
     statuses = statuses_of(answers)
     diagnosis = diagnose(statuses)
@@ -84,8 +84,7 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
         return
     _table(status, leader).print()
     print_lines(diagnosis.lines() if leader is None else link_problems(status).values())
-    if preferred := describe_preferred(statuses, leader):
-        click.echo(preferred)
+    print_lines(describe_avoiding(statuses))
     if status.change.doing:
         print_lines([f"in progress: {status.change.doing}"])
     elif status.change.failure:
@@ -102,13 +101,12 @@ def _survey(cluster: ClusterOptions) -> list[StatusAnswer]:
 
 def _table(status: ServerStatus, leader: int | None) -> PlainTable:
     shown = PlainTable("member", "part", "peer address", "client address")
-    shown.add_number_columns("priority", "lag")
+    shown.add_number_columns("lag")
     for number, known in status.members.items():
         is_leader = number == leader
         part = Text("leader" if is_leader else known.part, style="bold cyan" if is_leader else "")
         lag = "?" if known.match_index is None else str(max(0, status.commit_index - known.match_index))
-        priority = "?" if known.priority is None else str(known.priority)
-        shown.add_row(str(number), part, known.peer, known.client, priority, lag)
+        shown.add_row(str(number), part, known.peer, known.client, lag)
     return shown
 
 
@@ -182,10 +180,9 @@ def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
 @click.argument("to", type=MEMBER, required=False)
 @cluster_options
 def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
-    """Transfer leadership to member TO, or to the best follower by priority and log.
+    """Transfer leadership to member TO, or to the follower with the newest log.
 
-    The transfer is temporary if another member has a higher priority. A transfer to a member with priority 0 is
-    refused, unless the leader has priority 0 too.
+    A transfer to a member with the setting `avoid_leadership` is refused, unless the leader has that setting too.
 
     Only the leader can do this, so operators without a password run it on the leader's machine.
     """
@@ -225,8 +222,6 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     else:
         raise Failure(f"the leader, member {leader}, was not reached; name it in --servers", ExitCode.UNREACHABLE)
     click.echo(f"member {now_leads} leads")
-    if preferred := describe_preferred(statuses_of(answers), now_leads):
-        click.echo(f"{preferred}; to prevent that, change the setting `priority`", err=True)
 
 
 def _change(

@@ -156,9 +156,9 @@ class Candidate:
 
     def on_peer_up(self, raft: "Raft", member: MemberId, now: float) -> None:
         """Repeat the request, which the peer may have missed. So a starting cluster elects a leader when the last
-        member is up. A member with priority 0 lets the peer try first."""
+        member is up. A member that avoids the leadership lets the peer try first."""
         has_vote = raft.configuration.has_vote(member)
-        if has_vote and self.pre and not raft.config.priority:
+        if has_vote and self.pre and raft.config.avoids_leadership:
             raft.become_follower(raft.term, None, now)
         elif has_vote and self.has_asked(raft) and member not in self._votes:
             raft.send(member, self._request(raft))

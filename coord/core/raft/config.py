@@ -5,12 +5,10 @@ from dataclasses import dataclass
 from coord.core.raft.membership import NO_MEMBERS, Configuration, MemberInfo
 from coord.core.raft.types import MAX_BATCH_BYTES, MAX_NUMBER, MemberId
 
-DEFAULT_PRIORITY = 1
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """Settings of a member; equal on all members, except `member`, `incarnation` and `priority`."""
+    """Settings of a member; equal on all members, except `member`, `incarnation` and `avoids_leadership`."""
 
     member: MemberId
     """Id of this member."""
@@ -26,8 +24,8 @@ class Config:
     """Number of this start of the member; higher than at any earlier start. It distinguishes this process from earlier
     processes, whose messages may arrive late."""
 
-    priority: int = DEFAULT_PRIORITY
-    """With priority 0, this member delays its candidacy by two election timeouts. Raft ignores other values."""
+    avoids_leadership: bool = False
+    """Whether this member delays its candidacy by two election timeouts, so that another member wins if it can."""
 
     heartbeat_interval: float = 0.05
     """Interval at which a leader sends a message to every peer, even without new entries."""

@@ -101,7 +101,7 @@ class Follower:
         self.granted: PendingVote | None = None
         """Vote that is sent as soon as it is durable; None if no vote is pending."""
         self.has_yielded = False
-        """Whether this member, with priority 0, has given the other members time to win the election."""
+        """Whether this member, which avoids the leadership, has given the other members time to win the election."""
 
         self.match_index = BEFORE_FIRST
         """Our log equals the leader's log up to this index. The disk may be behind (log.durable_index)."""
@@ -231,8 +231,8 @@ class Follower:
 
     def on_time(self, raft: "Raft", now: float) -> None:
         """Start a pre-vote, because the leader is silent (Raft paper, section 5.2; Ongaro's thesis, section 9.6). A
-        member without a vote waits. A member with priority 0 first lets the other members try."""
-        if raft.promotable and not raft.config.priority and not self.has_yielded:
+        member without a vote waits. A member that avoids the leadership first lets the other members try."""
+        if raft.promotable and raft.config.avoids_leadership and not self.has_yielded:
             follower = raft.become_follower(raft.term, None, now, wait=2 * raft.config.election_timeout)
             follower.has_yielded = True
         elif raft.promotable:

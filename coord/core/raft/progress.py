@@ -90,8 +90,8 @@ class Progress:
     is_reachable: bool = True
     """False after the transport reported a lost connection, until the next answer."""
 
-    preference: tuple[int, ...] = ()
-    """Rank of the peer as this leader's successor; the highest is chosen. The driver sets it from the priorities."""
+    is_preferred: bool = False
+    """Whether this leader prefers the peer as its successor. The driver sets it."""
 
     inflight: deque[tuple[Index, int]] = field(default_factory=deque)
     """(last index, bytes) of each unacknowledged Append with entries."""
@@ -104,9 +104,9 @@ class Progress:
         """Next entry to send, as in the Raft paper."""
         return Index(self.sent_index + 1)
 
-    def rank_as_successor(self) -> tuple[bool, tuple[int, ...], Index, float]:
+    def rank_as_successor(self) -> tuple[bool, bool, Index, float]:
         """Return a key that is highest for the best successor: reachable, preferred, and most up-to-date."""
-        return self.is_reachable, self.preference, self.match_index, self.contact
+        return self.is_reachable, self.is_preferred, self.match_index, self.contact
 
     @property
     def heard_at(self) -> float:

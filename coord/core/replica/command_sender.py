@@ -227,7 +227,14 @@ class CommandSender:
             # Each new leader gets the announcement, because its state may come from a snapshot without it.
             config = self._config
             facts = config.client_address, config.peer_address, config.directory_id, config.feature_level
-            self._queue.add(commands.announce(self._raft.member, *facts, is_published=config.publishes_client_address))
+            self._queue.add(
+                commands.announce(
+                    self._raft.member,
+                    *facts,
+                    is_published=config.publishes_client_address,
+                    avoids_leadership=config.raft.avoids_leadership,
+                )
+            )
 
     def on_applied(self, batch: EntryBatch) -> None:
         """React to an entry batch that is completely applied. Raises `AddedAgain`."""

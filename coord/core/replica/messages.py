@@ -62,18 +62,6 @@ class NoDiskSpace(WireStruct, frozen=True, tag=67):
     are full (`coord.core.replica.integrity.disk_space`)."""
 
 
-class PriorityReport(WireStruct, frozen=True, tag=68):
-    """The sender's priority, and whether the sender is able to lead (`coord.core.replica.leadership.priorities`)."""
-
-    priority: Annotated[int, Meta(ge=0, lt=1 << 16)]
-    links: Annotated[int, Meta(ge=0, le=MAX_MEMBER_ID)]
-    """Number of voters to which the sender has a link."""
-    ready_ms: Number
-    """Milliseconds for which the sender has been able to lead without a break; 0 if it is not able."""
-    wants_answer: bool
-    """Whether the receiver must answer with its own report."""
-
-
 class CompareState(WireStruct, frozen=True, tag=69):
     """Asks for a digest of the state at a future `index` (`coord.core.replica.integrity.state_comparison`)."""
 
@@ -155,7 +143,6 @@ ReplicaMessage = (
     | FetchSnapshot
     | SnapshotChunk
     | NoDiskSpace
-    | PriorityReport
     | CompareState
     | StateDigested
     | StateDiffers

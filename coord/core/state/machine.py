@@ -697,7 +697,9 @@ class Machine:
         body = bodies.Announce.decode(data[offset:end])
         member = MemberId(body.member)
         self.feature_levels.announced[member] = body.level
-        self.members.announced[member] = Addresses(body.client, body.peer, body.directory, body.is_published)
+        self.members.announced[member] = Addresses(
+            body.client, body.peer, body.directory, body.is_published, body.avoids_leadership
+        )
         self._show_configuration(zxid)
         return None
 

@@ -34,7 +34,6 @@ from coord.core.replica.reporting.events import (
     DiskFull,
     Event,
     FeatureLevelRaised,
-    HigherPriorityFound,
     HistoryShortened,
     MembersKnown,
     RootOpen,
@@ -225,14 +224,6 @@ def _log_cluster_event(event: Event) -> None:
             log.warning("member %d has lost data and restores it from this leader, at term %d", peer, term)
         case DiskStalled(term, seconds):
             log.warning("the disk has not responded for %.1f s: this member stops leading term %d", seconds, term)
-        case HigherPriorityFound(member, priority, own_priority, waited):
-            log.info(
-                "leadership moves to member %d: its priority %d is higher than %d, and it has been healthy for %g s",
-                member,
-                priority,
-                own_priority,
-                waited,
-            )
         case TransferStarted(term, target):
             log.info("leadership transfer to member %d started at term %d", target, term)
         case TransferAborted(term, target):

@@ -127,7 +127,7 @@ class SimulatedCluster:
                 MemberInfo(initial_member, peer_address_of(initial_member)) for initial_member in server.initial_members
             ),
             incarnation=store.incarnation,
-            priority=profile.priorities[(member - 1) % len(profile.priorities)],
+            avoids_leadership=member in profile.avoid_leadership,
             pre_vote_interval=profile.heartbeat,
             max_append_bytes=profile.append_bytes,
             max_inflight_appends=profile.appends_in_flight,

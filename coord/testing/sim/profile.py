@@ -72,8 +72,8 @@ class ClusterProfile:
     entries_per_turn: int = 10_000
     """Maximum number of committed entries that Raft passes to the state machine in one turn."""
 
-    priorities: tuple[int, ...] = (1,)
-    """Priorities of the members 1, 2, …; the tuple is repeated for higher ids."""
+    avoid_leadership: tuple[int, ...] = ()
+    """Ids of the members that lead only when no other member can."""
 
     member_change_timeout: float = 60.0
     """Time after which a membership change is aborted if a member that is to become a voter makes no progress."""

@@ -236,18 +236,17 @@ def test_unhealthy_server_is_named(third: Probe, check: str, verdict: Verdict) -
     assert [(each.check, each.verdict) for each in findings] == [(check, verdict)]
 
 
-@pytest.mark.parametrize(
-    ("priorities", "preferred"),
-    [((2, 1, 0), []), ((1, 1, 0), []), ((1, None, 0), []), ((1, 2, 0), [2]), ((0, 1, 2), [3])],
-)
-def test_voter_that_outranks_the_leader_is_named(priorities: tuple[int | None, ...], preferred: list[int]) -> None:
-    members = {each: replace(known, priority=priorities[each - 1]) for each, known in statuses.LEADER.members.items()}
+@pytest.mark.parametrize(("avoiding", "warnings"), [((), 0), ((2, 3), 0), ((1, 2, 3), 0), ((1,), 1), ((1, 2), 1)])
+def test_leader_that_avoids_the_leadership_is_named(avoiding: tuple[int, ...], warnings: int) -> None:
+    members = {
+        each: replace(known, avoids_leadership=each in avoiding) for each, known in statuses.LEADER.members.items()
+    }
 
     findings = check_servers([probe(each, members=members) for each in members])
 
-    assert [(each.verdict, each.message.partition(",")[0]) for each in findings if each.verdict > Verdict.OK] == [
-        (Verdict.WARN, f"member {number} has a higher priority than the leader") for number in preferred
-    ]
+    assert [(each.verdict, each.message) for each in findings if each.verdict > Verdict.OK] == [
+        (Verdict.WARN, "member 1 leads, although it avoids the leadership")
+    ] * warnings
 
 
 def test_server_of_another_cluster_is_bad(coord_address: str) -> None:

@@ -81,32 +81,22 @@ async def test_leadership_is_transferred(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_leadership_returns_to_the_highest_priority(tmp_path: Path) -> None:
-    async def wait_for_leader(member: int) -> None:
+async def test_member_that_avoids_the_leadership_is_shown_and_gets_no_transfer(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster:
+        await cluster.stop(3)
+        cluster.environments[3] = {"COORD_AVOID_LEADERSHIP": "true"}
+        await cluster.start(3)
         with trio.fail_after(60):
-            while (await run(cluster, "list", "--json")).document["leader"] != member:
+            while not (await run(cluster, "list", "--json")).document["members"]["3"]["avoids_leadership"]:
                 await trio.sleep(0.5)
 
-    async with running(tmp_path) as cluster:
-        for member, priority in ((3, 0), (2, 5)):
-            await cluster.stop(member)
-            cluster.environments[member] = {"COORD_PRIORITY": str(priority)}
-            await cluster.start(member)
-        await wait_for_leader(2)
-
-        listed = (await run(cluster, "list", "--json")).document["members"]
-        assert {member: known["priority"] for member, known in listed.items()} == {"1": 1, "2": 5, "3": 0}
+        assert "member 3 avoids the leadership" in (await run(cluster, "list")).text
         status = await trio.to_thread.run_sync(Shell(cluster.servers).coord, "status")
-        assert "priorities: member 1 has 1, member 2 has 5, member 3 has 0" in status.text
-
+        assert "member 3 avoids the leadership" in status.text
         refused = await run(cluster, "transfer", "3")
         assert refused.code == 1
-        assert "member 3 has priority 0" in refused.stderr
-        transferred = await run(cluster, "transfer")
-        assert transferred.text == "member 1 leads\n"
-        assert "member 2 has a higher priority" in transferred.stderr
-        await wait_for_leader(2)
-        assert "leadership moves to member 2: its priority 5 is higher than 1" in cluster.log(1).read_text()
+        assert "member 3 avoids the leadership" in refused.stderr
+        assert (await run(cluster, "transfer")).text in ("member 1 leads\n", "member 2 leads\n")
 
 
 @pytest.mark.slow

@@ -134,7 +134,15 @@ def test_encoding_on_disk_does_not_change(command: bytes, expected: str) -> None
         (commands.init_cluster(2**64 - 1, b"s"), {"cluster_id": 2**64 - 1, "secret": b"s", "closed_root": False}),
         (
             commands.announce(2, "c", "p", 7, 3),
-            {"member": 2, "client": "c", "peer": "p", "directory": 7, "is_published": False, "level": 3},
+            {
+                "member": 2,
+                "client": "c",
+                "peer": "p",
+                "directory": 7,
+                "is_published": False,
+                "level": 3,
+                "avoids_leadership": False,
+            },
         ),
         (commands.give_up_change(7, "r"), {"index": 7, "reason": "r"}),
         (commands.raise_feature_level(3, [1, 2]), {"level": 3, "members": [1, 2]}),

@@ -112,8 +112,6 @@ def test_default_is_a_cluster_of_one() -> None:
     ("text", "expected"),
     [
         ("id = 'one'", "id = 'one': expected a whole number"),
-        ("priority = -1", "priority = -1: expected a number from 0 to 1000"),
-        ("priority = 1001", "priority = 1001: expected a number from 0 to 1000"),
         ("id = true", "id = True: expected a whole number"),
         ("[timing]\nmax_clock_drift = 1", "timing.max_clock_drift = 1.0: expected a fraction"),
         ("client = '127.0.0.1'", "client = '127.0.0.1': expected HOST:PORT"),

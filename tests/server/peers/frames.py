@@ -51,7 +51,6 @@ EXAMPLES: dict[str, tuple[int, dict[str, Any]]] = {
     "FetchSnapshot": (65, {"log_id": [7, 2], "id": 88, "offset": 10, "length": 5}),
     "SnapshotChunk": (66, {"log_id": [7, 2], "id": 88, "size": 15, "offset": 10, "data": b"state"}),
     "NoDiskSpace": (67, {}),
-    "PriorityReport": (68, {"priority": 1000, "links": 2, "ready_ms": 500, "wants_answer": True}),
     "CompareState": (69, {"index": 7}),
     "StateDigested": (70, {"index": 7, "digest": bytes(16)}),
     "StateDiffers": (73, {"index": 7}),

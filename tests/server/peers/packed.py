@@ -4,7 +4,7 @@ limits of the decoder."""
 from hypothesis import strategies as st
 
 from coord.core.raft.types import MAX_NUMBER
-from coord.core.replica.messages import ChainReport, Deltas, PriorityReport, RelayedAppend, ReplicaMessage
+from coord.core.replica.messages import ChainReport, Deltas, RelayedAppend, ReplicaMessage
 from coord.core.state.subtrees.crdt.delta import Addition, Additions, DeltaChanges, DeltaId, DeltaPart
 from coord.core.state.subtrees.crdt.entries import Element, Entry, Highest, Sum, Text
 from tests.core.raft.strategies import appends
@@ -47,11 +47,10 @@ POSITIONS = st.lists(st.tuples(IDS, NUMBERS), max_size=3)
 DELTAS = st.builds(Deltas, TEXTS, st.lists(PARTS, max_size=3), POSITIONS, TEXTS, POSITIONS)
 
 REPORTS = st.builds(ChainReport, st.integers(0, MAX_NUMBER), st.integers(0, MAX_NUMBER))
-PRIORITIES = st.builds(PriorityReport, st.integers(0, 1000), st.integers(0, 9), NUMBERS, st.booleans())
 RELAYED = st.builds(
     RelayedAppend,
     appends(),
     st.lists(st.integers(0, 4) | st.integers(0, (1 << 32) - 1), max_size=4).map(tuple),
 )
 
-PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, PRIORITIES, RELAYED)
+PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, RELAYED)

@@ -55,8 +55,8 @@ from tests.sim.generator.limits import (
 )
 from tests.sim.generator.moves import draw_moves
 
-PRIORITIES = {2: (1, 1, 2), 5: (0, 1, 1), 9: (0, 0, 1), 13: (0, 2, 3), 17: (3, 2, 0)}
-"""Priorities of the members, by the seed modulo 19. The members of the other seeds have the default priority."""
+AVOID_LEADERSHIP = {5: (1, 4), 9: (1, 2, 4, 5), 13: (2, 5), 17: (3, 6)}
+"""Members that avoid the leadership, by the seed modulo 19. The other seeds have no such members."""
 
 CALM_SHARE = 0.15
 """Share of seeds with a good network, and without faults other than those of `_draw_solitary`."""
@@ -403,7 +403,7 @@ def draw_lasting(seed: int, duration: float, rng: Random) -> tuple[Profile, list
         draw_undisturbed(seed, 2 * duration, rng),
         session_timeout=(DEFAULT_SESSION_TIMEOUT, DEFAULT_SESSION_TIMEOUT),
         think=0.4,
-        priorities=PRIORITIES.get(seed % 19, (1,)),
+        avoid_leadership=AVOID_LEADERSHIP.get(seed % 19, ()),
         must_progress=True,
     )
     members = range(1, profile.members + 1)
@@ -496,7 +496,7 @@ def _draw(seed: int, kind: int, duration: float, rng: Random, *, is_mixed: bool 
         snapshot_piece_bytes=rng.choice((100, 2000, 1 << 17)),
         has_chain=kind == CHAIN or is_mixed,
         is_lost=seed % 12 == LOST and not is_calm,
-        priorities=PRIORITIES.get(seed % 19, (1,)),
+        avoid_leadership=AVOID_LEADERSHIP.get(seed % 19, ()),
         member_change_timeout=rng.choice((0.5, 1.0, 2.0)),
         retained_log_bytes=rng.choice((0, 0, 5000, 50_000)),
     )

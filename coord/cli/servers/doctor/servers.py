@@ -11,7 +11,7 @@ import trio
 
 from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions
-from coord.cli.common.diagnosis import describe_preferred, diagnose, lag_of, leader_status, max_silence_ms
+from coord.cli.common.diagnosis import diagnose, lag_of, leader_status, max_silence_ms
 from coord.cli.common.exit_codes import AUTH_PLACES
 from coord.cli.common.survey import (
     LOGIN_NEEDED,
@@ -270,9 +270,11 @@ def _check_quorum(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
         yield bad("leader", f"members report different leaders ({reported})", remedy)
     else:
         yield ok("leader", f"member {diagnosis.leader} in term {newest.term}")
-        if preferred := describe_preferred(statuses, diagnosis.leader):
-            remedy = "if that member runs and does not lag, wait, or name it in `coord member transfer`"
-            yield warn("priority", preferred, remedy)
+        voters = {number: known for number, known in newest.members.items() if known.part is Part.VOTER}
+        avoiding = [number for number, known in voters.items() if known.avoids_leadership]
+        if diagnosis.leader in avoiding and len(avoiding) < len(voters):
+            remedy = "it hands over when another voter has caught up; `coord status` shows which members lag"
+            yield warn("leader", f"member {diagnosis.leader} leads, although it avoids the leadership", remedy)
     yield check_voters(sum(known.part is Part.VOTER for known in newest.members.values()))
     if (leader := leader_status(statuses)) is not None:
         yield from _check_members(leader, statuses)

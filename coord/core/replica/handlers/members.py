@@ -16,7 +16,6 @@ from coord.core.raft import MemberId
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.handlers.freshness import check_leader
 from coord.core.replica.handlers.reconfig import change_of
-from coord.core.replica.leadership.priorities import Priorities
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.cluster.configuration import requested_text
 from coord.core.state.cluster.members import Joining, MembersChange
@@ -32,8 +31,7 @@ class MemberRequests(Subsystem):
     """The handlers of the requests that change the members or the leader. The class is also a subsystem, so that it
     learns when a change has ended."""
 
-    def __init__(self, context: ReplicaContext, priorities: Priorities) -> None:
-        self._priorities = priorities
+    def __init__(self, context: ReplicaContext) -> None:
         self._is_reconfig_on = context.config.reconfig
         self._raft = context.raft
         self._machine = context.machine
@@ -79,11 +77,12 @@ class MemberRequests(Subsystem):
                 Code.CHANGE_REFUSED, f"member {target} is not a voter and cannot lead; the other voters are: {listed}"
             )
         successor = MemberId(target) or leader.best_successor(raft)
-        if successor is not None and raft.config.priority and not self._priorities.priority_of(successor):
+        announced = None if successor is None else self._machine.members.announced.get(successor)
+        if announced is not None and announced.avoids_leadership and not raft.config.avoids_leadership:
             raise RequestRefused(
                 Code.CHANGE_REFUSED,
-                f"member {successor} has priority 0 and leads only when no other member can;"
-                " choose another member, or restart it with a higher priority",
+                f"member {successor} avoids the leadership, and leads only when no other member can;"
+                " choose another member, or restart it without the setting `avoid_leadership`",
             )
         raft.transfer_leadership(raft.now, successor)
         reply.succeed()

@@ -40,8 +40,6 @@ class EventLog:
         self._events: deque[ServerEvent] = deque(maxlen=KEPT)
         self._led_by: tuple[Term, MemberId] | None = None
         """Term and member id of the last leader that was reported."""
-        self._transfer_cause = ""
-        """Cause of the next leadership transfer, if this leader has decided on it."""
         self._cause = ""
         """Cause of the next election."""
         self._is_in_pre_vote = False
@@ -78,10 +76,6 @@ class EventLog:
                 self._gone.add(member)
                 self._add(at_ms, EventKind.MEMBER_LOST, f"member {member} is gone", "the connection broke")
 
-    def explain_transfer(self, cause: str) -> None:
-        """Remember the cause of the leadership transfer that starts next."""
-        self._transfer_cause = cause
-
     def on_raft_event(self, event: RaftEvent, at_ms: int) -> None:
         """Record an event of Raft if it concerns operators, or remember it as the cause of the next election."""
         match event:
@@ -99,9 +93,7 @@ class EventLog:
                 self._add(at_ms, EventKind.QUORUM_LOST, text, "no quorum answered for an election timeout")
             case TransferStarted(_, target):
                 text = f"member {self._member} hands over to member {target}"
-                cause = self._transfer_cause or "a leadership transfer was requested"
-                self._add(at_ms, EventKind.HAND_OVER, text, cause)
-                self._transfer_cause = ""
+                self._add(at_ms, EventKind.HAND_OVER, text, "a leadership transfer was requested")
             case TransferAborted(_, target):
                 text = f"member {self._member} is still the leader"
                 self._add(at_ms, EventKind.HAND_OVER, text, f"member {target} did not take over")

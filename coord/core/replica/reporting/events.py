@@ -38,16 +38,6 @@ class FeatureLevelRaised(msgspec.Struct, frozen=True, gc=False):
     level: int
 
 
-class HigherPriorityFound(msgspec.Struct, frozen=True, gc=False):
-    """This leader transfers the leadership to `member`, whose priority is higher than the leader's."""
-
-    member: MemberId
-    priority: int
-    own_priority: int
-    waited: float
-    """Seconds for which `member` had to be able to lead."""
-
-
 class RootOpen(msgspec.Struct, frozen=True, gc=False):
     """All clients can change these znodes, although this member has the setting `closed_root`. If `paths` is empty, the
     root is closed again."""
@@ -107,7 +97,6 @@ Event = (
     | ClusterKnown
     | MembersKnown
     | FeatureLevelRaised
-    | HigherPriorityFound
     | ClientEvent
     | Alert
     | RootOpen

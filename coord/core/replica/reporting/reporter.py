@@ -11,7 +11,6 @@ from coord.core.replica.reporting.events import (
     ClusterKnown,
     Event,
     FeatureLevelRaised,
-    HigherPriorityFound,
     MembersKnown,
     SnapshotInstalled,
 )
@@ -49,11 +48,6 @@ class Reporter:
         for event in events:
             self.event_log.on_raft_event(event, self._clock.wall_ms)
             self._on_event(event)
-
-    def on_higher_priority(self, event: HigherPriorityFound) -> None:
-        """Report the reason for the leadership transfer that starts next."""
-        self.event_log.explain_transfer(f"its priority {event.priority} is higher than {event.own_priority}")
-        self._on_event(event)
 
     def on_applied(self, batch: EntryBatch) -> None:
         """Report what an entry batch has changed."""

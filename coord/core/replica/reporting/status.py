@@ -145,6 +145,7 @@ class StatusCollector:
             peer=peer_address,
             part=Part.VOTER if member in configuration.voters else without_vote,
             feature_level=context.machine.feature_levels.announced.get(member),
+            avoids_leadership=announced.avoids_leadership,
             is_linked=context.environment.is_linked(member),
             link_problem=context.environment.link_problem(member),
         )

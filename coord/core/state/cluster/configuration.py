@@ -51,6 +51,8 @@ class Addresses(NamedTuple):
     """Id of the member's data directory, by which other members recognise it; 0 if not announced."""
     is_published: bool = False
     """Whether the member's settings ask for `client` in /zookeeper/config."""
+    avoids_leadership: bool = False
+    """Whether the member leads only when no other member can (`coord.core.replica.leadership.successors`)."""
 
 
 NOTHING_ANNOUNCED: Final = Addresses("")

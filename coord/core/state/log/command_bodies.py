@@ -169,6 +169,7 @@ class Announce(MemberStatement, frozen=True):
     directory: _UInt64
     is_published: bool
     level: _UInt32
+    avoids_leadership: bool = False
 
 
 class GiveUpChange(Body, frozen=True):

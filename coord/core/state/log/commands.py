@@ -553,10 +553,12 @@ def announce(
     level: int = 1,
     *,
     is_published: bool = False,
+    avoids_leadership: bool = False,
 ) -> bytes:
     """Return a member's announcement: its addresses for clients and for other members (`host:port` each), the id of its
-    data directory, the highest level that its release knows, and whether it publishes its client address."""
-    body = bodies.Announce(member, client_address, peer_address, directory, is_published, level)
+    data directory, the highest level that its release knows, whether it publishes its client address, and whether it
+    avoids the leadership."""
+    body = bodies.Announce(member, client_address, peer_address, directory, is_published, level, avoids_leadership)
     return _with_body(CommandKind.ANNOUNCE, body)
 
 
