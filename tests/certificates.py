@@ -67,6 +67,13 @@ def tls_options(authority: Authority, server: Papers) -> tuple[str, ...]:
     return ("--tls-cert", str(server.cert), "--tls-key", str(server.key), "--tls-ca", str(authority.pem))
 
 
+def peer_tls_variables(authority: Authority) -> dict[str, str]:
+    """Return the environment variables of a member with a new certificate of `authority`."""
+    papers = authority.issue("member.example")
+    files = {"CA": authority.pem, "CERT": papers.cert, "KEY": papers.key}
+    return {f"COORD_PEER_TLS_{name}": str(path) for name, path in files.items()}
+
+
 def serial_of(address: str, context: ssl.SSLContext) -> object:
     """Serial number of the server's certificate."""
     server = Address.parse(address)

@@ -7,10 +7,10 @@ Begin with `driver`. Each module imports only modules below it:
     monitor          collects the statistics of a running server from its parts
     logs/            the server's log lines, and the audit log
     network/         the hub, which serves all sockets in one task
+    peers/           the links to the other members
     security/        certificates, passwords and Kerberos
     configuration/   settings from files, variables and flags
     monitoring/      presents statistics as four-letter words, health probes and metrics
-    peers/           the links to the other members
     storage/         the log and the snapshots on disk
     driver           the main loop
     tuning           settings of the garbage collector and the memory allocator

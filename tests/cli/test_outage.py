@@ -8,11 +8,12 @@ import pytest
 import trio
 
 from coord.cli.servers.doctor.handshake import diagnose_connection
+from coord.server.peers.handshake import AuthFailure
 from coord.testing.local.cluster import LocalCluster, running
 from coord.testing.local.ports import free_ports
 from coord_client import Client, ConnectionLost, connect
 from coord_protocol.address import Address
-from tests.certificates import Authority
+from tests.certificates import Authority, peer_tls_variables
 from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
 
 pytestmark = pytest.mark.e2e
@@ -116,15 +117,19 @@ async def test_status_without_a_quorum_needs_tls_and_the_required_login(tmp_path
 
 
 @pytest.mark.slow
-async def test_status_names_wrong_secrets(tmp_path: Path) -> None:
+async def test_status_and_doctor_name_certificates_of_different_cas(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     async with cluster_of_three(tmp_path) as cluster:
         for member in 1, 2:
-            cluster.environments[member] = {"COORD_PEER_SECRET": str(member) * 32}
+            cluster.environments[member] = peer_tls_variables(Authority(tmp_path_factory.mktemp("ca")))
             await cluster.start_soon(member)
 
         ended = await until_status_says("no leader: 2 of 3 members run", cluster.address(1))
+        doctor = await ask(cluster.address(1), "doctor")
 
-    assert "no secret in common" in ended.text
+    for text in ended.text, doctor.text:
+        assert AuthFailure.TLS.value in " ".join(text.split())
 
 
 @pytest.mark.slow

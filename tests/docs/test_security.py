@@ -206,11 +206,9 @@ def test_other_clients_use_the_folder_and_keep_their_znodes_private(tmp_path: Pa
 @pytest.mark.e2e
 @pytest.mark.needs("openssl")
 def test_guide_closes_a_cluster_and_sets_up_a_tenant(tmp_path: Path) -> None:
-    secret, superuser, close_root, tenant, as_tenant = commands_of("Secure a cluster with your own files")
+    superuser, close_root, tenant, as_tenant = commands_of("Secure a cluster with your own files")
     script = f"""
         refused() {{ "$@" && return 1; [ $? = 4 ]; }}
-        {secret}
-        export COORD_PEER_SECRET_FILE=peers
         {in_background(superuser)}
         echo secret > shop-password
         coord ls / --timeout 30

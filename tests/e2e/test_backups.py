@@ -221,10 +221,7 @@ async def test_backup_is_consistent_while_clients_write(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_recovery_from_one_of_three_members_refuses_old_ones(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("COORD_PEER_SECRET", os.urandom(32).hex())  # the new members keep the old cluster's secret
+async def test_recovery_from_one_of_three_members_refuses_old_ones(tmp_path: Path) -> None:
     async with running(tmp_path / "old") as old, connect(old.servers) as client:
         await fill(client, 100)
         shown = await numbers_of(client)

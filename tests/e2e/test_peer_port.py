@@ -1,7 +1,7 @@
 """The peer port: only members are accepted, and other connections cannot keep members out."""
 
 import socket
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
@@ -10,12 +10,13 @@ import pytest
 from coord.core.raft.messages import NewerTerm
 from coord.core.raft.types import MAX_NUMBER, Index, MemberId, Term
 from coord.server.peers.codec import encode_frame
-from coord.server.peers.handshake import REFUSAL_MAGIC, SUPPORTED_VERSIONS, LinkHello
+from coord.server.peers.handshake import REFUSAL_MAGIC, SUPPORTED_VERSIONS, AuthFailure, LinkHello
 from coord.testing.local.cluster import LocalCluster
 from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
-from tests.certificates import Authority
+from tests.certificates import Authority, peer_tls_variables
 from tests.e2e.load import loaded
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -23,14 +24,11 @@ IDLE_CONNECTIONS = 200  # three times the limit of pending connections
 
 
 @asynccontextmanager
-async def directly_linked(
-    directory: Path, options: Sequence[str], environment: Mapping[str, str]
-) -> AsyncIterator[LocalCluster]:
+async def directly_linked(directory: Path, environment: Mapping[str, str]) -> AsyncIterator[LocalCluster]:
     """Three members that are connected directly. A simulated network between them would reject strangers itself."""
     ports = free_ports(6)
-    async with LocalCluster(directory, ports[:3], ports[3:], options=options) as cluster:
-        if environment:
-            cluster.environments = dict.fromkeys(cluster.members, environment)
+    async with LocalCluster(directory, ports[:3], ports[3:]) as cluster:
+        cluster.environments = dict.fromkeys(cluster.members, environment)
         try:
             await cluster.start()
             yield cluster
@@ -50,12 +48,12 @@ def claims_to_be_a_member(address: str, sender: int, receiver: int) -> bytes:
 
 @pytest.mark.ci
 async def test_strangers_are_refused_and_keep_no_member_out(tmp_path: Path) -> None:
-    async with directly_linked(tmp_path, [], {}) as cluster:
+    async with directly_linked(tmp_path, peer_tls_variables(Authority(tmp_path))) as cluster:
         leader = await cluster.leader()
         for member in cluster.members:
             answer = claims_to_be_a_member(cluster.peer_address(member), member % 3 + 1, member)
             assert answer.startswith(REFUSAL_MAGIC)
-            assert b"accepts authenticated links only" in answer
+            assert AuthFailure.MIXED.value.encode() in answer
         assert await cluster.leader() == leader
 
         with ExitStack() as stack:
@@ -71,24 +69,29 @@ async def test_strangers_are_refused_and_keep_no_member_out(tmp_path: Path) -> N
 
 @pytest.mark.slow
 async def test_members_switch_to_tls_one_by_one_under_load(tmp_path: Path) -> None:
-    """First all members get certificates and still accept plain text, then all require TLS. A client's session
-    survives."""
-    authority = Authority(tmp_path)
-    papers = authority.issue("member.example")
-    files = {"ca": authority.pem, "cert": papers.cert, "key": papers.key}
-    tls = [part for name, path in files.items() for part in (f"--peer-tls-{name}", str(path))]
-    options: list[str] = []
-    async with directly_linked(tmp_path / "data", options, {"COORD_PEER_SECRET": ""}) as cluster:
-        async with loaded(cluster.servers) as (load, _):
+    """The steps of the guide on security. No acknowledged write is lost, and a client's session survives."""
+    async with directly_linked(tmp_path / "data", {}) as cluster:
+        async with loaded(cluster.servers) as (load, client):
             await load.progress()
-            for options[:] in ([*tls, "--no-peer-auth-required"], tls):
-                for member in cluster.members:
-                    await cluster.stop(member)
-                    await cluster.start(member)
-                    await load.progress()
+            leader = await cluster.leader()
+            first, second = (member for member in cluster.members if member != leader)
+            cluster.environments = dict.fromkeys(cluster.members, peer_tls_variables(Authority(tmp_path)))
+
+            await cluster.stop(first)
+            await cluster.start_soon(first)
+            await until(lambda: AuthFailure.MIXED.value in cluster.log(first).read_text())
+            await load.progress()
+            for member in second, leader:
+                await cluster.stop(member)
+                await cluster.start(member)
+                await load.progress()
+
+            acknowledged = {path.removeprefix("/") for path in load.acknowledged}
+            await client.sync()
+            assert acknowledged <= set(await client.get_children("/"))
         for member in cluster.members:
             links = [line for line in cluster.log(member).read_text().splitlines() if "linked to member" in line]
             assert links[0].endswith("not authenticated")
             assert links[-1].endswith("with TLS")
             answer = claims_to_be_a_member(cluster.peer_address(member), member % 3 + 1, member)
-            assert b"peer_tls.cert, key and ca" in answer
+            assert AuthFailure.MIXED.value.encode() in answer

@@ -1,18 +1,33 @@
 """Invalid input at the peer port: only a valid hello opens a link, and invalid data closes it."""
 
+import io
 import socket
 
 import pytest
+import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import msgpack
 
 from coord.core.raft.types import Index, MemberId
 from coord.core.replica.inputs import FromPeer, Input
+from coord.server.configuration.settings import PeerTls, Settings
 from coord.server.network.sockets import PeerSocket
 from coord.server.peers.codec import encode_frame
-from coord.server.peers.handshake import SUPPORTED_VERSIONS, LinkHello, LinkRefused, Steps, Versions, encode_verdict
+from coord.server.peers.handshake import (
+    SUPPORTED_VERSIONS,
+    LinkHello,
+    LinkRefused,
+    PeerNotAuthenticated,
+    Steps,
+    Versions,
+    encode_verdict,
+)
+from coord.server.peers.hellos import meet_acceptor, meet_dialler
+from coord.server.security.peer_credentials import credentials_of
+from coord.server.security.tls import StartTls
 from coord_protocol.frames import frame
+from tests.certificates import Authority
 from tests.fuzz.damage import NOISE, cut_up, damaged
 from tests.server.peers.frames import checked
 from tests.server.peers.handshakes import ONE, TWO, accepting, dialling, handshake_state
@@ -69,6 +84,47 @@ def test_any_handshake_is_accepted_refused_or_waited_for(stream: bytes) -> None:
             assert result.receiver in (ONE, 0)
         elif isinstance(result, LinkRefused):
             assert str(result).isprintable(), "it goes into a log"
+
+
+class Stranger:
+    """A connection whose other side sends the given bytes, and ignores the answers."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = io.BytesIO(data)
+
+    async def receive_some(self, size: int) -> bytes:
+        assert size <= MAX_PIECE_BYTES, "a stranger says how much memory we keep for it"
+        return self._data.read(size)
+
+    async def send_all(self, data: bytes) -> None:
+        pass
+
+
+@pytest.fixture(scope="module")
+def start_tls(tmp_path_factory: pytest.TempPathFactory) -> StartTls | None:
+    authority = Authority(tmp_path_factory.mktemp("members"))
+    papers = authority.issue("member.example")
+    return credentials_of(Settings(peer_tls=PeerTls(authority.pem, papers.cert, papers.key))).value
+
+
+@pytest.mark.ci
+@given(data=st.data())
+@settings(max_examples=150)
+def test_no_bytes_of_a_stranger_pass_tls(start_tls: StartTls, data: st.DataObject) -> None:
+    """Tested for both sides. The bytes may begin with a member's first record of TLS."""
+    dialler = start_tls(False)
+    dialler.start_handshake()
+    beginning = data.draw(st.just(b"") | damaged(st.just(dialler.take_output())))
+    stream = beginning + data.draw(NOISE | HELLOS | damaged(HELLOS | REFUSALS))
+
+    async def meet() -> None:
+        with pytest.raises((PeerNotAuthenticated, ConnectionError)) as accepted:
+            await meet_dialler(Stranger(stream), handshake_state(ONE), start_tls)
+        with pytest.raises((PeerNotAuthenticated, ConnectionError)) as dialled:
+            await meet_acceptor(Stranger(stream), handshake_state(ONE), start_tls, TWO)
+        assert f"{accepted.value}{dialled.value}".isprintable(), "it goes into a log"
+
+    trio.run(meet)
 
 
 CHECKED_FRAMES = damaged(TALK.map(msgpack.encode)).map(checked).map(frame)

@@ -31,14 +31,14 @@ from tests.packaging.processes import PACKAGING, Server, finished, new_network, 
 pytestmark = pytest.mark.needs("helm", "ci group")
 
 CHART = PACKAGING / "helm"
-TLS = "peerSecret=,peerTlsSecret=members,tlsSecret=clients,tlsClientAuth=true"
-INIT = "peerSecret=,initSecret=files"
+TLS = "tlsSecret=clients,tlsClientAuth=true"
+INIT = "peerTlsSecret=,initSecret=files"
 PASSWORD = "of-the-superuser"
 SINGLE = "replicas=1,initialMembers=1"
 
 
 def helm(values: str, *command: str) -> subprocess.CompletedProcess[str]:
-    arguments = ["zk", str(CHART), "--namespace=prod", f"--set=image=example/coord:1,peerSecret=peers,{values}"]
+    arguments = ["zk", str(CHART), "--namespace=prod", f"--set=image=example/coord:1,peerTlsSecret=members,{values}"]
     return subprocess.run(["helm", *command, *arguments], capture_output=True, text=True, check=False)
 
 
@@ -111,8 +111,9 @@ def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
 @pytest.mark.parametrize(
     ("values", "expected"),
     [
-        ("peerSecret=", "initSecret is missing"),
-        ("initSecret=files", "remove peerSecret"),
+        ("peerTlsSecret=", "initSecret is missing"),
+        ("peerSecret=peers", "peerSecret"),
+        ("initSecret=files", "remove peerTlsSecret"),
         ("tlsRequired=true", "need certificates"),
         ("replicas=1", "less than initialMembers"),
         ("initialMembers=1", "cannot grow"),
@@ -125,6 +126,17 @@ def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
 )
 def test_dangerous_values_are_refused(values: str, expected: str) -> None:
     assert expected in helm(values, "template").stderr
+
+
+@pytest.mark.parametrize("options", [(), ("--is-upgrade", "--set=replicas=5")], ids=["install", "upgrade"])
+def test_members_always_use_tls(options: tuple[str, ...]) -> None:
+    """The default values have no certificates, and are refused."""
+    for values in "", INIT:
+        arguments = render(values, *options)[-1]["spec"]["template"]["spec"]["containers"][0]["args"]
+        assert {"--peer-tls-ca", "--peer-tls-cert", "--peer-tls-key"} <= {each.partition("=")[0] for each in arguments}
+
+    command = ["helm", "template", "zk", str(CHART), "--set=image=example/coord:1", *options]
+    assert "initSecret is missing" in subprocess.run(command, capture_output=True, text=True, check=False).stderr
 
 
 def sources_by_port(values: str, *options: str) -> dict[int, list[Any]]:
@@ -278,9 +290,8 @@ class Pods(ExitStack):
 
 
 def write_secrets(directory: Path) -> None:
-    for secret in "peers", "members", "clients", "zk-coord-superuser":
+    for secret in "members", "clients", "zk-coord-superuser":
         (directory / secret).mkdir()
-    (directory / "peers" / "peers").write_text("0123456789abcdef")
     (directory / "zk-coord-superuser" / "password").write_text(PASSWORD)
     for secret in "members", "clients":
         authority = Authority(directory / secret)
@@ -291,7 +302,7 @@ def write_secrets(directory: Path) -> None:
 
 @pytest.mark.e2e
 @pytest.mark.slow
-@pytest.mark.parametrize("values", ["", TLS], ids=["secret", "tls"])
+@pytest.mark.parametrize("values", ["", TLS], ids=["plain clients", "tls clients"])
 def test_pods_form_a_cluster_and_restart_one_by_one(tmp_path: Path, values: str) -> None:
     write_secrets(tmp_path)
     tls = (
@@ -306,7 +317,7 @@ def test_pods_form_a_cluster_and_restart_one_by_one(tmp_path: Path, values: str)
         assert not pods.passes("readiness", 0)
         stranger = {"COORD_ID": "2", "COORD_CLIENT": f"{pods.host(1)}:0", "COORD_PEER": f"{pods.host(1)}:0"}
         with started(["coord", "serve", f"--join={pods.host(0)}:2888"], stranger, tmp_path / "log") as server:
-            server.until_logged("no credentials")
+            server.until_logged("only one of the two members uses TLS")
         pods.start(1, 2)
         pods.until("readiness", 0, 1, 2)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import Authority, serial_of
+from tests.certificates import Authority, peer_tls_variables, serial_of
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.processes import PACKAGING, finished, new_network, started
 
@@ -52,12 +52,13 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
     """The server has no quorum, like the first member of a new cluster."""
     host, authority = f"{new_network()}.1", Authority(tmp_path)
     papers, address = authority.issue(host), f"{host}:2181"
-    (tmp_path / "coord.toml").write_text(f"client = '{address}'\npeer_secret_file = 'peers'")
-    (tmp_path / "peers").write_text("0123456789abcdef")
+    (tmp_path / "coord.toml").write_text(f"client = '{address}'")
+    (members := tmp_path / "members").mkdir()
     (tmp_path / "sitecustomize.py").write_text(HANGUPS)
     command = re.sub(r" /(etc/coord|var/lib)", f" {tmp_path}", command_of("ExecStart")).split()
     variables = {
         "COORD_MEMBERS": f"1={host}:2888,2={host}:2889",
+        **peer_tls_variables(Authority(members)),
         "COORD_TLS_CERT": str(papers.cert),
         "COORD_TLS_KEY": str(papers.key),
         "NOTIFY_SOCKET": f"@{host}",
@@ -69,7 +70,7 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
         with started(command, variables, tmp_path / "log") as server:
             assert systemd.recv(100) == b"READY=1"
             server.until_logged("certificates for clients have changed, and are in use")
-            server.until_logged("credentials for other members have changed, and are in use")
+            server.until_logged("certificates for other members have changed, and are in use")
             before = serial_of(address, authority.client_context())
 
             # The same size and time, so that only the signal reveals the change.

@@ -84,7 +84,7 @@ def serve(config: Path | None, **flags: Any) -> None:
     variables, which override the file. A DURATION is a number of seconds, or has units: 500ms, 1h30m.
     A SIZE is a number of bytes, or has a unit: 2MB, 1GiB.
 
-    Secrets have no options. Use a file, or COORD_PEER_SECRET, COORD_SUPER_DIGEST and COORD_SASL_PASSWORDS.
+    Secrets have no options. Use a file, or COORD_SUPER_DIGEST and COORD_SASL_PASSWORDS.
 
     SIGHUP reloads certificates and secrets.
     """

@@ -11,9 +11,8 @@ initialMembers: 3
 # pods: see coord/docs/guides/deployment.md. Clients and members then need TLS and certificates, and the root is closed.
 initSecret: ""
 
-# Without initSecret: names of your own Secrets. Members authenticate each other with at least one of the first two.
-peerSecret: ""      # key: peers
-peerTlsSecret: ""   # keys: tls.crt, tls.key, ca.crt
+# Without initSecret: names of your own Secrets. The chart then needs peerTlsSecret.
+peerTlsSecret: ""   # TLS between members; keys: tls.crt, tls.key, ca.crt
 tlsSecret: ""       # TLS for clients; keys: tls.crt, tls.key
 # Whether all clients need TLS. Otherwise plain text is also accepted.
 tlsRequired: false

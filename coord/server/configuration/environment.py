@@ -49,6 +49,13 @@ def parse_setting(key: str, text: str) -> Any:
 
 def settings_in(environment: Mapping[str, str]) -> dict[str, Any]:
     """Return the settings that the environment has, by dotted key. Raises `ConfigError`."""
+    for name, text in environment.items():
+        # Other unknown variables are ignored. Here the operator would take an open peer port for a protected one.
+        if text and name.startswith("COORD_PEER_SECRET"):
+            raise ConfigError(
+                f"{name}: members authenticate each other only with TLS; unset it, and set COORD_PEER_TLS_CA,"
+                " COORD_PEER_TLS_CERT and COORD_PEER_TLS_KEY"
+            )
     values = {}
     for name, key in VARIABLES.items():
         if text := environment.get(name):

@@ -11,8 +11,8 @@ from coord.core.replica.inputs import Input, PeerLost, PeerUp
 from coord.core.replica.messages import PeerMessage
 from coord.server.network.poll import Poll
 from coord.server.network.sockets import PeerSocket
-from coord.server.peers.authentication import LinkGuard
 from coord.server.peers.codec import encode_frame
+from coord.server.security.tls import TlsConnection
 
 log = logging.getLogger("coord.server")
 
@@ -34,11 +34,11 @@ class PeerSockets:
         if peer is not None and not peer.send(encode_frame(messages)):
             self.lose_peer(peer)
 
-    def adopt_peer(self, member: MemberId, sock: socket.socket, guard: LinkGuard | None = None) -> trio.Event:
+    def adopt_peer(self, member: MemberId, sock: socket.socket, tls: TlsConnection | None = None) -> trio.Event:
         """Add an established link to `member`, and close an older link. Return an event that is set when the new link
         is lost."""
         self.drop_peer(member)
-        peer = self._peers[member] = PeerSocket(sock, member, self, guard)
+        peer = self._peers[member] = PeerSocket(sock, member, self, tls)
         gone = self._gone[member] = trio.Event()
         self._poll.add(sock, peer)
         self._post(PeerUp(member))

@@ -20,7 +20,6 @@ from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import SENDING_INTERVAL, FromPeer, Input, PeerSending
 from coord.platform.clock import monotonic
 from coord.platform.sockets import queued_bytes
-from coord.server.peers.authentication import LinkGuard
 from coord.server.peers.codec import MAX_PEER_FRAME_BYTES, decode_frame
 from coord.server.security.tls import TlsConnection
 from coord_protocol.address import Address
@@ -326,12 +325,14 @@ class PeerOwner(Protocol):
 class PeerSocket:
     """The link to one member after its handshake. It carries frames in both directions."""
 
-    def __init__(self, sock: socket.socket, member: MemberId, owner: PeerOwner, guard: LinkGuard | None = None) -> None:
-        """`guard` authenticates the data that is sent and received. It is None if the link is not protected."""
+    def __init__(
+        self, sock: socket.socket, member: MemberId, owner: PeerOwner, tls: TlsConnection | None = None
+    ) -> None:
+        """`tls` is None for a link in plain text."""
         self.socket = sock
         self.member = member
         self._output = SendBuffer(sock, MAX_PEER_OUTPUT_BYTES, partial(owner.want_peer_write, self))
-        self._guard = guard
+        self._tls = tls
         self._splitter = FrameSplitter(MAX_PEER_FRAME_BYTES)
         self._incomplete_since: float | None = None
         """Time of the first read that has not completed the next frame; None if there was no such read."""
@@ -341,16 +342,19 @@ class PeerSocket:
 
     def send(self, frame: bytes) -> bool:
         """Send a frame. Return False if the link must be closed, as `SendBuffer.send` does."""
-        data = frame if self._guard is None else self._guard.protect(frame)
+        data = frame if self._tls is None else self._tls.protect(frame)
         return data is not None and self._output.send(data)
 
     def on_readable(self, batch: list[Input]) -> int:
         data = receive(self.socket, PEER_READ_BYTES)
         if data is None:
             return 0
+        if data and self._tls is not None:
+            data = self._tls.unprotect(data)
+            if self._tls.failure:
+                self._owner.refuse_peer(self.member, f"TLS failed: {self._tls.failure}")
+                return 0
         try:
-            if data and self._guard is not None:
-                data = self._guard.unprotect(data)
             frames = self._splitter.feed(data or b"")
             for frame in frames:
                 batch.append(FromPeer(self.member, decode_frame(frame)))

@@ -1,1 +1,1 @@
-"""The links between members: dialling, the handshake, authentication, and the encoding of messages."""
+"""The links between members: dialling, TLS, the handshake, and the encoding of messages."""

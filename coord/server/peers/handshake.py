@@ -1,8 +1,8 @@
-"""Handshake on a new link between two members: hellos, authentication, and a verdict of each side.
+"""Handshake on a new link between two members: a hello and a verdict of each side.
 
     hello       b"CRDP" (4)  length (2)   of what follows:
                 lowest (2)  highest (2)  cluster (8)  sender (4)  receiver (4)  incarnation (8)  directory (8)
-                configuration (8)  incarnation before (8)  recovers (1)   methods (1)  nonce (32)
+                configuration (8)  incarnation before (8)  recovers (1)
                 fields of newer versions
     verdicts:
     acceptance  b"CRDY" (4)  length (2)   0
@@ -12,13 +12,14 @@
 
 All numbers are big-endian. The steps are:
 
-1. The dialler sends its hello, and the acceptor replies with its own hello.
-2. The two sides authenticate each other, if they have a common method (`coord.server.peers.credentials`).
+1. Members with certificates start TLS, which then carries all further bytes (`coord.server.peers.hellos`).
+2. The dialler sends its hello, and the acceptor replies with its own hello.
 3. The acceptor checks the dialler's hello (`check_dialler`), and sends its verdict.
 4. After an acceptance, the dialler checks the acceptor's hello (`check_acceptor`), and sends its verdict.
 
 After two acceptances the stream carries frames. Before step 3, the other side can be any program, so every failure is
-a `PeerNotAuthenticated`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log.
+a `PeerNotAuthenticated`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log. That
+refusal is in plain text if TLS has not started.
 
 `lowest` and `highest` are the supported versions of the protocol between members; a link uses the highest common one.
 Magic, length, these two fields, and the refusal have the same format in every version, so that members without a common
@@ -35,15 +36,13 @@ acknowledged. The other members know its directory id from the configuration, an
 commands. They refuse the member, and report the loss in their verdict, until the member knows of the loss
 (`coord.core.raft.recovery`).
 
-`methods` says how the sender can authenticate (`Methods`). A member without credentials omits `methods` and nonce.
-
 `accepting`, `dialling` and `verdict_steps` do no I/O. They are generators that yield the number of bytes that they need
 next, and the caller must send them exactly that many bytes. So they never consume bytes after their message.
 """
 
 from collections.abc import Callable, Generator
-from dataclasses import dataclass, replace
-from enum import Enum, IntFlag
+from dataclasses import dataclass
+from enum import Enum
 from struct import Struct
 from typing import NamedTuple, TypeAlias
 
@@ -55,13 +54,13 @@ ACCEPTANCE_MAGIC = b"CRDY"
 REFUSAL_MAGIC = b"CRDN"
 LOSS_MAGIC = b"CRDL"
 REMOVAL_MAGIC = b"CRDR"
+TLS_MAGIC = b"\x16\x03"  # beginning of the first record of TLS
 MAX_HELLO_BYTES = 1024  # 20 times the current length: room for later fields, but little memory for strangers to use
 MAX_TEXT_BYTES = 1024  # maximum length of a refusal's text; a longer text is truncated
 
 _HEAD = Struct(">4sH")
 _VERSIONS = Struct(">HH")
 _BODY = Struct(">HHQIIQQQQ?")
-_METHODS = Struct(">B32s")
 _SENDER = Struct(">I")
 _SENDER_AT = _HEAD.size + _VERSIONS.size + 8
 
@@ -107,11 +106,9 @@ class AuthFailure(Enum):
 
     NO_MEMBER = "the process at this address is not a coord member; give the member's peer address"
     VERSIONS = "no version of the protocol in common; upgrade the older member"
-    METHODS = "no method of authentication in common; give both members a secret, or both certificates"
-    REFUSED = "it refuses to authenticate; give both members the same credentials, and see the log for its reason"
-    SECRET = "no secret in common; give both members the same peer_secret_file or COORD_PEER_SECRET"
-    TLS = "TLS failed; each member needs a valid certificate of a CA in the other member's peer_tls.ca"
-    FORGED = "the handshake was changed in transit; check the network between the members"
+    REFUSED = "it refuses the handshake; see the log for its reason"
+    MIXED = "only one of the two members uses TLS; give all members peer_tls.ca, cert and key, and restart them"
+    TLS = "TLS failed; give each member an unexpired peer_tls.cert, signed directly by a CA in each peer_tls.ca"
 
 
 class PeerNotAuthenticated(LinkRefused):
@@ -157,16 +154,6 @@ SUPPORTED_VERSIONS = Versions(3, 3)
 that members of both releases can run together during an upgrade. No release has had versions 1 and 2."""
 
 
-class Methods(IntFlag):
-    """Methods to authenticate a link. The highest common method is used."""
-
-    NONE = 0
-    REQUIRED = 1
-    """Flag, not a method: the member accepts no link without one of the following methods."""
-    SECRET = 2
-    TLS = 4
-
-
 @dataclass(frozen=True, slots=True)
 class LinkHello:
     """The first message of each side of a handshake."""
@@ -195,11 +182,6 @@ class LinkHello:
     is_recovering: bool = False
     """Whether the sender knows that it has lost data."""
 
-    methods: Methods = Methods.NONE
-
-    nonce: bytes = b""
-    """32 random bytes, new for each hello; empty if there are no methods."""
-
     def encode(self) -> bytes:
         body = _BODY.pack(
             *self.versions,
@@ -212,8 +194,7 @@ class LinkHello:
             self.incarnation_before,
             self.is_recovering,
         )
-        more = _METHODS.pack(self.methods, self.nonce) if self.methods else b""
-        return _HEAD.pack(MAGIC, len(body) + len(more)) + body + more
+        return _HEAD.pack(MAGIC, len(body)) + body
 
 
 @dataclass(frozen=True, slots=True)
@@ -279,33 +260,6 @@ class HandshakeState:
         return ours != NO_MEMBERS and member not in ours.members and configuration <= index
 
 
-def method_of(ours: LinkHello, theirs: LinkHello) -> Methods:
-    """Return the method to authenticate the link. Raises `PeerNotAuthenticated` if the members have no common method,
-    and one of them requires authentication."""
-    for method in (Methods.TLS, Methods.SECRET):
-        if method & ours.methods & theirs.methods:
-            return method
-    if not Methods.REQUIRED & (ours.methods | theirs.methods):
-        return Methods.NONE
-    strict, other = (ours, theirs) if Methods.REQUIRED & ours.methods else (theirs, ours)
-    raise PeerNotAuthenticated(
-        AuthFailure.METHODS,
-        f"member {strict.sender} accepts authenticated links only; it has {_settings_of(strict.methods)}, and member"
-        f" {other.sender} has {_settings_of(other.methods)}: give both the same; to introduce it one member at a time,"
-        " keep what they had, or if they had nothing, set peer_auth_required = false until all have it",
-    )
-
-
-def _settings_of(methods: Methods) -> str:
-    names = {Methods.SECRET: "peer_secret_file or COORD_PEER_SECRET", Methods.TLS: "peer_tls.cert, key and ca"}
-    return ", and ".join(name for method, name in names.items() if method & methods) or "no credentials"
-
-
-def pair_of(one: LinkHello, other: LinkHello) -> str:
-    """Return the names of both members in a fixed order, so that messages are the same on both sides."""
-    return "members {} and {}".format(*sorted((one.sender, other.sender)))
-
-
 def encode_verdict(refusal: LinkRefused | None) -> bytes:
     """Encode the refusal, or an acceptance if `refusal` is None."""
     if refusal is None:
@@ -315,10 +269,12 @@ def encode_verdict(refusal: LinkRefused | None) -> bytes:
 
 
 def verdict_steps() -> Generator[int, bytes, LinkRefused | None]:
-    """Read a verdict. Return None for an acceptance. The caller must check the verdict's proof before it acts on it."""
+    """Read a verdict. Return None for an acceptance. Raises `PeerNotAuthenticated` if the bytes are no verdict."""
     magic, length = _HEAD.unpack((yield _HEAD.size))
     if magic not in (ACCEPTANCE_MAGIC, *_RECEIVED_REFUSALS) or length > MAX_TEXT_BYTES:
-        raise PeerNotAuthenticated(AuthFailure.FORGED)
+        raise PeerNotAuthenticated(
+            AuthFailure.NO_MEMBER, f"the other side is not a coord member: it sent {magic!r} instead of a verdict"
+        )
     text = _printable((yield length))
     return None if magic == ACCEPTANCE_MAGIC else _RECEIVED_REFUSALS[magic](text)
 
@@ -336,6 +292,8 @@ def accepting(me: HandshakeState) -> Steps:
     """Read the dialler's hello. Raises `PeerNotAuthenticated`."""
     head = yield _HEAD.size
     magic, length = _HEAD.unpack(head)
+    if magic.startswith(TLS_MAGIC):
+        raise PeerNotAuthenticated(AuthFailure.MIXED)
     if magic != MAGIC or length > MAX_HELLO_BYTES:
         raise PeerNotAuthenticated(
             AuthFailure.NO_MEMBER,
@@ -350,9 +308,9 @@ def dialling(me: HandshakeState, peer: MemberId) -> Steps:
     head = yield _HEAD.size
     magic, length = _HEAD.unpack(head)
     if magic == REFUSAL_MAGIC and length <= MAX_TEXT_BYTES:
-        raise PeerNotAuthenticated(
-            AuthFailure.REFUSED, f"it says, without authentication: {_printable((yield length))}"
-        )
+        text = _printable((yield length))
+        failure = next((each for each in AuthFailure if text.startswith(each.value)), AuthFailure.REFUSED)
+        raise PeerNotAuthenticated(failure, f"it says, without authentication: {text}")
     if magic != MAGIC or length > MAX_HELLO_BYTES:
         raise PeerNotAuthenticated(
             AuthFailure.NO_MEMBER,
@@ -409,11 +367,7 @@ def _read(body: bytes, me: HandshakeState) -> LinkHello:
             f"a hello to member {me.member} has {len(body)} bytes instead of {_BODY.size}: not a coord member",
         )
     lowest, highest, *fields = _BODY.unpack_from(body)
-    hello = LinkHello(Versions(lowest, highest), *fields)
-    if len(body) >= _BODY.size + _METHODS.size:
-        methods, nonce = _METHODS.unpack_from(body, _BODY.size)
-        hello = replace(hello, methods=Methods(methods), nonce=nonce)
-    return hello
+    return LinkHello(Versions(lowest, highest), *fields)
 
 
 def _check(hello: LinkHello, me: HandshakeState) -> None:

@@ -19,7 +19,7 @@ The member with the lower id dials. If there is no link after a while, the other
 newer address, or may be the only one that knows the other. So two links can be made at the same time. Then both sides
 keep the link that the lower id dialled, no matter which link was made first.
 
-The other side of a connection can affect the links only after it is `Authenticated` (`coord.server.peers.credentials`).
+The other side of a connection can affect the links only after it is `Authenticated` (`coord.server.peers.hellos`).
 After the handshake, the plain non-blocking socket is handed to the hub. This module handles no frames, and the hub
 handles no handshakes.
 """
@@ -36,8 +36,6 @@ import trio
 
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import DataLost, Removed
-from coord.server.peers.authentication import LinkGuard, SecretGuard
-from coord.server.peers.credentials import Authenticated, Credentials, meet_acceptor, meet_dialler
 from coord.server.peers.handshake import (
     ANY_MEMBER,
     DIALS_NO_MEMBER,
@@ -49,9 +47,10 @@ from coord.server.peers.handshake import (
     PeerNotAuthenticated,
     check_acceptor,
     check_dialler,
-    encode_verdict,
 )
+from coord.server.peers.hellos import Authenticated, meet_acceptor, meet_dialler
 from coord.server.peers.streams import causes, detach, host_of, reason
+from coord.server.security.tls import StartTls, TlsConnection
 from coord_protocol.address import Address
 from coord_protocol.dns import look_up
 from coord_protocol.printable import printable
@@ -95,9 +94,9 @@ MAX_PROBLEM_LENGTH = 400  # characters; the text may come from the other member
 class LinkHub(Protocol):
     """The part of the hub that takes over a link after its handshake."""
 
-    def adopt_peer(self, member: MemberId, sock: socket.socket, guard: LinkGuard | None = None) -> trio.Event:
+    def adopt_peer(self, member: MemberId, sock: socket.socket, tls: TlsConnection | None = None) -> trio.Event:
         """Take over a link to `member`, and replace an older one. Return an event that is set when the link is lost.
-        `guard` protects the link's bytes."""
+        `tls` is None for a link in plain text."""
         ...
 
     def drop_peer(self, member: MemberId) -> None:
@@ -177,11 +176,12 @@ class Links:
         hub: LinkHub,
         state: LinkState,
         join: str = "",
-        credentials: Callable[[], Credentials] = Credentials,
+        credentials: Callable[[], StartTls | None] = lambda: None,
         on_report: Callable[[DataLost | Removed], None] = lambda report: None,
         initial_addresses: Mapping[MemberId, str] = MappingProxyType({}),
     ) -> None:
-        """`handshake_state` and `credentials` return this member's current values.
+        """`handshake_state` and `credentials` return this member's current values. With None as its credentials, the
+        member uses plain text.
 
         `join` is HOST:PORT of a member of the cluster to join, or "". That address is dialled until the configuration
         in this member's log contains this member.
@@ -315,7 +315,6 @@ class Links:
         except PeerNotAuthenticated as refusal:
             # The log folds lines with the same format. A stranger's lines must not displace the lines about members.
             log.warning("refused %s, which is not authenticated: %s", host, refusal)
-            await stream.send_all(encode_verdict(refusal))
         except LinkRefused as refusal:
             level = logging.DEBUG if isinstance(refusal, _AlreadyLinked) else logging.WARNING
             log.log(level, "refused %s: %s", host, refusal)
@@ -487,13 +486,11 @@ class Links:
 
     async def _give_to_hub(self, stream: trio.SocketStream, peer: Authenticated, *, is_dialled: bool) -> None:
         """Hand a link to the hub. Return when it is lost."""
-        hello, guard = peer.hello, peer.guard
+        hello = peer.hello
         member, version = hello.sender, self._handshake_state().versions.common(hello.versions)
-        gone = self._hub.adopt_peer(member, detach(stream), guard)
+        gone = self._hub.adopt_peer(member, detach(stream), peer.tls)
         link = self._state.established[member] = _Link(hello, is_dialled, gone)
-        how = (
-            "not authenticated" if guard is None else "with a secret" if isinstance(guard, SecretGuard) else "with TLS"
-        )
+        how = "not authenticated" if peer.tls is None else "with TLS"
         log.info("linked to member %d (its incarnation %d, protocol %d), %s", member, hello.incarnation, version, how)
         if self._non_members():
             self.members_changed()  # the configuration changed during the handshake

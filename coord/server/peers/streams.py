@@ -36,19 +36,17 @@ async def receive_exactly(stream: HandshakeStream, size: int) -> bytes:
     return bytes(data)
 
 
-async def run_steps(steps: Generator[int, bytes, T], stream: HandshakeStream) -> tuple[T, bytes]:
-    """Run one side of the handshake with data from the stream. Return its result, and all bytes that it consumed.
-    Raises the exceptions of the handshake, and `ConnectionError` at the end of the stream."""
-    received = b""
+async def run_steps(steps: Generator[int, bytes, T], stream: HandshakeStream) -> T:
+    """Run one side of the handshake with data from the stream, and return its result. Raises the exceptions of the
+    handshake, and `ConnectionError` at the end of the stream."""
     needed = next(steps)
     while True:
         data = await receive_exactly(stream, needed)
-        received += data
         try:
             needed = steps.send(data)
         except StopIteration as stop:
             result: T = stop.value
-            return result, received
+            return result
 
 
 def detach(stream: trio.SocketStream) -> socket.socket:

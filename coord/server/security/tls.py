@@ -42,7 +42,7 @@ _LARGE_BYTES: Final = 1024
 
 
 class TlsConnection:
-    """One end of a TLS connection. Implements `coord.server.peers.credentials.TlsEnd`.
+    """One end of a TLS connection.
 
     The end is a TLS client only at a member that dials another member.
     """
@@ -153,6 +153,10 @@ class TlsConnection:
             except ssl.SSLWantReadError:
                 continue  # the record, or the handshake, is still incomplete
         return contents
+
+
+StartTls = Callable[[bool], TlsConnection]
+"""Function that creates a member's end of TLS for one connection. The argument is True for the acceptor's end."""
 
 
 def _pieces(data: bytes) -> Iterable[bytes | memoryview]:

@@ -33,7 +33,7 @@ FINGERPRINT_LENGTH: Final = 8  # hex digits; enough to tell the values of a few 
 _COMMON_SETTINGS: Final = (
     *("closed_root", "required_auth", "sasl_allow_failed", "ensemble_names", "audit_log"),
     *("kerberos.keytab", "kerberos.remove_host", "kerberos.remove_realm", "kerberos.auth_to_local"),
-    *("tls.cert", "tls.required", "peer_tls.cert", "peer_auth_required"),
+    *("tls.cert", "tls.required", "peer_tls.cert"),
 )
 """Settings that all members should agree on. For a file, they should agree on whether it is given."""
 
@@ -72,7 +72,7 @@ def exposed_files(settings: Settings, config: Path | None) -> Iterator[SettingWa
     """Yield a warning for each file that all users of the machine can change, or from which they can read a secret.
     `config` is the configuration file. These warnings are not for the status, which any client can read."""
     tls, peer_tls = settings.tls, settings.peer_tls
-    secret = [settings.super_digest_file, settings.sasl_users, settings.kerberos.keytab, settings.peer_secret_file]
+    secret = [settings.super_digest_file, settings.sasl_users, settings.kerberos.keytab]
     secret += [tls.key, peer_tls.key, config if _has_secret(config) else None]
     for path in dict.fromkeys([*secret, config, tls.ca, peer_tls.ca, peer_tls.cert]):
         mode = path.stat().st_mode if path is not None and path.is_file() else 0
@@ -99,21 +99,12 @@ def _check_client_port(settings: Settings, *, is_exposed: bool) -> Iterator[Sett
 
 
 def _check_peer_port(settings: Settings, *, is_exposed: bool) -> Iterator[SettingWarning]:
-    has_secret, has_tls = bool(settings.peer_secret_file or settings.peer_secret), settings.peer_tls.cert is not None
-    use_tls = f"give all members peer_tls.ca, cert and key; {_USE_INIT}"
-    risk = "any process that reaches the peer port can read and change all data"
-    if (has_secret or has_tls) and not settings.peer_auth_required:
-        yield _warning(f"peer_auth_required is off: {risk}", "turn it on as soon as all members have credentials")
-    elif has_secret and has_tls:
+    if is_exposed and settings.listens_to_members is not None and settings.peer_tls.cert is None:
         yield _warning(
-            "the peer secret alone proves membership, without a certificate and in plain text",
-            "remove the secret as soon as all members have certificates",
+            "members use plain text without authentication: any process that reaches the peer port can read and change"
+            " all data",
+            f"give all members peer_tls.ca, cert and key; {_USE_INIT}",
         )
-    elif is_exposed and settings.listens_to_members is not None and not has_tls:
-        if has_secret:
-            yield _warning("members send all data in plain text, because the peer secret encrypts nothing", use_tls)
-        else:
-            yield _warning(f"members use plain text without authentication: {risk}", use_tls)
 
 
 def _check_logins(settings: Settings) -> Iterator[SettingWarning]:
@@ -130,9 +121,8 @@ def _check_logins(settings: Settings) -> Iterator[SettingWarning]:
         )
     if settings.sasl_superusers and not (settings.sasl_users or settings.sasl_passwords or settings.kerberos.keytab):
         yield _warning("sasl_superusers has no effect, because SASL is off", "set sasl_users or kerberos.keytab")
-    for file, text in ("sasl_users", "sasl_passwords"), ("peer_secret_file", "peer_secret"):
-        if getattr(settings, file) and getattr(settings, text):
-            yield _warning(f"{text} has no effect, because {file} is set", "remove one of the two")
+    if settings.sasl_users and settings.sasl_passwords:
+        yield _warning("sasl_passwords has no effect, because sasl_users is set", "remove one of the two")
 
 
 def _check_member_cas(settings: Settings) -> Iterator[SettingWarning]:

@@ -5,7 +5,8 @@
         await cluster.kill(2)               # as by kill -9
         await cluster.start(2)              # with its existing data
 
-Leaving the scope always stops all members.
+Leaving the scope always stops all members. They listen only on loopback, and do not authenticate each other unless
+their options have certificates.
 """
 
 import os
@@ -13,9 +14,7 @@ import signal
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
-from functools import cached_property
 from pathlib import Path
-from secrets import token_hex
 from tempfile import TemporaryDirectory
 from types import TracebackType
 from typing import Final, Self
@@ -168,7 +167,7 @@ class LocalCluster:
         assert member not in self.processes, f"member {member} was started before"
         self.directory.mkdir(parents=True, exist_ok=True)
         emptied = dict.fromkeys([*NOT_INHERITED, *zookeeper_variables(os.environ)], "")
-        environment = {**emptied, "COORD_PEER_SECRET": self._secret, **self.environments.get(member, {})}
+        environment = {**emptied, **self.environments.get(member, {})}
         if self._temporary is not None:
             environment.setdefault("TMPDIR", self._temporary.name)
         if output is None:
@@ -249,14 +248,6 @@ class LocalCluster:
         """The last lines of the member's log; empty if it logs elsewhere or was never started."""
         log = self.log(member)
         return "\n".join(log.read_text(errors="replace").splitlines()[-lines:]) if log.exists() else ""
-
-    @cached_property
-    def _secret(self) -> str:
-        """Secret with which the members authenticate each other. It is chosen at the first start.
-
-        Without a secret, other processes on this machine could pose as members.
-        """
-        return os.environ.get("COORD_PEER_SECRET") or token_hex(32)
 
     def _take(self, member: int) -> trio.Process:
         self._paused.discard(member)

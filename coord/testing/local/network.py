@@ -13,6 +13,7 @@ unlike a process that dies. After `heal`, the held data is delivered, as TCP wou
 attempted meanwhile are closed, so that members connect again. A partition can be one-direction.
 
 Only members are cut off from each other. Clients still reach all members; members in a minority refuse their sessions.
+TLS between members hides the hello, so their links can be delayed, but not partitioned.
 """
 
 from collections import defaultdict
@@ -23,7 +24,7 @@ from typing import Final
 
 import trio
 
-from coord.server.peers.handshake import sender_of
+from coord.server.peers.handshake import TLS_MAGIC, sender_of
 from coord.testing.local.ports import LOOPBACK
 
 PIECE_BYTES: Final = 65536
@@ -41,6 +42,7 @@ class Network:
         """State of each direction, by the ids of the sending and the receiving member."""
         self._delay = 0.0
         """Seconds by which data is delayed in each direction."""
+        self._has_seen_tls = False
 
     async def add(self, member: int, peer_port: int) -> None:
         """Add a member that listens, or will listen, on this port."""
@@ -56,7 +58,11 @@ class Network:
         """Partition the network: members on different sides no longer reach each other. Other members are unaffected.
 
         With `one_way`, only the data from each side to the sides after it in the arguments is held back.
+
+        Raises `RuntimeError` if members use TLS.
         """
+        if self._has_seen_tls:
+            raise RuntimeError("cannot partition members that use TLS: start the cluster without peer_tls")
         for number, side in enumerate(sides):
             for other in sides[number + 1 :]:
                 self._cut(side, other)
@@ -94,6 +100,7 @@ class Network:
                 if not piece:
                     return
                 beginning += piece
+            self._has_seen_tls |= beginning.startswith(TLS_MAGIC)
             there, back = self._directions[sender, receiver], self._directions[receiver, sender]
             if not (there.is_passable and back.is_passable):  # connecting needs packets in both directions
                 await there.passable()

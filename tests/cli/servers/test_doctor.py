@@ -82,7 +82,6 @@ def test_good_configuration_is_warned_only_of_plain_text(tmp_path: Path) -> None
         ("[limits]", "[timing]\nelection = 500\n[limits]", "timing", Verdict.WARN, "500 s is implausibly long"),
         ("[limits]", "[limits]\nmax_state_bytes = 512", "limits", Verdict.WARN, "implausibly small"),
         ("id = 1", "sasl_users = '/missing'", "sasl_users", Verdict.BAD, "No such file"),
-        ("id = 1", "peer_secret = 'short'", "peer_secret", Verdict.BAD, "at least 16 characters"),
         ("[limits]", "[kerberos]\nkeytab = '/missing'\n[limits]", "kerberos.keytab", Verdict.BAD, "/missing"),
         ("100", "99_999_999", "limits", Verdict.WARN, "may open"),
     ],

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from coord.testing.local.cluster import LocalCluster, running
+from tests.certificates import Authority, peer_tls_variables
 from tests.cli.commands import Ended, Shell
 from tests.waiting import until
 
@@ -121,15 +122,15 @@ async def test_change_with_wrong_address_is_given_up(tmp_path: Path) -> None:
 async def test_addition_names_the_reason_for_a_refused_link(tmp_path: Path) -> None:
     async with running(tmp_path, options=("--member-change-timeout", "3")) as cluster:
         fourth = await cluster.add()
-        cluster.environments[fourth] = {"COORD_PEER_SECRET": "the secret of another cluster, by mistake"}
+        cluster.environments[fourth] = peer_tls_variables(Authority(tmp_path))
         await cluster.start_soon(fourth)
         await until(lambda: "serves clients" in cluster.log(fourth).read_text())
 
         added = await run(cluster, "add", "4", cluster.peer_address(fourth))
 
         assert added.code == 1
-        assert re.search("^waiting: .* no link to member 4 .* no secret in common", added.stderr, re.MULTILINE)
-        assert re.search("aborted: no link to member 4 .* no secret in common", added.stderr)
+        assert re.search("^waiting: .* no link to member 4 .* only one of .* uses TLS", added.stderr, re.MULTILINE)
+        assert re.search("aborted: no link to member 4 .* only one of .* uses TLS", added.stderr)
 
 
 @pytest.mark.slow  # the command first tries to reconnect

@@ -20,9 +20,8 @@ from tests.cli.commands import TEST_TIMEOUT, Shell
 from tests.servers import serving
 from tests.waiting import wait_until
 
-SECRETS = {"peer_secret", "super_digest", "sasl_passwords"}
+SECRETS = {"super_digest", "sasl_passwords"}
 FILES_WITH_SECRETS = {
-    "peer_secret_file",
     "super_digest_file",
     "sasl_users",
     "tls.key",

@@ -14,7 +14,7 @@ from tests import statuses
 LINKED = MemberStatus(client="", peer="peer:1", part=Part.VOTER, is_linked=True, silent_ms=10)
 DOWN = MemberStatus(client="", peer="peer:1", part=Part.VOTER, link_problem="Connection refused")
 FROZEN = replace(LINKED, client="client:1", silent_ms=5000)
-WRONG_SECRET = replace(DOWN, link_problem=AuthFailure.SECRET.value)
+WRONG_CA = replace(DOWN, link_problem=AuthFailure.TLS.value)
 LEARNER = replace(LINKED, part=Part.LEARNER)
 
 
@@ -45,7 +45,7 @@ def status(member: int, others: Mapping[int, MemberStatus], leader: int | None =
             "a majority of members 1, 2 and 3, and of members 1, 2 and 4",
         ),
         (
-            [status(1, {2: WRONG_SECRET, 3: WRONG_SECRET})],
+            [status(1, {2: WRONG_CA, 3: WRONG_CA})],
             "no leader: 3 of 3 members run, but none is elected",
             "repair the links",
         ),

@@ -1,15 +1,15 @@
 """Fixtures for the tests of links."""
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
 from coord.server.configuration.settings import PeerTls, Settings
-from coord.server.peers.credentials import Credentials
 from coord.server.security.peer_credentials import credentials_of
+from coord.server.security.tls import StartTls
 from tests.certificates import Authority
-from tests.server.peers.members import Journal
+from tests.server.peers.members import Certified, Journal
 
 
 @pytest.fixture
@@ -24,14 +24,13 @@ def journal() -> Iterator[Journal]:
 
 
 @pytest.fixture(scope="module")
-def certified(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., Credentials]:
-    """Return a function that makes credentials with a certificate of the CA with the given name."""
+def certified(tmp_path_factory: pytest.TempPathFactory) -> Certified:
+    """Return a function that makes a member's credentials: a certificate that the CA `issuer` has signed, and that
+    expires in `days`. The member trusts the CA `trusted`."""
     authorities = {name: Authority(tmp_path_factory.mktemp(name)) for name in ("ours", "another")}
 
-    def make(name: str = "ours", *, is_required: bool = True, secret: str = "") -> Credentials:
-        authority = authorities[name]
-        papers = authority.issue("member.example")
-        tls = PeerTls(authority.pem, papers.cert, papers.key)
-        return credentials_of(Settings(peer_tls=tls, peer_auth_required=is_required, peer_secret=secret)).value
+    def make(issuer: str = "ours", trusted: str = "ours", days: int = 365) -> StartTls | None:
+        papers = authorities[issuer].issue("member.example", days=days)
+        return credentials_of(Settings(peer_tls=PeerTls(authorities[trusted].pem, papers.cert, papers.key))).value
 
     return make

@@ -13,11 +13,10 @@ from coord.core.raft.messages import NewerTerm
 from coord.core.raft.types import BEFORE_FIRST, Index, MemberId, Term
 from coord.core.replica.inputs import DataLost, Removed
 from coord.core.replica.messages import Forward, PeerMessage
-from coord.server.peers.authentication import LinkGuard
 from coord.server.peers.codec import decode_frame, encode_frame
-from coord.server.peers.credentials import Credentials
 from coord.server.peers.handshake import SUPPORTED_VERSIONS, HandshakeState, KnownData, LinkHello, encode_verdict
 from coord.server.peers.links import Links, LinkState
+from coord.server.security.tls import StartTls, TlsConnection
 from coord_protocol.address import Address
 from coord_protocol.frames import FrameSplitter
 from tests.server.peers.handshakes import ONE, THREE, TWO
@@ -26,6 +25,9 @@ HOST = "127.0.0.1"
 CONSENT = encode_verdict(None)
 TEST_TIMEOUT = 20.0  # seconds; only a failing test waits this long
 TALK: list[PeerMessage] = [NewerTerm(Term(3)), Forward(b"a block")]
+
+Certified = Callable[..., StartTls | None]
+"""Type of the fixture `certified`."""
 
 
 class Journal(logging.Handler):
@@ -58,7 +60,7 @@ class Link:
     member: MemberId
     socket: socket.socket
     gone: trio.Event
-    guard: LinkGuard | None
+    tls: TlsConnection | None
 
     async def send(self, messages: list[PeerMessage]) -> None:
         await trio.lowlevel.wait_writable(self.socket)
@@ -105,7 +107,7 @@ class Member:
         self.wildcard_for = ""
         """Its own entry in `members`, if it listens on a wildcard."""
         self.membership = UNKNOWN_MEMBERSHIP
-        self.credentials = Credentials()
+        self.credentials: StartTls | None = None
         self.links: list[Link] = []
         self.directories: dict[MemberId, int] = {}
         """Data directories that other members have announced. The directory of each `Member` is 1."""
@@ -127,9 +129,9 @@ class Member:
                 link.lose()
         return [link.member for link in self.links if not link.gone.is_set()]
 
-    def adopt_peer(self, member: MemberId, sock: socket.socket, guard: LinkGuard | None = None) -> trio.Event:
+    def adopt_peer(self, member: MemberId, sock: socket.socket, tls: TlsConnection | None = None) -> trio.Event:
         self.drop_peer(member)
-        link = Link(member, sock, trio.Event(), guard)
+        link = Link(member, sock, trio.Event(), tls)
         self.links.append(link)
         self._news.send_nowait(link)
         return link.gone

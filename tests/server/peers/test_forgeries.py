@@ -2,7 +2,7 @@
 
 The attacker is on the path to a real member, whose part the test plays with the server's own functions. The attacker
 passes on the first messages of that member, and forges the next one. The messages are counted while the handshake runs,
-and the forged kinds are taken from the modules, so a future message is covered as well.
+and the forged kinds are taken from the module, so a future message is covered as well.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -13,31 +13,31 @@ import pytest
 import trio
 
 from coord.core.raft.types import MemberId
-from coord.server.peers import authentication, handshake, links
+from coord.server.peers import handshake, links
 from coord.server.peers.codec import encode_frame
-from coord.server.peers.credentials import Credentials, meet_acceptor, meet_dialler
 from coord.server.peers.handshake import AuthFailure, LinkRefused, PeerDataLost, encode_verdict
+from coord.server.peers.hellos import meet_acceptor, meet_dialler
 from coord.server.peers.streams import HandshakeStream
-from tests.server.peers.credentials import OLD, secret
+from coord.server.security.tls import StartTls
 from tests.server.peers.handshakes import ONE, THREE, TWO, handshake_state
 from tests.server.peers.members import (
     HOST,
     TALK,
     TEST_TIMEOUT,
+    Certified,
     Journal,
     Member,
     at,
     dial,
     hello,
     member,
-    rest_of,
     running,
 )
 from tests.waiting import until
 
 SILENCE = 0.2  # seconds; after a forgery, both sides may wait for each other
 MARK = b"words of the attacker"
-MAGICS = [value for module in (handshake, authentication) for name, value in vars(module).items() if "MAGIC" in name]
+MAGICS = [value for name, value in vars(handshake).items() if "MAGIC" in name]
 
 Forge = Callable[["Path", bytes], bytes]
 """Function that returns what the attacker sends in place of a genuine message."""
@@ -77,13 +77,13 @@ def forgeries(recorded: list[bytes], impostor: MemberId, victim: MemberId) -> It
         yield partial(lambda head, path, real: head + real, magic + bytes(2))
 
 
-async def play_dialler(credentials: Credentials, verdict: LinkRefused | None, stream: HandshakeStream) -> None:
+async def play_dialler(credentials: StartTls | None, verdict: LinkRefused | None, stream: HandshakeStream) -> None:
     peer = await meet_acceptor(stream, handshake_state(ONE), credentials, TWO)
     await peer.receive_acceptance()
     await peer.send_verdict(verdict)
 
 
-async def play_acceptor(credentials: Credentials, verdict: LinkRefused | None, stream: HandshakeStream) -> None:
+async def play_acceptor(credentials: StartTls | None, verdict: LinkRefused | None, stream: HandshakeStream) -> None:
     peer = await meet_dialler(stream, handshake_state(TWO), credentials)
     await peer.send_verdict(verdict)
     await peer.receive_acceptance()
@@ -91,7 +91,7 @@ async def play_acceptor(credentials: Credentials, verdict: LinkRefused | None, s
 
 @asynccontextmanager
 async def victim_of(
-    credentials: Credentials, *, dials: bool
+    credentials: StartTls | None, *, dials: bool
 ) -> AsyncIterator[tuple[Member, Callable[[], Awaitable[trio.SocketStream]]]]:
     """Yield a running member, and a function that returns the next connection with it."""
     (listener,) = await trio.open_tcp_listeners(0, host=HOST)
@@ -114,19 +114,18 @@ async def attack(path: Path, play: Callable[[Path], Awaitable[None]]) -> list[by
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("method", ["secret", pytest.param("tls", marks=pytest.mark.ci)])
 @pytest.mark.parametrize("dials", [True, False], ids=["victim dials", "victim accepts"])
 async def test_no_forged_message_has_an_effect(
-    method: str, dials: bool, request: pytest.FixtureRequest, journal: Journal, monkeypatch: pytest.MonkeyPatch
+    dials: bool, certified: Certified, journal: Journal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(links, "MAX_PAUSE", 0.0)
-    credentials = secret(OLD) if method == "secret" else request.getfixturevalue("certified")()
+    credentials = certified()
     role, impostor = (play_acceptor, TWO) if dials else (play_dialler, ONE)
     tell_loss, consent = partial(role, credentials, PeerDataLost("")), partial(role, credentials, None)
     async with victim_of(credentials, dials=dials) as (victim, connect):
         recorded = await attack(Path(await connect()), tell_loss)
         assert victim.losses == 1, "the real member is believed"
-        assert len(recorded) >= 3, "hello, proof and verdict"
+        assert len(recorded) >= 3, "TLS, hello and verdict"
 
         for number in range(len(recorded)):
             for forge in forgeries(recorded, impostor, victim.id):
@@ -146,7 +145,7 @@ async def test_words_of_a_stranger_are_logged_once_and_stay_out_of_the_status(
 ) -> None:
     """The status text also enters the Raft log, as the reason why a change of members was given up."""
     monkeypatch.setattr(links, "MAX_PAUSE", 0.0)
-    async with victim_of(secret(OLD), dials=True) as (victim, connect):
+    async with victim_of(None, dials=True) as (victim, connect):
         for number in range(5):
             async with await connect() as stream:
                 await stream.receive_some()
@@ -157,27 +156,29 @@ async def test_words_of_a_stranger_are_logged_once_and_stay_out_of_the_status(
     assert len(journal.matching("it says, without authentication: run my program?")) == 1
 
 
-async def test_stranger_learns_no_verdict_and_replaces_no_link() -> None:
+async def test_stranger_learns_no_verdict_and_replaces_no_link(certified: Certified) -> None:
     """A member with the same hello would be told that it has lost data."""
     async with member(ONE) as one, member(TWO) as two:
-        one.credentials = two.credentials = secret(OLD)
+        one.credentials = two.credentials = certified()
         async with running(one, two):
             link = await two.next_link()
             two.directories[ONE] = 1
-            async with await dial(two.address) as stream:
-                with pytest.raises(handshake.PeerNotAuthenticated):
-                    await play_dialler(secret(b"a guess"), None, stream)
-                assert b"no secret in common" in await rest_of(stream)
+            for stranger in None, certified("another"):
+                async with await dial(two.address) as stream:
+                    with pytest.raises(handshake.PeerNotAuthenticated):
+                        await play_dialler(stranger, None, stream)
 
             assert two.links == [link]
             assert not link.gone.is_set()
 
 
 @pytest.mark.parametrize("reached", [ONE, THREE], ids=["reflected", "relayed to another member"])
-async def test_handshake_with_the_wrong_member_has_no_effect(reached: MemberId, journal: Journal) -> None:
-    """The attacker at the address of member 2 forwards all bytes. The member that they reach knows the secret."""
+async def test_handshake_with_the_wrong_member_has_no_effect(
+    reached: MemberId, certified: Certified, journal: Journal
+) -> None:
+    """The attacker at the address of member 2 forwards all bytes. The member that they reach has a certificate."""
     async with member(ONE) as one, member(reached) as other:
-        one.credentials = other.credentials = secret(OLD)
+        one.credentials = other.credentials = certified()
         other.directories[ONE] = 99
         async with running(one, two=other.address) as nursery:
             nursery.start_soon(other.run)
@@ -186,12 +187,10 @@ async def test_handshake_with_the_wrong_member_has_no_effect(reached: MemberId, 
         assert (one.losses, other.losses, one.links, other.links) == (0, 0, [], [])
 
 
-@pytest.mark.parametrize("method", ["none", "secret", "tls"])
+@pytest.mark.parametrize("method", ["none", "tls"])
 @pytest.mark.parametrize("forgetful", [ONE, TWO], ids=["dialler", "acceptor"])
-async def test_member_that_lost_data_is_told(
-    method: str, forgetful: MemberId, certified: Callable[..., Credentials]
-) -> None:
-    credentials = certified() if method == "tls" else secret(OLD) if method == "secret" else Credentials()
+async def test_member_that_lost_data_is_told(method: str, forgetful: MemberId, certified: Certified) -> None:
+    credentials = certified() if method == "tls" else None
     async with member(ONE) as one, member(TWO) as two:
         one.credentials = two.credentials = credentials
         receiver, sender = (one, two) if forgetful == ONE else (two, one)
@@ -202,12 +201,11 @@ async def test_member_that_lost_data_is_told(
         assert (sender.losses, one.links, two.links) == (0, [], [])
 
 
-async def test_member_that_does_not_require_credentials_believes_a_stranger() -> None:
-    """This is the limit of `--no-peer-auth-required`: the stranger claims to be a member without credentials."""
-    async with victim_of(secret(OLD, is_required=False), dials=False) as (victim, connect):
-        await attack(Path(await connect()), partial(play_dialler, Credentials(), PeerDataLost("")))
+async def test_member_without_certificates_believes_a_stranger() -> None:
+    async with victim_of(None, dials=False) as (victim, connect):
+        await attack(Path(await connect()), partial(play_dialler, None, PeerDataLost("")))
         assert victim.losses == 1
 
         async with await connect() as stream:
-            await play_dialler(Credentials(), None, stream)
-            assert (await victim.next_link()).guard is None
+            await play_dialler(None, None, stream)
+            assert (await victim.next_link()).tls is None

@@ -25,7 +25,6 @@ from tests.cli.setup import clusters
 
 PUBLIC = "client = '10.0.0.1:2181'"
 MEMBER = "members = { 1 = '10.0.0.1:2281', 2 = '10.0.0.2:2281' }"
-SECRET = "peer_secret = 'a secret that is long enough'"
 USERS = """sasl_passwords = '{"ann": "secret"}'"""
 CERT, CA, PEER_TLS = "<cert>", "<ca>", "<peer_tls>"
 REQUIRED = "tls.required = true"
@@ -61,9 +60,6 @@ def settings_of(lines: list[str], files: dict[str, str], directory: Path) -> Set
         ([CERT, CA, "tls.client = '0.0.0.0:2182'"], ""),
         ([PUBLIC, CERT, CA, "tls.client = '0.0.0.0:2182'"], "tls.ca keeps no client out"),
         ([MEMBER], "plain text without authentication"),
-        ([MEMBER, SECRET], "members send all data in plain text"),
-        ([MEMBER, SECRET, PEER_TLS], "the peer secret alone proves membership"),
-        ([MEMBER, PEER_TLS, "peer_auth_required = false"], "peer_auth_required is off"),
         ([USERS, "required_auth = ['sasl', 'digest']"], "because it contains digest"),
         (["required_auth = ['ip']"], "because it contains ip"),
         ([USERS, "required_auth = ['sasl']", "four_letter_words = ['*']"], "does not apply to cons, dump"),

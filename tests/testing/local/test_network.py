@@ -8,7 +8,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from coord.core.raft.types import Index, MemberId
-from coord.server.peers.handshake import SUPPORTED_VERSIONS, LinkHello
+from coord.server.peers.handshake import SUPPORTED_VERSIONS, TLS_MAGIC, LinkHello
 from coord.testing.local.network import Network, open_network
 from coord_protocol.address import Address
 
@@ -25,11 +25,11 @@ class Stage:
         self.accepted = accepted
         self.sockets = ExitStack()
 
-    async def dial(self) -> trio.SocketStream:
+    async def dial(self, beginning: bytes = HELLO) -> trio.SocketStream:
         """Connect from member 1 to member 2."""
         stream = await trio.open_tcp_stream(*Address.parse(self.network.address(2)))
         self.sockets.enter_context(stream.socket)
-        await stream.send_all(HELLO)
+        await stream.send_all(beginning)
         return stream
 
     async def link(self) -> tuple[trio.SocketStream, trio.SocketStream]:
@@ -64,6 +64,16 @@ async def is_silent(stream: trio.SocketStream) -> bool:
     with trio.move_on_after(SILENCE) as silence:
         await stream.receive_some()
     return silence.cancelled_caught
+
+
+async def test_members_with_tls_are_forwarded_but_cannot_be_partitioned() -> None:
+    """The forwarder does not know the sender, so the partition would have no effect."""
+    async with stage() as the:
+        await the.dial(TLS_MAGIC + bytes(100))
+        await the.accepted.receive()
+
+        with pytest.raises(RuntimeError, match="cannot partition members that use TLS"):
+            the.network.isolate(1)
 
 
 async def test_network_forwards_bytes_and_end_both_ways() -> None:

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -11,10 +10,9 @@ from coord.cli.servers.doctor.findings import Finding, bad, ok, warn
 from coord.platform.descriptors import RESERVED, max_file_descriptors, room_for_clients
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.plausibility import implausible_settings
-from coord.server.configuration.settings import ConfigError, PeerTls, Settings
+from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.security.kerberos import check_keytab
 from coord.server.security.member_cas import refuse_shared_ca
-from coord.server.security.peer_credentials import credentials_of
 from coord.server.security.unsafe_settings import exposed_files, unsafe_settings
 from coord.server.security.users import read_users
 from coord_protocol.dns import is_loopback_alias, look_up
@@ -66,7 +64,6 @@ def _check_plausibility(settings: Settings) -> Iterator[Finding]:
 
 def _check_secrets(settings: Settings) -> Iterator[Finding]:
     """Read the secrets with the functions that the server calls at its start."""
-    without_tls = replace(settings, peer_tls=PeerTls())  # `check_certificates` reports on these files
     for check, source, read in (
         (
             "sasl_users",
@@ -74,7 +71,6 @@ def _check_secrets(settings: Settings) -> Iterator[Finding]:
             partial(read_users, settings.sasl_users, settings.sasl_passwords),
         ),
         ("kerberos.keytab", settings.kerberos.keytab, partial(check_keytab, settings.kerberos)),
-        ("peer_secret", settings.peer_secret_file or settings.peer_secret, partial(credentials_of, without_tls)),
     ):
         if source:
             try:

@@ -44,10 +44,10 @@ The fixed amount is 2 * 256 for sessions, 256 for changes that wait for the disk
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" (include "coord.name" .)) }}
 {{- fail "the release name is not valid for pods: use at most 46 letters, digits and hyphens, with a letter first" }}
 {{- end }}
-{{- if not (or .Values.initSecret .Values.peerSecret .Values.peerTlsSecret) }}
-{{- fail "initSecret is missing: store a member's folder from `coord init` in a Secret, as coord/docs/guides/deployment.md shows; or set peerSecret or peerTlsSecret" }}
+{{- if not (or .Values.initSecret .Values.peerTlsSecret) }}
+{{- fail "initSecret is missing: store a member's folder from `coord init` in a Secret, as coord/docs/guides/deployment.md shows; or set peerTlsSecret" }}
 {{- end }}
-{{- range list "peerSecret" "peerTlsSecret" "tlsSecret" "superuserSecret" }}
+{{- range list "peerTlsSecret" "tlsSecret" "superuserSecret" }}
 {{- if and $.Values.initSecret (get $.Values .) }}
 {{- fail (printf "initSecret has all certificates and secrets: remove %s" .) }}
 {{- end }}

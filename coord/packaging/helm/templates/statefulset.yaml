@@ -5,7 +5,7 @@
 {{- range until (int .Values.initialMembers) }}
 {{- $members = append $members (printf "%d=%s-%d.%s:2888" (add1 .) $name . $domain) }}
 {{- end }}
-{{- $secrets := dict "peer-secret" .Values.peerSecret "peer-tls" .Values.peerTlsSecret "tls" .Values.tlsSecret }}
+{{- $secrets := dict "peer-tls" .Values.peerTlsSecret "tls" .Values.tlsSecret }}
 {{- if .Values.initSecret }}
 {{- $_ := set $secrets "init" .Values.initSecret }}
 {{- else }}
@@ -106,9 +106,6 @@ spec:
             - --peer-tls-ca=/etc/coord/init/members-ca.pem
             - --peer-tls-cert=/etc/coord/init/peer.pem
             - --peer-tls-key=/etc/coord/init/peer.pem
-            {{- end }}
-            {{- if .Values.peerSecret }}
-            - --peer-secret-file=/etc/coord/peer-secret/peers
             {{- end }}
             {{- if .Values.peerTlsSecret }}
             - --peer-tls-ca=/etc/coord/peer-tls/ca.crt
