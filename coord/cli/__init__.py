@@ -11,7 +11,7 @@
     shell        several commands in one session
     completion   completion in bash, zsh and fish
     tui          the screen of `coord top`
-    tour         the measurements and examples of `coord tour`
+    tour         the measurements and examples of `coord demo tour`
     common       code that several commands share
 
 The `__init__.py` of these packages must import nothing, or each command would load its neighbours.
@@ -32,80 +32,76 @@ from coord.platform.unix_tool import INTERRUPTED, is_interruption
 from coord.version import __version__
 
 # Section of `coord --help` → command → (location, summary). The location is MODULE:ATTRIBUTE, relative to this package.
+# `admin` has no location, because `LazyGroup` makes it from `ADMIN_COMMANDS`.
 SECTIONS = {
     "Start": {
         "demo": ("demo.demo:demo", "Watch a cluster elect leaders and survive their failures."),
         "dev": ("demo.dev:dev", "Run three servers on this machine until Ctrl-C."),
         "serve": ("servers.serve:serve", "Run one server; without options, a cluster of one."),
-    },
-    "Set up": {
         "init": ("setup.init:init", "Write the settings and certificates of a secure cluster."),
         "app": ("setup.app:app", "Give an application its subtree, its quota and its credentials."),
-        "renew": ("setup.renew:renew", "Renew the certificates of the members and the applications."),
     },
     "Locks": {
         "lock": ("locks.lock:lock", "Run a command while holding a lock."),
         "elect": ("locks.elect:elect", "Keep a command running on one machine at a time."),
         "once": ("locks.once:once", "Run a command on one machine per period."),
     },
-    "Inspect": {
-        "status": ("servers.status:status", "Show the members of a cluster: roles, indexes, sessions, leases."),
-        "top": ("servers.top:top", "Watch a cluster: locks, their holders, waiting clients, events."),
-        "history": ("znodes.history:history", "Show the past holders of a lock, or the past values of a znode."),
-        "doctor": ("servers.doctor.command:doctor", "Check servers, configuration and machine; suggest remedies."),
-    },
     "Znodes": {
-        "ls": ("znodes.listing:ls", "List the children of a znode."),
-        "tree": ("znodes.listing:tree", "Show a znode and its descendants."),
-        "get": ("znodes.reading:get", "Write a znode's data to stdout."),
-        "stat": ("znodes.reading:stat", "Show a znode's metadata."),
-        "set": ("znodes.writing:set_", "Write a znode's data, optionally only at a given version."),
-        "create": ("znodes.writing:create", "Create a znode."),
-        "put": ("znodes.writing:put", "Write a znode's data, and create the znode if necessary."),
+        "ls": ("znodes.ls:ls", "List the children of a znode, or draw its subtree."),
+        "get": ("znodes.get:get", "Print a znode's data or metadata."),
+        "put": ("znodes.put:put", "Write a znode's data, or create a znode."),
         "rm": ("znodes.rm:rm", "Delete znodes, optionally with all descendants."),
         "watch": ("znodes.watch:watch", "Print changes as they happen, or run a command for each."),
+        "history": ("znodes.history:history", "Show the past holders of a lock, or the past values of a znode."),
         "export": ("subtrees.commands:export", "Print a subtree as JSON."),
         "import": ("subtrees.commands:import_", "Make a subtree equal to an exported file, or show the differences."),
-        "acl": ("znodes.acl:acl", "Show or replace a znode's ACL."),
+        "acl": ("znodes.acl:acl", "Show or replace a znode's ACL; print the digest of a password."),
         "policy": ("znodes.policy:policy", "Choose how a subtree is read and replicated: chain, crdt."),
         "quota": ("znodes.quota:quota", "Limit the znodes and bytes of a subtree."),
-        "lease": ("znodes.leases:lease", "List, show and revoke leases."),
-        "session": ("znodes.leases:session", "List, show and revoke sessions."),
+        "shell": ("shell:shell", "Run commands in one session, at a prompt or from a script."),
     },
     "Operate": {
+        "status": ("servers.status:status", "Show the members of a cluster: roles, indexes, sessions, leases."),
+        "top": ("servers.top:top", "Watch a cluster: locks, their holders, waiting clients, events."),
+        "doctor": ("servers.doctor.command:doctor", "Check servers, configuration and machine; suggest remedies."),
+        "session": ("znodes.leases:session", "List, show and revoke sessions."),
+        "lease": ("znodes.leases:lease", "List, show and revoke leases."),
         "member": ("servers.member:member", "List, add, remove, replace members; transfer leadership."),
+        "renew": ("setup.renew:renew", "Renew the certificates of the members and the applications."),
         "backup": ("recovery.backup:backup", "Save a cluster in one file, while it serves."),
-        "restore": ("recovery.restore:restore", "Create a new cluster from a backup."),
-        "verify": ("recovery.verify:verify", "Check backups and data directories for damage."),
-        "snapshot": ("servers.snapshot:snapshot", "Have a server write a snapshot now."),
-        "prove": ("servers.prove:prove", "Verify that the log of a cluster was not changed."),
-        "erase-history": ("servers.erase_history:erase_history", "Erase the history of all znodes on all members."),
-        "digest": ("servers.digest:digest", "Print the digest of a password, for the super user or an ACL."),
-        "migrate": ("recovery.migrate:migrate", "Create a new cluster from ZooKeeper's data."),
-    },
-    "Measure": {
-        "tour": ("demo.tour:tour", "Compare the ways to replicate data, healthy and partitioned."),
-        "bench": ("bench.command:bench", "Measure any servers that speak ZooKeeper's protocol."),
-    },
-    "Recover": {
-        "recovery": ("recovery.group:recovery", "Rebuild a cluster, repair a server, or skip a log entry."),
-    },
-    "Other": {
-        "shell": ("shell:shell", "Run commands in one session, at a prompt or from a script."),
-        "completion": ("completion:completion", "Print the completion script for a shell."),
-        "exit-codes": ("common.exit_codes:exit_codes", "Explain the exit codes."),
+        "restore": ("recovery.restore:restore", "Create a new cluster from a backup, or from data directories."),
+        "verify": ("recovery.verify:verify", "Check backups, data directories, or the log of a running cluster."),
+        "admin": ("", "Rare tasks: migrate, bench, snapshot, erase-history, repair, skip."),
     },
 }
-COMMANDS = {name: command for section in SECTIONS.values() for name, command in section.items()}
+ADMIN_COMMANDS = {
+    "admin migrate": ("recovery.migrate:migrate", "Create a new cluster from ZooKeeper's data."),
+    "admin bench": ("bench.command:bench", "Measure any servers that speak ZooKeeper's protocol."),
+    "admin snapshot": ("servers.snapshot:snapshot", "Have a server write a snapshot now."),
+    "admin erase-history": ("servers.erase_history:erase_history", "Erase the history of all znodes on all members."),
+    "admin repair": ("recovery.repair:repair", "Start a single server without its damaged data."),
+    "admin skip": ("recovery.skip:skip", "Skip a log entry that no member can apply."),
+}
+COMMANDS = {name: command for section in (*SECTIONS.values(), ADMIN_COMMANDS) for name, command in section.items()}
 # Commands that run servers, use the files of servers, or need process groups. Windows has only the other commands.
 NEED_UNIX = (
-    "demo", "dev", "serve", "tour", "bench", "lock", "elect", "once", "restore", "verify", "migrate", "recovery",
+    "demo", "dev", "serve", "lock", "elect", "once", "restore",
+    "admin migrate", "admin bench", "admin repair", "admin skip",
 )  # fmt: skip
-# Commands of zkCli and of Unix that have another name here.
+# Names that users know from zkCli, etcdctl and Unix, or that they may guess → what to type here.
 OTHER_NAMES = {
-    "cat": "get", "delete": "rm", "deleteall": "rm -r", "mkdir": "create", "getacl": "acl get", "setacl": "acl set",
-    "setquota": "quota set", "listquota": "quota list", "delquota": "quota clear", "reconfig": "member",
+    "cat": "get", "stat": "get --stat", "tree": "ls --tree", "set": "put", "create": "put --if-absent",
+    "mkdir": "put --if-absent", "del": "rm", "delete": "rm", "deleteall": "rm -r", "getacl": "acl get",
+    "setacl": "acl set", "digest": "acl digest", "setquota": "quota set", "listquota": "quota list",
+    "delquota": "quota clear", "reconfig": "member", "recovery": "restore", "prove": "verify --log",
+    "tour": "demo tour", "completion": "--completion", "exit-codes": "--exit-codes",
+    **{name.removeprefix("admin "): name for name in ADMIN_COMMANDS},
 }  # fmt: skip
+_ADMIN_HELP = """Rare tasks of operators.
+
+`repair` and `skip` get stopped servers running again. A cluster that has a majority needs neither, because it repairs
+its members by itself. To return to a backup, or if a majority is lost, use `coord restore`.
+"""
 # Options that may also precede the name of a command. Each takes a value. `common.cluster` defines them, but importing
 # that module would slow down `coord --help`.
 CONNECTION_OPTIONS = (
@@ -139,10 +135,12 @@ def _unavailable(name: str, reason: str) -> click.Command:
 class LazyGroup(click.Group):
     """A click group that knows the names of all commands and imports only the one that is called."""
 
-    def __init__(self, *args: Any, offered: Sequence[str] = tuple(COMMANDS), **options: Any) -> None:
-        """`offered`: the names in `COMMANDS` that this group has. All other arguments are passed to `click.Group`."""
+    def __init__(self, *args: Any, offered: Sequence[str] = tuple(COMMANDS), prefix: str = "", **options: Any) -> None:
+        """`offered`: the names in `COMMANDS` that may be called. `prefix`: the beginning of the names that belong to
+        this group, such as "admin ". All other arguments are passed to `click.Group`."""
         super().__init__(*args, **options)
         self._offered = offered
+        self._prefix = prefix
 
     def main(self, args: Sequence[str] | None = None, *others: Any, **options: Any) -> Any:
         """Run a command, or answer a completion request of one of the scripts in `coord.cli.completion`.
@@ -186,16 +184,20 @@ class LazyGroup(click.Group):
         return super().invoke(ctx)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self._offered)
+        names = [name.removeprefix(self._prefix) for name in self._offered if name.startswith(self._prefix)]
+        return [name for name in names if " " not in name]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in self._offered:
+        if cmd_name not in self.list_commands(ctx):
             return None
-        location, _ = COMMANDS[cmd_name]
+        full_name = self._prefix + cmd_name
+        if full_name == "admin":
+            return LazyGroup("admin", help=_ADMIN_HELP, offered=self._offered, prefix="admin ")
+        location, _ = COMMANDS[full_name]
         module, _, name = location.partition(":")
         try:
-            if cmd_name in NEED_UNIX:
-                require_unix(f"`coord {cmd_name}`")
+            if full_name in NEED_UNIX:
+                require_unix(f"`coord {full_name}`")
             command = getattr(import_module(f"{__name__}.{module}"), name)
         except NotImplementedError as error:
             return _unavailable(cmd_name, str(error))
@@ -216,30 +218,46 @@ class LazyGroup(click.Group):
         except click.NoSuchCommand as error:
             name = error.command_name
             if ours := OTHER_NAMES.get(name.lower()):
-                ctx.fail(f"No such command {name!r}. Did you mean {ours!r}?")
+                ctx.fail(f"No such command {name!r}. Did you mean 'coord {ours}'?")
             raise click.NoSuchCommand(name, possibilities=self.list_commands(ctx), ctx=ctx) from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         names = self.list_commands(ctx)
         width = max(map(len, names))
-        for section, commands in SECTIONS.items():
-            if rows := [(name.ljust(width), text) for name, (_, text) in commands.items() if name in names]:
+        for section, commands in {**SECTIONS, "Commands": ADMIN_COMMANDS}.items():
+            if shown := [name for name in names if self._prefix + name in commands]:
                 with formatter.section(section):
-                    formatter.write_dl(rows)
+                    formatter.write_dl([(name.ljust(width), commands[self._prefix + name][1]) for name in shown])
+
+
+def _print_completion(ctx: click.Context, _: click.Parameter, shell: str | None) -> None:
+    if shell is not None and not ctx.resilient_parsing:
+        click.echo(import_module("coord.cli.completion").SCRIPTS[shell], nl=False)
+        ctx.exit()
+
+
+def _print_exit_codes(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:
+    if is_given and not ctx.resilient_parsing:
+        click.echo(import_module("coord.cli.common.exit_codes").EXIT_CODES)
+        ctx.exit()
 
 
 _NO_OUTPUT: Final = logging.NullHandler()
 
 
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
+@click.option(
+    "--completion", type=click.Choice(["bash", "zsh", "fish"]), metavar="SHELL", expose_value=False,
+    callback=_print_completion, help="Print the completion script for bash, zsh or fish.",
+)  # fmt: skip
+@click.option(
+    "--exit-codes", is_flag=True, expose_value=False, callback=_print_exit_codes, help="Explain the exit codes."
+)
 @click.version_option(__version__, prog_name="coord")
 def main() -> None:
     """coord: locks, elections, leases and configuration for distributed programs, over ZooKeeper's protocol.
 
-    Commands print results on stdout and messages on stderr. Exit codes: 0 done, 1 the answer is no, 3 no server
-    answers, 4 not permitted; see `coord exit-codes` for all.
-
-    Options for the connection, such as --servers and --profile, may be given before or after the command's name.
+    Options such as --servers and --profile may precede the command's name.
     """
     # A command reports the client's failures in its own words.
     logging.getLogger("coord_client").addHandler(_NO_OUTPUT)

@@ -1,4 +1,4 @@
-"""`coord completion`: shell completion of commands, options and znode paths.
+"""Shell completion of commands, options and znode paths. `coord --completion SHELL` prints one of `SCRIPTS`.
 
 Znode names come from the cluster, and any client can create a name such as `/a$(reboot)`. So names are treated as data
 all the way to the command line. The shell calls `coord` with the words as arguments, and gets one candidate per line:
@@ -173,16 +173,3 @@ def quote_for_bash(text: str, quote: str) -> str:
         text = "".join(f"{quote}{outside.format(each)}{quote}" if each in special else each for each in text)
         return text + quote if text.endswith(quote) else text  # bash adds the closing quote, except after a quote
     return "".join(each if each.isalnum() or each in "/._-+,:@%" else f"\\{each}" for each in text)
-
-
-@click.command()
-@click.argument("shell", type=click.Choice(list(SCRIPTS)))
-def completion(*, shell: str) -> None:
-    """Print a script that makes a shell complete `coord`; znode paths come from the cluster that the command would use.
-
-    \b
-        bash   echo 'eval "$(coord completion bash)"' >> ~/.bashrc
-        zsh    echo 'eval "$(coord completion zsh)"' >> ~/.zshrc
-        fish   coord completion fish > ~/.config/fish/completions/coord.fish
-    """
-    click.echo(SCRIPTS[shell], nl=False)

@@ -29,7 +29,8 @@ SAVED_LINES: Final = 1000
 ENDINGS: Final = ("exit", "quit")
 # Commands that run inside the shell. The others fork, take over signals or the terminal, or use no cluster.
 OFFERED: Final = (
-    *SECTIONS["Znodes"], "status", "history", "member", "snapshot", "backup", "prove", "erase-history", "exit-codes",
+    *(name for name in SECTIONS["Znodes"] if name != "shell"),
+    "status", "session", "lease", "member", "backup", "verify", "admin", "admin snapshot", "admin erase-history",
 )  # fmt: skip
 
 
@@ -37,10 +38,10 @@ OFFERED: Final = (
 @click.argument("script", type=click.File("rb"), required=False)
 @cluster_options
 def shell(cluster: ClusterOptions, *, script: IO[bytes] | None) -> None:
-    """Run commands such as ls, get and set in one session: typed at a prompt, or from SCRIPT or stdin.
+    """Run commands such as ls, get and put in one session: typed at a prompt, or from SCRIPT or stdin.
 
     Each line is one command without the word `coord`, quoted as in sh; nothing is expanded. Lines that begin with # are
-    ignored. `create -e` creates an ephemeral znode, which is deleted when the shell ends.
+    ignored. `put -e` creates an ephemeral znode, which is deleted when the shell ends.
 
     At the prompt, Tab completes commands, options and paths, Ctrl-C stops a command, and Ctrl-D or `exit` ends the
     shell. The typed lines are kept in ~/.local/state/coord/shell, except for lines that begin with a space.
@@ -130,8 +131,9 @@ def _run_line(commands: click.Group, line: str) -> int:
     try:
         if words := _split(line):
             arguments = [*words[1:], "--help"] if words[0] == "help" else words
-            if (name := arguments[0]) in COMMANDS and name not in OFFERED:
-                raise Failure(f"{name} needs its own process: run `coord {name}` outside", ExitCode.USAGE)
+            for name in (arguments[0], " ".join(arguments[:2])):
+                if name in COMMANDS and name not in OFFERED:
+                    raise Failure(f"{name} needs its own process: run `coord {name}` outside", ExitCode.USAGE)
             commands.main(arguments, prog_name="coord")
     except Failure as failure:
         failure.show()

@@ -85,6 +85,7 @@ def start_imports(layout: Layout, sources: Sequence[Path], stopped: Path) -> lis
         sys.executable,
         "-m",
         "coord",
+        "admin",
         "migrate",
         *map(str, sources),
         "--prepare-until",

@@ -6,10 +6,12 @@ import select
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
+import click
 from click.testing import CliRunner
 
 from coord.cli import main
@@ -114,6 +116,18 @@ class Terminal:
     def wait(self) -> int:
         """Wait for the command's end and return its exit code."""
         return self._process.wait(TEST_TIMEOUT)
+
+
+def all_commands(command: click.Command = main, name: str = "") -> Iterator[tuple[str, click.Command]]:
+    """Yield each command that runs without a further name, with its full name."""
+    if not isinstance(command, click.Group) or command.invoke_without_command:
+        yield name.strip(), command
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for each in command.list_commands(context):
+            found = command.get_command(context, each)
+            assert found is not None
+            yield from all_commands(found, f"{name} {each}")
 
 
 def numbers_in(file: Path) -> list[float]:

@@ -13,5 +13,5 @@ def shell(request: pytest.FixtureRequest) -> Shell:
     """A shell whose root is a new znode."""
     server = request.getfixturevalue(f"{request.param}_address")
     root = f"/cli-{os.urandom(8).hex()}"
-    assert Shell(server).ask("create", root).code == 0
+    assert Shell(server).ask("put", "--if-absent", root).code == 0
     return Shell(f"{server}{root}")

@@ -7,6 +7,7 @@ from typing import Final
 
 import pytest
 
+from coord.cli.completion import SCRIPTS
 from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from tests.cli.commands import ON_A_TERMINAL, Shell, Terminal
@@ -65,10 +66,12 @@ def test_paths_commands_and_options_are_completed(shell: Shell) -> None:
     assert offered(shell, "get", "/ap") == ["/apple", "/apricot"]
     assert offered(shell, "rm", "/banana", "/apr") == ["/apricot"]
     assert offered(shell, "acl", "get", "/b") == ["/banana"]
-    assert offered(shell, "tr") == ["tree"]
+    assert offered(shell, "wa") == ["watch"]
+    assert offered(shell, "admin", "sn") == ["snapshot"]
+    assert offered(shell, "--completion", "") == list(SCRIPTS)
     assert offered(shell, "ls", "--js") == ["--json"]
     assert offered(shell, "top", "--sort=wa") == ["--sort=waiting"]
-    assert shell.ask("create", "/a", "--file", "", _COORD_COMPLETE="zsh").lines == ["file"]
+    assert shell.ask("put", "--if-absent", "/a", "--file", "", _COORD_COMPLETE="zsh").lines == ["file"]
 
 
 def test_single_match_includes_its_children(shell: Shell) -> None:
@@ -118,7 +121,7 @@ def test_hostile_name_is_completed_literally(
     program.write_text(PROGRAM.format(python=sys.executable))
     program.chmod(0o755)
     rc = tmp_path / ".zshrc"
-    rc.write_text(f"{PROMPTS[name]}\n{shell.ask('completion', name).text}")
+    rc.write_text(f"{PROMPTS[name]}\n{shell.ask('--completion', name).text}")
     start = [word.format(rc=rc, directory=tmp_path) for word in STARTS[name]]
     monkeypatch.chdir(tmp_path)
     environment = (

@@ -37,7 +37,7 @@ def test_name_is_exact_in_pipe_and_escaped_on_terminal(coord_address: str) -> No
     shell = Shell(f"{coord_address}/cli-{os.urandom(8).hex()}")
     with connect(shell.servers, name=HOSTILE) as client:
         client.create(f"/{NAME}", make_parents=True)
-        commands = ["ls", "ls|-l", "tree", f"create|/{NAME}/x", f"get|/{NAME}/y", "session|list"]
+        commands = ["ls", "ls|-l", "ls|--tree", f"put|--sequence|/{NAME}/x", f"get|/{NAME}/y", "session|list"]
         on_terminal = subprocess.run(
             [sys.executable, "-c", ON_A_TERMINAL, sys.executable, "-c", COMMANDS, *commands],
             env=shell.environment, input=b"", capture_output=True, timeout=TEST_TIMEOUT, check=True,

@@ -4,7 +4,6 @@ import ast
 import inspect
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -16,11 +15,12 @@ from coord.cli import COMMANDS, main
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes, exit_code_of
 from coord_protocol import errors
 from coord_protocol.errors import ConnectionLost, CoordError, NoNode, OperationTimeout
+from tests.cli.commands import all_commands
 
 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_every_command_has_help(name: str) -> None:
-    result = CliRunner().invoke(main, [name, "--help"])
+    result = CliRunner().invoke(main, f"{name} --help")
 
     assert result.exit_code == 0
     assert "Usage: " in result.output
@@ -36,25 +36,21 @@ def test_help_imports_no_command() -> None:
     assert subprocess.run([sys.executable, "-c", program], stdout=subprocess.DEVNULL, check=False).returncode == 0
 
 
-def options(command: click.Command) -> Iterator[tuple[str, click.Option]]:
-    for parameter in command.params:
-        if isinstance(parameter, click.Option):
-            yield parameter.opts[-1], parameter
-    if isinstance(command, click.Group):
-        for each in command.commands.values():
-            yield from options(each)
+def test_help_fits_on_a_screen() -> None:
+    lines = CliRunner().invoke(main, ["--help"], terminal_width=78).output.splitlines()  # click's width at 80 columns
+
+    assert len(lines) <= 52
+    assert len(main.list_commands(click.Context(main))) <= 32
 
 
 def test_every_option_has_help_text() -> None:
-    for name in COMMANDS:
-        command = main.get_command(click.Context(main), name)
-        assert command is not None
-        for option, parameter in options(command):
-            assert parameter.help or parameter.hidden, f"{name} {option}"
+    for name, command in all_commands():
+        for option in command.params:
+            assert not isinstance(option, click.Option) or option.help or option.hidden, f"{name} {option.name}"
 
 
 def test_every_error_has_documented_exit_code() -> None:
-    documented = CliRunner().invoke(main, ["exit-codes"]).output.splitlines()
+    documented = CliRunner().invoke(main, ["--exit-codes"]).output.splitlines()
     codes = {int(line.split()[0]) for line in documented if line[:1].isdigit()}
 
     kinds = [each for _, each in inspect.getmembers(errors, inspect.isclass) if issubclass(each, CoordError)]
@@ -94,9 +90,44 @@ def test_ctrl_c_exits_with_130() -> None:
     assert caught.value.code == 130
 
 
-@pytest.mark.parametrize(("typed", "meant"), [("bakup", "backup"), ("member lst", "list"), ("getAcl", "acl get")])
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("bakup", "backup"),
+        ("member lst", "list"),
+        ("getAcl", "coord acl get"),
+        ("set /a b", "coord put"),
+        ("migrate", "coord admin migrate"),
+        ("admin snapshto", "snapshot"),
+    ],
+)
 def test_unknown_command_gets_suggestion(typed: str, meant: str) -> None:
     assert f"Did you mean '{meant}'?" in CliRunner().invoke(main, typed).stderr
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("put /a", "give a VALUE"),
+        ("put /a b --if-exists --if-absent", "--if-exists is for an existing znode, and --if-absent for a new one"),
+        ("put /a b --version 0 --sequence", "--version is for an existing znode, and --sequence for a new one"),
+        ("put /a b --version 0 --ttl 1", "and --ttl for a new one"),
+        ("put /a b --if-exists --parents", "and --parents for a new one"),
+        ("put /a b --if-exists --acl world:anyone:r", "and --acl for a new one"),
+        ("get /a --stat --reads any", "--stat excludes --reads"),
+        ("ls --tree --long", "excludes --long"),
+        ("ls --tree --at 7", "excludes --long and --at"),
+        ("ls --depth 1", "need --tree"),
+        ("verify", "give either"),
+        ("verify . --log", "give either"),
+        ("verify . --zxid 0", "need --log"),
+    ],
+)
+def test_contradictory_options_are_refused(line: str, message: str) -> None:
+    result = CliRunner().invoke(main, f"{line} --servers 127.0.0.1:1")
+
+    assert result.exit_code == ExitCode.USAGE
+    assert message in result.stderr
 
 
 def test_every_hint_at_the_variable_for_credentials_mentions_profiles() -> None:

@@ -4,19 +4,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import click
 import pytest
 
 import coord
 from coord.admin import operators
-from coord.cli import COMMANDS, main
 from coord.core.state.log.command_bodies import MAX_META_BYTES
 from coord.core.state.znodes.acl import digest_of
 from coord_client import ACL, Create
 from coord_client._session import connection
 from coord_client.sync import Client, connect
 from coord_protocol.frames import MAX_FRAME_BYTES
-from tests.cli.commands import Shell
+from tests.cli.commands import Shell, all_commands
 
 pytestmark = pytest.mark.e2e
 
@@ -30,19 +28,18 @@ USES: Final = {
     "top": "--once --interval 0.1",
     "doctor": "",
     "member list": "",
-    "snapshot": "",
+    "admin snapshot": "",
     "backup": "{directory}/backup",
-    "prove": "",
+    "verify": "--log",
     "ls": "-l /flood",
-    "tree": "/",
+    "ls --tree": "/",
     "get": "/flood",
     "export": "/flood",
     "import": "{directory}/flood.json --dry-run --prune",
-    "stat": "/flood",
+    "get --stat": "/flood",
     "history": "/flood --recursive",
-    "set": "/flood a",
     "put": "/flood b",
-    "create": "/flood/new",
+    "put --if-absent": "/flood/new",
     "acl get": "/flood",
     "acl set": "/flood world:anyone:cdrwa",
     "policy set": "/flood reads=linearizable",
@@ -58,13 +55,13 @@ USES: Final = {
     "session show": "{session}",
     "session revoke": "{session}",
     "rm": "-r --yes /flood",
-    "erase-history": "--yes",
+    "admin erase-history": "--yes",
 }
 """Arguments for each command, in an order in which all succeed."""
 
 WITHOUT_LISTS: Final = {
-    *("serve", "dev", "demo", "tour", "bench", "completion", "exit-codes", "digest"),  # they read no cluster
-    *("restore", "verify", "migrate", "recovery rebuild", "recovery repair", "recovery skip"),  # they read files
+    *("serve", "dev", "demo", "demo tour", "admin bench", "acl digest"),  # they read no cluster
+    *("restore", "admin migrate", "admin repair", "admin skip"),  # they read files
     *("init", "renew", "app add", "app rekey"),  # they need the folder of a cluster
     *("member add", "member remove", "member replace", "member move", "member transfer"),  # they read the status
     *("shell", "watch", "lock", "elect", "once"),  # they use the paths of their user's application
@@ -99,14 +96,8 @@ def flood(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Flood
         yield Flood(Shell(coord_address), hex(client.session_id), hex(lease.id))
 
 
-def all_commands() -> Iterator[str]:
-    for name in COMMANDS:
-        command = main.get_command(click.Context(main), name)
-        yield from (f"{name} {sub}" for sub in command.commands) if isinstance(command, click.Group) else [name]
-
-
 def test_each_command_is_tried_or_reads_no_list() -> None:
-    assert set(all_commands()) == USES.keys() | WITHOUT_LISTS
+    assert dict(all_commands()).keys() == {use.partition(" --")[0] for use in USES} | WITHOUT_LISTS
 
 
 @pytest.mark.ci

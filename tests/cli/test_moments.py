@@ -75,7 +75,13 @@ def test_commands_print_local_times_and_name_the_moment_that_they_read(coord_add
 
     assert shell.ask("get", "/limit", "--at", printed) == Ended(0, b"good", "")
     assert datetime.fromisoformat(printed).utcoffset() == datetime.now().astimezone().utcoffset()
-    for command in ("get", "--at"), ("stat", "--at"), ("ls", "--at"), ("export", "--at"), ("history", "--since"):
+    for command in (
+        ("get", "--at"),
+        ("get", "--stat", "--at"),
+        ("ls", "--at"),
+        ("export", "--at"),
+        ("history", "--since"),
+    ):
         assert printed in shell.ask(*command, time_of_day, "/limit").stderr
 
 

@@ -31,7 +31,7 @@ def commands(directory: Path, *options: str) -> Iterator[tuple[Shell, dict[tuple
         yield (
             Shell(address),
             {
-                ("snapshot",): 0,
+                ("admin", "snapshot"): 0,
                 ("backup", str(directory / "backup")): 0,
                 ("member", "remove", "1"): 1,  # the last voter cannot be removed
                 ("session", "revoke", hex(client.session_id)): 0,
@@ -75,7 +75,7 @@ def test_operator_without_socket_needs_super_password(tmp_path: Path, monkeypatc
             guessed = shell.ask(*command, COORD_AUTH="digest:super:guess")
             assert guessed.code == 4
             assert "the password is wrong" in guessed.stderr
-        shell.ask("create", "/theirs", "--acl", "world:anyone:r")
+        shell.ask("put", "--if-absent", "/theirs", "--acl", "world:anyone:r")
         assert shell.ask("acl", "set", "/theirs", "world:anyone:cdrwa").code == 4
         assert "requires ADMIN permission" in shell.ask("quota", "set", "/theirs", "--max-znodes=1").stderr
         proved = {command: shell.ask(*command, COORD_AUTH="digest:super:admin").code for command in expected}
@@ -94,7 +94,7 @@ def test_super_digest_is_not_accepted_on_command_line() -> None:
     assert gone.code == 2
     assert "--super-digest-file" in gone.stderr
     assert SUPER_DIGEST not in gone.stderr
-    assert in_environment.stderr == "Error: super_digest: expected NAME:BASE64, as `coord digest NAME` prints it\n"
+    assert in_environment.stderr == "Error: super_digest: expected NAME:BASE64, as `coord acl digest NAME` prints it\n"
 
 
 @pytest.mark.ci
@@ -119,7 +119,7 @@ def test_default_acl_protects_the_znodes_that_commands_create() -> None:
     ann: dict[str, Any] = {"COORD_AUTH": "digest:ann:pw", "COORD_DEFAULT_ACL": "auth::cdrwa"}
     with coord.embedded() as server, connect(server.address) as stranger:
         shell = Shell(server.address)
-        for command in "create -p /create/a", "put -p /put/a x", "create /open --acl world:anyone:cdrwa":
+        for command in "put -p /create/a --if-absent", "put -p /put/a x", "put /open x --acl world:anyone:cdrwa":
             assert shell.ask(*command.split(), **ann).code == 0
         # The znode of a lock is a container, which may be deleted after the release.
         show_acl = (sys.executable, "-m", "coord", "acl", "get")
@@ -138,7 +138,7 @@ def test_default_acl_protects_the_znodes_that_commands_create() -> None:
 def test_commands_for_data_need_the_password_also_on_the_servers_machine(tmp_path: Path) -> None:
     (tmp_path / "super").write_text(SUPER_DIGEST)
     with commands(tmp_path, "--closed-root", "--super-digest-file", str(tmp_path / "super")) as (shell, _):
-        for command in "create /a --acl world:anyone:", "ls /a", "get /a", "tree /a", "rm /a":
+        for command in "put /a x --acl world:anyone:", "ls /a", "get /a", "ls --tree /a", "rm /a":
             refused = shell.ask(*command.split())
             assert refused.code == 4
             assert "set COORD_AUTH=digest:super:PASSWORD and leave out --profile" in refused.stderr
@@ -155,7 +155,7 @@ def test_user_without_operator_rights_is_told_what_is_hidden_or_refused(
     long.mkdir()
     monkeypatch.setenv("TMPDIR", str(long))
     with commands(tmp_path) as (shell, _):
-        assert shell.ask("create", "/mine").code == 0
+        assert shell.ask("put", "--if-absent", "/mine").code == 0
         for path in "/zookeeper/quota", "/zookeeper":
             assert shell.ask("acl", "set", path, "world:anyone:").code == 0
         assert shell.ask("acl", "set", "/", "world:anyone:cdw").code == 0

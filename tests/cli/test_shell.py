@@ -11,11 +11,11 @@ pytestmark = pytest.mark.e2e
 
 def test_script_runs_in_one_session(coord_address: str) -> None:
     shell = Shell(coord_address)
-    script = b"# it's a comment\n\ncreate -e '/a b' x#y\nget /a\\ b\nsession list --json\nexit\nls\n"
+    script = b"# it's a comment\n\nput -e '/a b' x#y\nget /a\\ b\nsession list --json\nexit\nls\n"
 
     ended = shell.ask("shell", stdin=script)
 
-    assert (ended.code, ended.lines) == (0, ["/a b", "x#y", "[]"])
+    assert (ended.code, ended.lines) == (0, ["0", "x#y", "[]"])
     assert shell.ask("ls").lines == ["zookeeper"]
 
 
@@ -23,16 +23,18 @@ def test_script_runs_in_one_session(coord_address: str) -> None:
     ("line", "code", "message"),
     [
         ("get /zookeper", 1, "did you mean /zookeeper?"),
-        ("craete /a", 2, "'create'"),
+        ("ptu /a", 2, "'put'"),
         ("get '/a", 2, "no closing quotation"),
         ("get /\0", 2, "NUL"),
-        ("create /a -", 2, "cannot read stdin"),
+        ("put /a -", 2, "cannot read stdin"),
         ("ls --servers elsewhere", 2, "give --servers to `coord shell`"),
+        ("acl digest bob", 2, "cannot read stdin"),
+        ("admin bench", 2, "needs its own process"),
         ("lock /a -- true", 2, "needs its own process"),
     ],
 )
 def test_script_stops_at_failure(coord_address: str, tmp_path: Path, line: str, code: int, message: str) -> None:
-    (tmp_path / "script").write_text(f"ls\n{line}\ncreate /later\n")
+    (tmp_path / "script").write_text(f"ls\n{line}\nput /later x\n")
 
     ended = Shell(coord_address).ask("shell", str(tmp_path / "script"))
 
@@ -53,7 +55,7 @@ def test_prompt_recalls_and_completes_lines_and_survives_ctrl_c(
     shell = Shell(coord_address)
     with shell.on_terminal("shell") as terminal:
         for keys, shown in [
-            (" create -e '/a b' secret\n", "\n/a b"),
+            (" put -e '/a b' secret\n", "\n0"),
             ("get /none\n", "no such znode"),
             ("watch /\n", "watching /"),
             ("ge\t/a\t\n", "secret"),

@@ -6,11 +6,9 @@ from dataclasses import dataclass
 from functools import partialmethod
 from pathlib import Path
 
-import click
 import pytest
 
 from coord.admin.four_letter_words import ask, monitor
-from coord.cli import main
 from coord.cli.common import znode_paths
 from coord.cli.common.cluster import ClusterOptions
 from coord.server.configuration.settings import Settings, TlsSettings
@@ -18,18 +16,18 @@ from coord.testing.local.embedded import Embedding
 from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
 from tests.certificates import Authority, Papers
-from tests.cli.commands import TEST_TIMEOUT, Shell
+from tests.cli.commands import TEST_TIMEOUT, Shell, all_commands
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
 WITHOUT_CLUSTER = {
-    *("serve", "dev", "demo", "tour"),  # they start their own servers
-    *("init", "renew", "app"),  # they take all TLS files from the cluster's folder
-    *("restore", "verify", "migrate", "recovery"),
-    *("digest", "completion", "exit-codes"),
+    *("serve", "dev", "demo", "demo tour"),  # they start their own servers
+    *("init", "renew", "app add", "app rekey"),  # they take all TLS files from the cluster's folder
+    *("restore", "admin migrate", "admin repair", "admin skip", "acl digest"),
 }
 ARGUMENTS = {
-    "erase-history": "--yes",
+    "admin erase-history": "--yes",
+    "verify": "--log",
     "top": "--once --interval 0.1",
     "member add": "1 127.0.0.1:1 --no-wait",
     "member remove": "9",
@@ -37,7 +35,6 @@ ARGUMENTS = {
     "member move": "9 127.0.0.1:1",
     "member transfer": "1",
     "backup": "saved",
-    "set": "/a value",
     "put": "/a value",
     "import": "subtree.json",
     "acl set": "/a world:anyone:cdrwa",
@@ -51,7 +48,7 @@ ARGUMENTS = {
     "lock": "/lock -- true",
     "elect": "/lock --once -- true",
     "once": "/once --every 60 -- true",
-    "bench": "--sessions 2 --keys 2 --duration 0.1 --warmup 0",
+    "admin bench": "--sessions 2 --keys 2 --duration 0.1 --warmup 0",
 }
 """Arguments of the commands that need more than a path."""
 
@@ -85,19 +82,6 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
         yield served
 
 
-def commands_of(group: click.Group) -> Iterator[tuple[str, click.Command]]:
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        if group is main and name in WITHOUT_CLUSTER:
-            continue
-        command = group.get_command(context, name)
-        assert command is not None
-        if isinstance(command, click.Group):
-            yield from ((f"{name} {inner}", each) for inner, each in commands_of(command))
-        else:
-            yield name, command
-
-
 def test_every_command_connects_with_tls(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -106,7 +90,9 @@ def test_every_command_connects_with_tls(
     Path("subtree.json").write_text('{"path": "/a", "znodes": {"/": {"data": ""}}}')
     with serving(tmp_path) as secured:
         servers, tls = secured.shell.servers, secured.authority.client_context(secured.papers)
-        for name, command in commands_of(main):
+        for name, command in all_commands():
+            if name in WITHOUT_CLUSTER:
+                continue
             arguments = ARGUMENTS.get(name, "/a" if any(each.required for each in command.params) else "").split()
             run = secured.shell.coord if "--" in arguments else secured.shell.ask
             ask(servers, "srst", TEST_TIMEOUT, tls)  # resets the counters, and drops the cached answer of `mntr`
@@ -140,13 +126,13 @@ def test_profile_names_tls_files_relative_to_itself(secured: Secured) -> None:
 
 def test_bench_sends_large_values_with_credentials_below_chroot(secured: Secured) -> None:
     options = [*secured.options, "--auth=digest:bob:secret"]
-    secured.shell.ask("create", "/bob", "--acl", "auth::cdrwa", *options)
+    secured.shell.ask("put", "--if-absent", "/bob", "--acl", "auth::cdrwa", *options)
     load = ("--sessions=1", "--outstanding=16", "--keys=1", "--size=500000", "--mix=50/50", "--duration=0.1")
 
-    ended = Shell(f"{secured.shell.servers}/bob").ask("bench", *load, "--warmup=0", *options)
+    ended = Shell(f"{secured.shell.servers}/bob").ask("admin", "bench", *load, "--warmup=0", *options)
 
     assert ended.code == 0, ended
-    assert secured.shell.ask("stat", "/bob", "--json", *options).document["cversion"] == 2
+    assert secured.shell.ask("get", "--stat", "/bob", "--json", *options).document["cversion"] == 2
 
 
 @pytest.mark.parametrize(

@@ -19,12 +19,12 @@ from typing import Final, NamedTuple
 import click
 import pytest
 
-from coord.cli import CONNECTION_OPTIONS, main
+from coord.cli import CONNECTION_OPTIONS
 from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from tests.backup.building import OldCluster
 from tests.backup.zookeeper_import.sample_files import snapshot, written
-from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
+from tests.cli.commands import TEST_TIMEOUT, Ended, Shell, all_commands
 from tests.cli.setup.clusters import coord, local_hosts, serving
 from tests.cli.streams import FULL_DISK, Kind, Streams, run, signalling
 from tests.waiting import wait_until
@@ -57,7 +57,7 @@ ROWS: Final = [
     Row("serve --client 127.0.0.1:{port} --data new", "", stop_at="leader"),
     Row("dev --members 1 --first-port {port} --data new", "connect to", stop_at="connect to"),
     Row("demo", "three servers", -signal.SIGTERM, stop_at="three servers"),
-    Row("tour --quick", "\n", -signal.SIGTERM, stop_at="\n"),
+    Row("demo tour --quick", "\n", -signal.SIGTERM, stop_at="\n"),
     Row("init 127.0.0.1 --folder new", "coord serve", moment="event == 'open' and '.key' in str(arguments[0])"),
     Row("renew --folder given-cluster", "server.pem"),
     Row("app add mail --folder given-cluster", "mail"),
@@ -72,26 +72,25 @@ ROWS: Final = [
     Row("member remove 2", "", 1),
     Row("member replace 2 3 127.0.0.1:1", "", 1),
     Row("member transfer 2", "", 1),
-    Row("snapshot", "snapshot"),
+    Row("admin snapshot", "snapshot"),
     Row("backup new", "saved cluster"),
     Row("restore given-backup --data new", "of the new cluster"),
-    Row("recovery rebuild given-member --yes --data new", "of the new cluster"),
+    Row("restore given-member --yes --data new", "of the new cluster"),
     Row("verify given-backup", "intact"),
-    Row("prove", ":"),
-    Row("recovery repair given-member --yes", "is not damaged"),
-    Row("recovery skip 20 given-member --yes", "entry 20"),
-    Row("digest bob", "bob:", moment=IMPORTING.format("hashlib")),
-    Row("migrate given-zookeeper --log-dir given-zookeeper/version-2 --data new", "of the new cluster"),
+    Row("verify --log", ":"),
+    Row("admin repair given-member --yes", "is not damaged"),
+    Row("admin skip 20 given-member --yes", "entry 20"),
+    Row("acl digest bob", "bob:", moment=IMPORTING.format("hashlib")),
+    Row("admin migrate given-zookeeper --log-dir given-zookeeper/version-2 --data new", "of the new cluster"),
     Row("ls -l /", LONG[1:]),
-    Row("tree /", LONG[1:]),
+    Row("ls --tree /", LONG[1:]),
     Row("get /a", "value"),
-    Row("stat /a", "version"),
-    Row("set /a b", "2"),
-    Row("create /b", "/b"),
+    Row("get --stat /a", "version"),
+    Row("put /b --sequence", "/b"),
     Row("put /a b", "2"),
     Row("rm /a", ""),
     Row("history {long}", LONG),
-    Row("erase-history --yes", ""),
+    Row("admin erase-history --yes", ""),
     Row("export /", LONG[1:]),
     Row("import given.json --dry-run", "/a"),
     Row("acl get /a", "world:anyone"),
@@ -115,26 +114,14 @@ ROWS: Final = [
     Row(f"lock /l {LINGERS}", "", 128 + signal.SIGTERM, stop_at="started"),
     Row(f"elect /l {LINGERS}", "", stop_at="started"),
     Row(f"once /l --every 60 {LINGERS}", "", 128 + signal.SIGTERM, stop_at="started"),
-    Row("bench --sessions 1 --keys 1 --warmup 0 --duration 0.1", "p99"),
-    Row("completion bash", "complete -o", moment=IMPORTING.format("click.shell_completion")),
-    Row("exit-codes", "Ctrl-C", moment=IMPORTING.format("coord_protocol")),
+    Row("admin bench --sessions 1 --keys 1 --warmup 0 --duration 0.1", "p99"),
+    Row("--completion bash", "complete -o", moment=IMPORTING.format("click.shell_completion")),
+    Row("--exit-codes", "Ctrl-C", moment=IMPORTING.format("coord_protocol")),
 ]
 
 
-def commands(command: click.Command = main, name: str = "") -> Iterator[tuple[str, click.Command]]:
-    """Yield each command that is not a group, with its full name."""
-    if not isinstance(command, click.Group):
-        yield name.strip(), command
-        return
-    context = click.Context(command)
-    for each in command.list_commands(context):
-        found = command.get_command(context, each)
-        assert found is not None
-        yield from commands(found, f"{name} {each}")
-
-
 def test_every_command_has_a_row() -> None:
-    assert [name for name, _ in commands() if not any(f"{row.line} ".startswith(f"{name} ") for row in ROWS)] == []
+    assert [name for name, _ in all_commands() if not any(f"{row.line} ".startswith(f"{name} ") for row in ROWS)] == []
 
 
 class Lab(NamedTuple):
@@ -283,7 +270,7 @@ def test_lost_messages_change_no_exit_code(shell: Shell, tmp_path: Path, kind: K
 
 @pytest.mark.slow
 def test_closed_stdin_and_stdout_are_errors(shell: Shell, tmp_path: Path) -> None:
-    unread = run(["create", "/a", "-"], Streams(stdin="closed"), tmp_path, shell.environment)
+    unread = run(["put", "/a", "-"], Streams(stdin="closed"), tmp_path, shell.environment)
     unwritten = run(["ls", "/"], Streams(stdout="closed"), tmp_path, shell.environment)
 
     assert (unread.code, unwritten.code) == (74, 74)
@@ -293,7 +280,7 @@ def test_closed_stdin_and_stdout_are_errors(shell: Shell, tmp_path: Path) -> Non
 
 @pytest.mark.ci
 def test_short_write_is_a_failure(shell: Shell, tmp_path: Path) -> None:
-    shell.ask("create", "/a", "x" * 100_000)
+    shell.ask("put", "--if-absent", "/a", "x" * 100_000)
 
     def limit() -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, (50_000, 50_000))
@@ -310,9 +297,12 @@ def test_non_blocking_streams_lose_nothing(shell: Shell) -> None:
     reader, writer = os.pipe()
     os.set_blocking(reader, False)
     os.set_blocking(writer, False)
-    shell.ask("create", "/a", "-", stdin=data)
+    shell.ask("put", "--if-absent", "/a", "-", stdin=data)
 
-    with shell.start("get", "/a", stdout=writer) as source, shell.start("create", "/b", "-", stdin=reader) as sink:
+    with (
+        shell.start("get", "/a", stdout=writer) as source,
+        shell.start("put", "--if-absent", "/b", "-", stdin=reader) as sink,
+    ):
         os.close(reader)
         os.close(writer)
 
@@ -327,7 +317,7 @@ def test_names_survive_a_locale_without_utf8(shell: Shell) -> None:
     echo = ("--", "sh", "-c", "echo $COORD_EVENT_PATH$COORD_LOCK_PATH")
 
     for arguments in (
-        ("create", "/é一"),
+        ("put", "/é一", ""),
         ("ls", "-l", "/"),
         ("watch", "/é一", "--initial", "-n1", *echo),
         ("lock", "/é一", *echo),
@@ -379,13 +369,13 @@ def test_connection_options_may_precede_the_command(coord_address: str) -> None:
     assert elsewhere.ask("--servers", coord_address, "shell", stdin=b"ls /").lines == ["zookeeper"]
     assert elsewhere.ask("--timeout", "9", "--servers", coord_address, "status").code == 0  # it has no --timeout
     assert "one session" in Shell(coord_address).ask("shell", stdin=b"--servers other ls /").stderr
-    assert elsewhere.ask("--servers", coord_address, "exit-codes").code == 0
+    assert elsewhere.ask("--servers", coord_address, "acl", "digest", "bob", stdin=b"a").code == 0
     assert "is an option of clients" in elsewhere.ask("--tls-cert", "a.pem", "serve").stderr
     assert "Did you mean 'backup'" in elsewhere.ask("--servers", coord_address, "bakup").stderr
 
 
 def test_all_connection_options_may_precede_the_command() -> None:
-    shell = dict(commands())["shell"]
+    shell = dict(all_commands())["shell"]
 
     assert {name for each in shell.params if isinstance(each, click.Option) for name in each.opts} == {
         *CONNECTION_OPTIONS

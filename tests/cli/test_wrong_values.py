@@ -21,7 +21,7 @@ FUTURE = "2999-01-01T00:00:00Z"
         f"history / --all -n {LARGE}",
         f"watch / --after {LARGE}",
         "watch / --after -1",
-        f"set / value --version {LARGE}",
+        f"put / value --version {LARGE}",
         f"rm /a --version {LARGE}",
         f"acl set / world:anyone:r --version {LARGE}",
         "policy set / reads=linearizable",

@@ -26,7 +26,7 @@ class Exemption(Enum):
     ZXIDS = "Zxids in a stat", "kind=crdt"
     RESTORED_WATCH = "Watch after a reconnection", "kind=crdt"
     AUDIT_ZXID = "Audit record", "kind=crdt"
-    UNMERGED_BACKUP = "Backup and `coord recovery rebuild`", "kind=crdt"
+    UNMERGED_BACKUP = "Backup and `coord restore DIRECTORY`", "kind=crdt"
     UNMERGED_DISK = "Loss of one disk", "kind=crdt"
     STOPPED_MEMBER = "Removal of a stopped member", "kind=crdt"
     NEW_MEMBER = "Write at a new member", "kind=crdt"

@@ -1,4 +1,4 @@
-"""Real servers and commands: the audit file, `coord backup`, `coord restore` and `coord recovery rebuild`.
+"""Real servers and commands: the audit file, `coord backup` and `coord restore`.
 
 One cluster has all kinds side by side. Its life is played once, and each test examines what it has left.
 """
@@ -76,14 +76,14 @@ def remains(tmp_path_factory: pytest.TempPathFactory) -> Remains:
     return trio.run(play, tmp_path_factory.mktemp("old"))
 
 
-@pytest.fixture(scope="module", params=["restore", "recovery rebuild"])
+@pytest.fixture(scope="module", params=["backup", "directory"])
 def new_cluster(
     request: pytest.FixtureRequest, remains: Remains, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[str]:
     """Address of a server whose data directory the command has made."""
     data = tmp_path_factory.mktemp("new") / "data"
-    source = [str(remains.backup)] if request.param == "restore" else [str(remains.survivor), "--yes"]
-    done = OFFLINE.ask(*request.param.split(), *source, "--data", str(data))
+    source = [str(remains.backup)] if request.param == "backup" else [str(remains.survivor), "--yes"]
+    done = OFFLINE.ask("restore", *source, "--data", str(data))
     assert done.code == 0, done.stderr
     with embedded(data) as server:
         yield server.address

@@ -142,7 +142,7 @@ def test_applications_keep_sessions_writes_and_locks(network: str, tmp_path: Pat
         run("Define")
         run("Prepare")
         copies = [str(tmp_path / f"{network}.1" / f"zk{number}") for number in MACHINES]
-        too_early = Shell(servers).ask("migrate", *copies, "--data", str(tmp_path / "too-early"))
+        too_early = Shell(servers).ask("admin", "migrate", *copies, "--data", str(tmp_path / "too-early"))
         assert "ZooKeeper still runs (its election port" in too_early.stderr
         applications.wait_for_progress()
         holder = stack.enter_context(client_of(servers, timeout=HOLDER_SECONDS))

@@ -25,8 +25,8 @@ has_two_followers() { until coord status --servers $1 | grep -c follower | grep 
 # the script.
 CHECKS = {
     ("production", "A cluster for practice"): """
-until coord create /kept 'before' 2>/dev/null; do sleep 0.1; done
-coord create -p /queue/n- --sequence > first
+until coord put --if-absent /kept 'before' 2>/dev/null; do sleep 0.1; done
+coord put -p /queue/n- --sequence > first
 """,
     ("members", "Add a learner"): "has_kept 6006; coord member list | grep learner; coord member remove 6\n",
     ("members", "Replace a failed member"): "is_gone 2; has_kept 6004\n",
@@ -41,19 +41,20 @@ coord history /database-url --json > history.json
 grep '"gap": {' history.json
 if grep hunter2 history.json; then false; fi
 """,
-    ("backup", "Take a backup"): "coord create -p /queue/n- --sequence > second\n",
+    ("backup", "Take a backup"): "coord put -p /queue/n- --sequence > second\n",
     ("backup", "Keep generations"): 'for generation in generations/*; do coord verify "$generation"; done\n',
     ("backup", "Restore a single server"): """
 has_kept 6011
-coord create /queue/n- --sequence --servers 127.0.0.1:6011 > third
+coord put /queue/n- --sequence --servers 127.0.0.1:6011 > third
 [[ $(cat first) < $(cat second) && $(cat second) < $(cat third) ]]
 coord rm -r --yes /queue
 """,
-    ("backup", "Undo a deletion"): 'coord stat "$(cat first)"\n',
+    ("backup", "Undo a deletion"): 'coord get --stat "$(cat first)"\n',
     ("backup", "Restore a cluster"): "has_kept 6031; has_two_followers 127.0.0.1:6031\n",
     ("backup", "Prove that the log is unchanged"): """
-coord prove "$(cat next-head)" --zxid "$(coord stat /kept --json | grep -o '"mzxid": [0-9]*' | cut -d' ' -f2)"
-{ coord prove "$(cat head)" --servers 127.0.0.1:6011 2>&1 || true; } | grep 'Error: the log up to'
+zxid=$(coord get --stat /kept --json | grep -o '"mzxid": [0-9]*' | cut -d' ' -f2)
+coord verify --log --head "$(cat next-head)" --zxid "$zxid"
+{ coord verify --log --head "$(cat head)" --servers 127.0.0.1:6011 2>&1 || true; } | grep 'Error: the log up to'
 for server in $(jobs -p); do kill -9 $server; done; wait || true
 """,
     ("backup", "Rebuild a cluster"): "has_kept 6021; has_two_followers 127.0.0.1:6021\n",

@@ -1,5 +1,6 @@
-"""Links, files, modules, tests and commands that the pages name exist."""
+"""Links, files, modules, tests and commands that the pages name exist. So do the commands in messages."""
 
+import ast
 import re
 import shlex
 from collections.abc import Iterator
@@ -9,7 +10,7 @@ from pathlib import Path
 import click
 import pytest
 
-from coord.cli import LazyGroup, main
+from coord.cli import OTHER_NAMES, LazyGroup, main
 from coord.cli.common.parameters import TakesNegativeValue
 from tests.docs.reader import BLOCK, MARKDOWN, ROOT, anchors
 
@@ -76,6 +77,41 @@ def test_folders_and_tests_exist(page: Path) -> None:
 def test_commands_exist(page: Path) -> None:
     for arguments in commands(page.read_text()):
         parse(main, arguments)
+
+
+def texts_of(file: Path) -> Iterator[str]:
+    """Yield the strings of a Python file, or the whole text of another file. The fields of f-strings become `{}`."""
+    text = file.read_text()
+    if file.suffix != ".py":
+        yield text
+    elif "`coord " in text:
+        for node in ast.walk(ast.parse(text)):
+            if isinstance(node, ast.JoinedStr):
+                yield "".join(str(part.value) if isinstance(part, ast.Constant) else "{}" for part in node.values)
+            elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+                yield node.value
+
+
+def problem_with(line: str) -> str | None:
+    """Return the error for an unknown command or option. A message may name an option without its value."""
+    words = line.split()
+    try:
+        parse(main, [] if words[0] == "{}" else words)
+    except (click.NoSuchOption, click.NoSuchCommand) as error:
+        return error.message
+    except click.UsageError as error:
+        return None if "requires an argument" in error.message else error.message
+    return None
+
+
+def test_commands_in_messages_and_docstrings_exist() -> None:
+    sources = [file for folder in ("coord", "client", "examples") for file in (ROOT / folder).rglob("*.py")]
+    packaged = [file for file in (ROOT / "coord/packaging").rglob("*") if file.is_file() and file.suffix != ".pyc"]
+    texts = [text for file in (*sources, *packaged) for text in texts_of(file)]
+    lines = {line for text in texts for line in re.findall(r"`coord\s([^`]+)`", text)}
+
+    assert len(lines) > 50
+    assert {line: problem for line in (*lines, *OTHER_NAMES.values()) if (problem := problem_with(line))} == {}
 
 
 @pytest.mark.parametrize(

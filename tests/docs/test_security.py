@@ -100,7 +100,7 @@ def test_guide_adds_repairs_and_rekeys_an_application(tmp_path: Path) -> None:
         until [ -e locked ]; do sleep 0.05; done
         {rekey}
         refused coord get /config --profile leaked/profile.toml
-        id=$(coord stat /shop/lock/$(coord ls /shop/lock) --json | grep -o '"ephemeral_owner": [-0-9]*')
+        id=$(coord get --stat /shop/lock/$(coord ls /shop/lock) --json | grep -o '"ephemeral_owner": [-0-9]*')
         id=$(printf '%#x' ${{id#* }})
         {revoke}
         coord lock /lock $shop -- coord get /config
@@ -121,7 +121,7 @@ def test_guide_renews_certificates_after_and_before_they_expire(tmp_path: Path) 
         until grep -q 'certificate has expired' log; do sleep 0.1; done
         {renew}
         coord app add shop --timeout 60
-        coord create /config $shop
+        coord put --if-absent /config $shop
         cp -r coord-cluster/apps/shop earlier
         reloads() {{ grep -c 'certificates for clients have changed' log; }}
         until [ $(reloads) -ge 3 ]; do sleep 0.1; done
@@ -129,8 +129,8 @@ def test_guide_renews_certificates_after_and_before_they_expire(tmp_path: Path) 
         {renew}
         until [ $(reloads) -ge $((before + 3)) ]; do sleep 0.1; done
         if cmp earlier/client.pem coord-cluster/apps/shop/client.pem; then false; fi
-        coord set /config new $shop
-        coord set /config old --profile earlier/profile.toml
+        coord put /config new $shop
+        coord put /config old --profile earlier/profile.toml
     """
 
     run_script(script_with_cluster(local_hosts(3), script), shell_environment(), tmp_path)
@@ -143,7 +143,7 @@ def test_new_folder_replaces_all_keys_and_keeps_the_data(tmp_path: Path) -> None
     script = f"""
         start
         coord app add shop
-        coord create /config $shop
+        coord put --if-absent /config $shop
         kill $!; wait
         mv coord-cluster leaked
         coord init {hosts[0]}
@@ -215,8 +215,8 @@ def test_guide_closes_a_cluster_and_sets_up_a_tenant(tmp_path: Path) -> None:
         {close_root}
         (export COORD_AUTH=digest:super:$(cat password); {tenant})
         ({as_tenant})
-        refused coord create /mine
-        refused coord create /shop/report/mine
+        refused coord put --if-absent /mine
+        refused coord put --if-absent /shop/report/mine
     """
 
     run_script(script, one_server(), tmp_path, 60)

@@ -58,7 +58,7 @@ class Operator:
 
     async def recover(self) -> None:
         await self._cluster.kill(1)
-        await self._start_new_cluster("recovery", "rebuild", shutil.move(self._data, f"{self._data}-survivor"), "--yes")
+        await self._start_new_cluster("restore", shutil.move(self._data, f"{self._data}-survivor"), "--yes")
 
     async def export_and_load(self) -> None:
         exported = await self._coord("export", ROOT)

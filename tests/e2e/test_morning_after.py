@@ -69,7 +69,7 @@ async def test_each_member_names_the_killed_holder_and_a_deleted_subtree_returns
             await run(shell, "rm", "-r", "--yes", "/shop")
             await write_elsewhere(client, writes)
         for member in members:
-            await run(member, "snapshot")
+            await run(member, "admin", "snapshot")
         for number in cluster.members:
             await cluster.stop(number)
         await cluster.start()

@@ -121,13 +121,13 @@ async def use_everywhere(address: str, replies: list[bytes]) -> None:
 
 def outputs_of_commands(shell: Shell) -> Iterator[bytes]:
     for line in (
-        f"create /by-command --acl auth:ann:{PASSWORD}:cdrwa --auth digest:ann:{PASSWORD}",
+        f"put /by-command x --acl auth:ann:{PASSWORD}:cdrwa --auth digest:ann:{PASSWORD}",
         f"acl set /by-command digest:ann:{PASSWORD}:cdrwa",
         f"acl set /by-command auth:ann:{PASSWORD}",
         f"acl get /by-command --auth digest:{PASSWORD}",
         f"ls / --auth {PASSWORD}",
         f"ls / --auth ann:{PASSWORD}",
-        f"digest ann:{PASSWORD}",
+        f"acl digest ann:{PASSWORD}",
     ):
         ended = shell.ask(*line.split())
         yield ended.stdout + ended.stderr.encode()
@@ -145,7 +145,7 @@ def test_password_is_found_nowhere(tmp_path: Path, tmp_path_factory: pytest.Temp
 
     with serving([sys.executable, "-m", "coord", "serve", *options.split()], address, tmp_path) as server:
         for parent, policy in SUBTREES.items():
-            assert shell.ask("create", parent).code == shell.ask("policy", "set", parent, *policy).code == 0
+            assert shell.ask("put", "--if-absent", parent).code == shell.ask("policy", "set", parent, *policy).code == 0
         trio.run(use_everywhere, address, seen)
         seen += outputs_of_commands(shell)
         seen += [file.read_bytes() for file in (tmp_path / "data").rglob("*") if file.is_file()]  # before a snapshot

@@ -347,7 +347,7 @@ def test_more_replicas_join_and_do_not_split_the_cluster(tmp_path: Path) -> None
             assert not pods.passes("readiness", ordinal)
         pods.start(0, 1, 2)
         pods.until("readiness", 0, 1, 2)
-        pods.execute("coord create /before")
+        pods.execute("coord put --if-absent /before")
 
         for command in re.findall(r" -- (coord member .*)", helm("replicas=7", "install", "--dry-run=client").stdout):
             pods.execute(command)
@@ -359,7 +359,7 @@ def test_more_replicas_join_and_do_not_split_the_cluster(tmp_path: Path) -> None
         for ordinal in 6, 5, 4, 3:
             pods.execute(f"coord member remove {ordinal + 1}")
             pods.servers[ordinal].stop()
-        pods.execute("coord create /after")
+        pods.execute("coord put --if-absent /after")
 
 
 @pytest.mark.e2e

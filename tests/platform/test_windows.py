@@ -31,11 +31,11 @@ LINES: Final = {
     f"history {NAME}": "CREATED",
     "doctor": "127.0.0.1",
     "ls -l /": NAME[1:],
-    "tree /": NAME[1:],
+    "ls --tree /": NAME[1:],
     f"get {NAME}": "a",
-    f"stat {NAME}": "version",
-    f"set {NAME} b": "1\n",
-    "create /b": "/b\n",
+    f"get --stat {NAME}": "version",
+    f"put {NAME} b": "1\n",
+    "put /b --if-absent": "0\n",
     "put /b c": "",
     "rm /b": "",
     f"watch {NAME} --initial -n1 -- cmd /c exit 7": "ended with 7",
@@ -48,13 +48,13 @@ LINES: Final = {
     "session list": "",
     "member list": "leader",
     "backup new/backup": "saved",
-    "snapshot": "snapshot",
-    "prove": ":",
-    "erase-history --yes": "",
-    "digest bob": "bob:",
+    "admin snapshot": "snapshot",
+    "verify --log": ":",
+    "admin erase-history --yes": "",
+    "acl digest bob": "bob:",
     "shell given-script": NAME[1:],
-    "completion bash": "complete",
-    "exit-codes": "Ctrl-C",
+    "--completion bash": "complete",
+    "--exit-codes": "Ctrl-C",
 }
 """A use of each command, and a part of its output."""
 
@@ -152,7 +152,9 @@ def console(windows: Windows, *arguments: str) -> Terminal:
 
 
 def test_each_command_of_windows_is_tried() -> None:
-    assert {line.split()[0] for line in (*LINES, *SECURE_LINES)} == set(COMMANDS) - set(NEED_UNIX)
+    tried = {name for name in COMMANDS for line in (*LINES, *SECURE_LINES) if f"{line} ".startswith(f"{name} ")}
+
+    assert tried == set(COMMANDS) - set(NEED_UNIX)
 
 
 def test_each_command_works(windows: Windows, address: str, tmp_path: Path) -> None:
@@ -182,8 +184,8 @@ def test_operator_sets_up_a_secure_cluster(machine: Windows, tmp_path: Path) -> 
 
 
 def test_values_are_not_changed(windows: Windows, client: sync.Client) -> None:
-    windows.coord("create", "/piped", "-", stdin=VALUE)
-    windows.coord("create", "/typed", "*", directory=ROOT)
+    windows.coord("put", "--if-absent", "/piped", "-", stdin=VALUE)
+    windows.coord("put", "--if-absent", "/typed", "*", directory=ROOT)
 
     assert (client.get("/piped").data, client.get("/typed").data) == (VALUE, b"*")
     assert windows.coord("get", NAME).stdout == VALUE

@@ -25,7 +25,7 @@ EACH_COMMAND = """
 import json
 from click.testing import CliRunner
 from coord.cli import COMMANDS, main
-results = {name: CliRunner().invoke(main, [name, "--help"], catch_exceptions=False) for name in COMMANDS}
+results = {name: CliRunner().invoke(main, f"{name} --help", catch_exceptions=False) for name in COMMANDS}
 print(json.dumps({name: (result.exit_code, result.stderr) for name, result in results.items()}))
 """
 
@@ -49,7 +49,7 @@ def test_each_command_loads_or_names_wsl() -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("line", ["serve --data new", "--timeout 1 lock /a -- true", "doctor --data new"])
+@pytest.mark.parametrize("line", ["serve --data new", "--timeout 1 lock /a -- true", "doctor --data new", "verify ."])
 def test_refusal_is_one_line(line: str) -> None:
     done = python(WITHOUT_UNIX + MAIN, *line.split())
 

@@ -37,7 +37,7 @@ def parse_acl(text: str) -> ACL:
     if scheme == "digest" and not _is_hashed(name):
         raise ValueError(
             "expected digest:USER:HASH:PERMISSIONS; use auth::PERMISSIONS with --auth"
-            " digest:USER:PASSWORD, or make USER:HASH with `coord digest USER`"
+            " digest:USER:PASSWORD, or make USER:HASH with `coord acl digest USER`"
         )
     return ACL(sum(LETTERS[letter] for letter in set(letters)), scheme, name)
 

@@ -124,7 +124,7 @@ class Handshake:
             self._require_lineage(transport, NO_CLUSTER, None)
             return
         if session.lineage.cluster == NO_CLUSTER and answer.session_id == session.session_id:
-            # `coord migrate` has taken over ZooKeeper's data with this session.
+            # `coord admin migrate` has taken over ZooKeeper's data with this session.
             session.lineage.cluster = server.cluster
         self._require_lineage(transport, server.cluster, None if answer.is_read_only else server.zxid)
 

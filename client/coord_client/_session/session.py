@@ -378,7 +378,7 @@ class Session:
 
     async def require_extensions(self, subject: str) -> None:
         """Raise `ExtensionUnavailable` if the server is a plain ZooKeeper. `subject` begins the error's message."""
-        if not self.has_extensions:  # the next server may be a coord server, after `coord migrate`
+        if not self.has_extensions:  # the next server may be a coord server, after `coord admin migrate`
             await self.wait_connected()
         if not self.has_extensions:
             raise ExtensionUnavailable(f"{subject}: the server offers no extensions; it is a plain ZooKeeper")

@@ -1,1 +1,1 @@
-"""`coord bench`: a load generator for servers of the ZooKeeper protocol."""
+"""`coord admin bench`: a load generator for servers of the ZooKeeper protocol."""

@@ -1,4 +1,4 @@
-"""`coord bench`: measure throughput and latency of servers that speak ZooKeeper's protocol."""
+"""`coord admin bench`: measure throughput and latency of servers that speak ZooKeeper's protocol."""
 
 import json
 from typing import Any

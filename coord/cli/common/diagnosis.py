@@ -18,7 +18,7 @@ _ANSWERS_OF_MEMBERS: Final = frozenset(each.value for each in AuthFailure if eac
 """Link problems which show that the other member runs."""
 
 _RECOVER: Final = (
-    "stop the remaining members, and make a new cluster of their directories with `coord recovery rebuild`"
+    "stop the remaining members, and make a new cluster of their directories with `coord restore DIRECTORY`"
 )
 
 

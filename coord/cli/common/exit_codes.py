@@ -164,9 +164,3 @@ def _failure_of(error: CoordError, *, writes: bool) -> Failure:
     if remedy := _REMEDIES.get(error.code):
         message += f"; {remedy}"
     return Failure(message, code)
-
-
-@click.command(name="exit-codes")
-def exit_codes() -> None:
-    """Print the meaning of all exit codes."""
-    click.echo(EXIT_CODES)

@@ -75,7 +75,7 @@ def parse_zxid(text: str) -> int:
     (26, 26)
     """
     if not is_zxid(text):
-        raise ValueError(f"{text!r}: expected a zxid, such as the mzxid of `coord stat`")
+        raise ValueError(f"{text!r}: expected a zxid, such as the mzxid of `coord get --stat`")
     if (zxid := int(text, 16 if "x" in text.lower() else 10)) >= 2**63:
         raise ValueError(f"{text!r}: a zxid has at most 63 bits")
     return zxid

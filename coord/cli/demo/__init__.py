@@ -1,1 +1,1 @@
-"""`coord dev`, `demo` and `tour`: commands that start a cluster on this machine for trying coord out."""
+"""`coord dev` and `coord demo`: commands that start a cluster on this machine for trying coord out."""

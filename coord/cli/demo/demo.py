@@ -12,6 +12,7 @@ import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
+from coord.cli.demo.tour import tour
 from coord.cli.demo.worker_pool import (
     JOBS,
     LEADER,
@@ -36,14 +37,17 @@ DEMO_TIMEOUT: Final = 100.0  # seconds; the demo takes a quarter of this on an i
 POLL_INTERVAL: Final = 0.01  # seconds between two checks of the workers' reports
 
 
-@click.command(name="demo")
-def demo() -> None:
+@click.group(commands=[tour], invoke_without_command=True)
+@click.pass_context
+def demo(context: click.Context) -> None:
     """Watch a cluster and a pool of workers survive a deployment, and the failures of their leaders.
 
     Starts three servers and four workers (examples/worker_pool.py) on this machine, and restarts them all in turn. Then
     kills and stops the leaders, and counts the jobs that were done. Takes half a minute. Exits with 1 if the deployment
     has repeated a job, or if any job was not done exactly once.
     """
+    if context.invoked_subcommand is not None:
+        return
     with (
         tempfile.TemporaryDirectory(prefix="coord-demo-", ignore_cleanup_errors=True) as directory,
         errors_as_exit_codes(MemberEnded, NoFreePorts, NoLeader, WorkerEnded),

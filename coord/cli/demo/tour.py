@@ -1,4 +1,4 @@
-"""`coord tour`: measure the ways to replicate data on a local cluster, healthy and partitioned."""
+"""`coord demo tour`: measure the ways to replicate data on a local cluster, healthy and partitioned."""
 
 import tempfile
 from collections import defaultdict
@@ -18,7 +18,7 @@ from coord.testing.local.cluster import MemberEnded, NoLeader, running
 from coord.testing.local.ports import NoFreePorts
 
 
-@click.command()
+@click.command(short_help="Compare the ways to replicate data, healthy and partitioned.")
 @click.option("--quick", is_flag=True, help="Only a healthy and a partitioned cluster, without link delays.")
 @click.option(
     "--svg", type=click.Path(dir_okay=False, writable=True, path_type=Path), help="Write the latencies as a plot."

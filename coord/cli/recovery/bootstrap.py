@@ -1,4 +1,4 @@
-"""Common parts of `coord restore`, `recovery rebuild` and `migrate`, which create one member of a new cluster."""
+"""Common parts of `coord restore` and `coord admin migrate`, which create one member of a new cluster."""
 
 import json
 import secrets

@@ -1,4 +1,4 @@
-"""`coord migrate`: create a new cluster from ZooKeeper's data."""
+"""`coord admin migrate`: create a new cluster from ZooKeeper's data."""
 
 import gc
 import time
@@ -110,7 +110,12 @@ def migrate(
         _refuse(ensemble.missing_majority(), force=force)
         options = [f"--log-dir={directory}" for directory in log_dirs] + (["--force"] if force else [])
         # Verifying would add 0.8 s for 100,000 znodes to the pause (measured), and the server checks the files next.
-        _finish(plan, ensemble, ["coord", "migrate", *map(str, data_dirs), *options], verifies=prepare_until is None)
+        _finish(
+            plan,
+            ensemble,
+            ["coord", "admin", "migrate", *map(str, data_dirs), *options],
+            verifies=prepare_until is None,
+        )
 
 
 def _read_running(ensemble: Ensemble) -> None:

@@ -1,4 +1,4 @@
-"""`coord recovery repair`: let a server without other members start again although it has lost data."""
+"""`coord admin repair`: let a server without other members start again although it has lost data."""
 
 from contextlib import closing
 from pathlib import Path
@@ -18,7 +18,7 @@ from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.store import Store
 
 
-@click.command(short_help="Start a single server without its damaged data.")
+@click.command()
 @click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @click.option(
     "--id", "member", type=click.IntRange(1, MAX_MEMBER_ID), default=1, show_default=True, help="Id of the server."
@@ -48,7 +48,7 @@ def repair(*, directory: Path, member: int, yes: bool) -> None:
             listed = ", ".join(map(str, others))
             raise BootstrapError(
                 f"member {member} restores its lost data from members {listed} when it starts; if most of them are "
-                "permanently lost, use `coord recovery rebuild`"
+                "permanently lost, use `coord restore DIRECTORY`"
             )
         if not yes:
             click.confirm("Continue without the lost data?", abort=True, err=True)

@@ -1,5 +1,6 @@
-"""`coord restore`: create a new cluster from a backup."""
+"""`coord restore`: create a new cluster from a backup, or from the data directories of stopped servers."""
 
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import click
@@ -7,21 +8,32 @@ import click
 from coord.backup.backup_file import Backup
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
+from coord.backup.survivors import Survivor, most_up_to_date
+from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options, policy_warnings
+from coord.cli.recovery.losses import report_losses
+from coord.server.storage.files import StoppedFiles
 
 
 @click.command()
-@click.argument("backup", type=click.Path(path_type=Path))
+@click.argument("sources", metavar="BACKUP|DIRECTORY…", nargs=-1, required=True, type=click.Path(path_type=Path))
+@yes_option
 @bootstrap_options
-def restore(plan: BootstrapPlan, *, backup: Path) -> None:
-    """Create the data directory of one member of a new cluster from the backup in the file BACKUP.
+def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> None:
+    """Create the data directory of one member of a new cluster, from a backup or from the old cluster's directories.
 
-    Run this for each member, with copies of the same backup. Leave out --bootstrap-time for the first member, and give
-    the other members the value that the first run printed. Directories made from another backup, or with other
-    --members, belong to another cluster, and their servers refuse each other. Then start all members with
-    `coord serve`.
+    BACKUP is a file that `coord backup` has written.
+
+    Name directories when a majority is permanently lost, to turn a single server into a cluster or back, or to run a
+    copy of a cluster at other addresses. Name all remaining directories, or copies of them; their servers must be
+    stopped. The most up-to-date directory is used, and none is changed. The command reports what may be lost, and asks
+    for confirmation.
+
+    Run this for each member, with copies of the same files. Leave out --bootstrap-time for the first member, and give
+    the other members the value that the first run printed. Directories made from other files, or with other --members,
+    belong to another cluster, and their servers refuse each other. Then start all members with `coord serve`.
 
     Do not start any member on an empty directory: that member would not know this cluster, and might bootstrap another.
 
@@ -31,17 +43,35 @@ def restore(plan: BootstrapPlan, *, backup: Path) -> None:
     the old numbers, with one exception: a parent below which the old cluster has created more than a million znodes
     since the backup, and more than in all the time before.
 
-    CRDT subtrees lack the writes that were unmerged at the time of the backup.
+    CRDT subtrees lack the writes that were still unmerged.
 
     The data is checked as a server checks requests. Invalid policies and quotas are dropped with a warning. Invalid
     paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid.
 
-    Exits with 1 if --data is not empty, or if the backup is damaged or invalid. The message names the damaged place.
+    Exits with 1 if --data is not empty, if a directory is in use, or if the data is damaged or invalid. The message
+    names the damaged place. If a directory cannot be repaired, run the command without it. To keep a cluster whose
+    servers do not start, see `coord admin repair` and `coord admin skip`.
     """
-    with errors_as_exit_codes(*DATA_ERRORS):
-        saved = Backup(backup)
+    directories = [source for source in sources if source.is_dir()]
+    if len(sources) > 1 and (other := next((source for source in sources if source not in directories), None)):
+        raise click.UsageError(f"{other} is not a directory: give either one backup, or only data directories")
+    if plan.data.resolve() in [directory.resolve() for directory in directories]:
+        raise click.UsageError(f"--data must be a new directory: the command reads {plan.data}, and does not change it")
+    if directories:
+        require_terminal_or_yes(yes)
+    with errors_as_exit_codes(*DATA_ERRORS), ExitStack() as stack:
+        survivors = []
+        for directory in directories:  # they stay locked, so that their servers cannot start meanwhile
+            click.echo(f"reading {directory}", err=True)
+            survivors.append(stack.enter_context(closing(Survivor(StoppedFiles(str(directory))))))
+        saved = most_up_to_date(survivors) if survivors else Backup(sources[0])
         with progress_bar("loading"):
             machine = load(saved)
-        plan.carry_out(machine, saved, ["coord", "restore", str(backup)])
-        for warning in policy_warnings(machine):
-            click.echo(warning, err=True)
+        if isinstance(saved, Survivor):
+            report_losses(survivors, saved, machine)
+            if not yes:
+                click.confirm("Create a new cluster from it?", abort=True, err=True)
+        plan.carry_out(machine, saved, ["coord", "restore", *map(str, sources)])
+        if isinstance(saved, Backup):
+            for warning in policy_warnings(machine):
+                click.echo(warning, err=True)

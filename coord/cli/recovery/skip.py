@@ -1,4 +1,4 @@
-"""`coord recovery skip`: restart members without a log entry that they cannot apply."""
+"""`coord admin skip`: restart members without a log entry that they cannot apply."""
 
 from contextlib import ExitStack
 from pathlib import Path
@@ -9,7 +9,6 @@ from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
-from coord.cli.recovery.options import directories_argument
 from coord.core.state.log.commands import describe
 from coord.server.storage.files import RealFiles
 from coord.server.storage.identity import read_identity
@@ -17,9 +16,12 @@ from coord.server.storage.recovery import LogRecovery
 from coord.server.storage.skipped import command_of, read_skipped, write_skipped
 
 
-@click.command(short_help="Skip a log entry that no member can apply.")
+@click.command()
 @click.argument("index", type=click.IntRange(min=1))
-@directories_argument
+@click.argument(
+    "directories", metavar="DIRECTORY…", nargs=-1, required=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+)  # fmt: skip
 @yes_option
 def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
     """Let stopped members restart without the command at INDEX of the log.

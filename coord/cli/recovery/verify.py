@@ -1,25 +1,61 @@
-"""`coord verify`: check backups and data directories."""
+"""`coord verify`: check backups, data directories, or the log of a running cluster."""
 
 from pathlib import Path
 
 import click
 
-from coord.backup.errors import DATA_ERRORS
-from coord.backup.verification import verify as verify_path
-from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.admin import Admin
+from coord.cli.common.cluster import ClusterOptions, cluster_options
+from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
+from coord.cli.common.parameters import Parsed, parse_zxid
 from coord.cli.common.progress import progress_bar
+from coord.core.proofs import LogHead
+from coord.platform import require_unix
 
 
 @click.command()
-@click.argument("paths", metavar="PATH…", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
-def verify(*, paths: tuple[Path, ...]) -> None:
-    """Read backups, and the data directories of stopped servers, and report the first damaged place of each.
+@click.argument("paths", metavar="[PATH…]", nargs=-1, type=click.Path(exists=True, path_type=Path))
+@click.option("--log", is_flag=True, help="Check the log of a running cluster, and print its current head.")
+@click.option("--head", type=Parsed("HEAD", LogHead.parse), help="With --log: the head that an earlier run printed.")
+@click.option(
+    "--zxid", type=Parsed("ZXID", parse_zxid),
+    help="With --log: a write that the log must contain, such as the mzxid of `coord get --stat`.",
+)  # fmt: skip
+@cluster_options
+def verify(
+    cluster: ClusterOptions, *, paths: tuple[Path, ...], log: bool, head: LogHead | None, zxid: int | None
+) -> None:
+    """Check that backups, data directories, or the log of a running cluster are unchanged.
 
-    All checksums and the hash chain of the log are checked, so a single changed byte is found. Nothing is changed.
+    Each PATH is a backup, or the data directory of a stopped server. All checksums and the hash chain of the log are
+    checked, so a single changed byte is found. The command reports the first damaged place of each PATH, and changes
+    nothing.
 
-    Exits with 1 if a backup or a directory is damaged, or if a directory is in use.
+    --log prints the head of a running cluster: a short text that identifies everything the cluster has committed. Store
+    the head outside of the cluster, and pass it as --head the next time. The command then checks that the log still
+    begins with everything before that head.
+
+    Exits with 1 if a backup or a directory is damaged, if a directory is in use, or if entries of the log were changed
+    or removed since --head.
     """
+    if log == bool(paths):
+        raise click.UsageError("give either the PATH of a backup or a data directory, or --log for a running cluster")
+    if log:
+        click.echo(cluster.run(lambda client: Admin(client).prove(head, zxid=zxid or 0)))
+    elif head is not None or zxid is not None:
+        raise click.UsageError("--head and --zxid need --log")
+    else:
+        _verify_files(paths)
+
+
+def _verify_files(paths: tuple[Path, ...]) -> None:
+    with errors_as_exit_codes(NotImplementedError):
+        require_unix("the check of backups and data directories")
+    # These modules need Unix, and --log does not.
+    from coord.backup.errors import DATA_ERRORS  # noqa: PLC0415
+    from coord.backup.verification import verify as verify_path  # noqa: PLC0415
+
     are_all_intact = True
     for path in paths:
         with progress_bar("checking"):

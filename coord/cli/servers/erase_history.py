@@ -1,4 +1,4 @@
-"""`coord erase-history`: erase the history of changes.
+"""`coord admin erase-history`: erase the history of changes.
 
 This is a command without arguments, and not an option of `coord history PATH`, where it would seem to erase one path.
 """

@@ -61,7 +61,7 @@ def member() -> None:
     has caught up. If the new member never connects, the change is aborted and nothing is lost. A change is also
     aborted if too few of the remaining voters run to form a quorum.
 
-    A cluster keeps at least two voters, and a single server gets no other members: see `coord recovery rebuild`.
+    A cluster keeps at least two voters, and a single server gets no other members: see `coord restore DIRECTORY`.
 
     Changes are only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
     the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile.

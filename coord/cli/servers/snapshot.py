@@ -1,4 +1,4 @@
-"""`coord snapshot`: have a server write a snapshot now."""
+"""`coord admin snapshot`: have a server write a snapshot now."""
 
 import json
 

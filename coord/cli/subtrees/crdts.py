@@ -63,7 +63,9 @@ def _check_acl(change: Difference, wanted: Mapping[str, Content]) -> None:
     parent = wanted.get(parent_of(change.path))
     if change.old is None and change.new_acl and (parent is None or parent.acl != change.new_acl):
         problem = "a new CRDT znode gets the ACL of its parent, and not the file's ACL"
-        raise Failure(f"{change.path}: {problem}; run `coord create` for it first, or add --no-acls", ExitCode.NO)
+        raise Failure(
+            f"{change.path}: {problem}; run `coord put --if-absent` for it first, or add --no-acls", ExitCode.NO
+        )
 
 
 async def check_default_acl(client: Client, changes: Sequence[Difference]) -> None:

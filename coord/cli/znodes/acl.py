@@ -1,6 +1,8 @@
-"""`coord acl`: show or replace a znode's ACL."""
+"""`coord acl`: show or replace a znode's ACL, and print the digest of a password."""
 
 import json
+import os
+import sys
 
 import click
 
@@ -53,7 +55,7 @@ def get(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
 @click.option(
     "--version",
     type=VERSION,
-    help="Replace only if the ACL has this version (`aversion` of stat); else exit with 1.",
+    help="Replace only if the ACL has this version (`aversion` of `coord get --stat`); else exit with 1.",
 )
 @json_option
 @cluster_options
@@ -71,3 +73,28 @@ def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], versio
 
     stat = cluster.run(write, writes=True, or_as_operator=True)
     click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.aversion)
+
+
+@acl.command(short_help="Print the digest of a password, for the super user or an ACL.")
+@click.argument("user")
+def digest(*, user: str) -> None:
+    """Print USER:DIGEST for a password, which is typed at the terminal, or is the first line of stdin.
+
+    \b
+        (umask 077; coord acl digest super > FILE)               for `coord serve --super-digest-file FILE`
+        coord acl set /app "digest:$(coord acl digest bob):r"    for an ACL
+
+    Clients then authenticate with digest:USER:PASSWORD, in COORD_AUTH or in the `auth` of a profile. The digest is
+    ZooKeeper's, SHA-1 without a salt: use a long random password.
+    """
+    if not user or ":" in user or not user.isprintable():
+        raise click.BadParameter("expected a name without a colon; the password is read from stdin", param_hint="USER")
+    if sys.stdin.isatty():
+        password = os.fsencode(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
+    elif click.get_current_context().find_object(ClusterOptions):
+        raise click.UsageError("commands in the shell cannot read stdin: run `coord acl digest` outside")
+    else:
+        password = sys.stdin.buffer.readline().rstrip(b"\r\n")
+    if not password:
+        raise click.UsageError("the password is empty; write it to stdin")
+    click.echo(digest_of(user.encode() + b":" + password))

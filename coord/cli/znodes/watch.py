@@ -51,7 +51,7 @@ def _parse_position(text: str) -> int | Literal["now"]:
     try:
         return "now" if text == "now" else parse_zxid(text)
     except ValueError:
-        raise ValueError(f"{text!r}: give a zxid, such as the mzxid of `coord stat`, or now") from None
+        raise ValueError(f"{text!r}: give a zxid, such as the mzxid of `coord get --stat`, or now") from None
 
 
 @click.command()

@@ -35,5 +35,5 @@ def check_stored_members(settings: Settings, stored: Configuration) -> None:
     if is_single and not settings.is_single:
         raise ConfigError(
             f"{settings.data} has the data of a single server, but the settings describe a member of a cluster: to keep"
-            " the data, make a cluster of it with `coord recovery rebuild`; otherwise empty that directory"
+            " the data, make a cluster of it with `coord restore DIRECTORY`; otherwise empty that directory"
         )

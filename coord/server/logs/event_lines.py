@@ -54,8 +54,8 @@ MAX_QUOTED: Final = 200  # characters of a name or path, so that a long one does
 
 DATA_LOSS_WARNING = (
     "this member may have lost data that it acknowledged: it restores the data from the other members, and has no "
-    "vote until then. If most members are permanently lost, use `coord recovery rebuild`; for a single server, "
-    "use `coord recovery repair`"
+    "vote until then. If most members are permanently lost, use `coord restore DIRECTORY`; for a single server, "
+    "use `coord admin repair`"
 )
 
 

@@ -57,7 +57,7 @@ class MembershipLog:
             log.info(
                 "[members] differs from the cluster's configuration: its addresses are used for members that cannot"
                 " be reached otherwise; if the members have moved, store the addresses with `coord member move`;"
-                " if this server is a clone, do not: run `coord recovery rebuild`"
+                " if this server is a clone, do not: run `coord restore DIRECTORY`"
             )
 
 

@@ -377,7 +377,7 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
     if me.membership.configuration.members == (me.member,):
         raise LinkRefused(
             f"member {me.member} is a single server, which has no other members: to add it to a cluster, start it with"
-            " an empty data directory and --join; to make a cluster of it, run `coord recovery rebuild`"
+            " an empty data directory and --join; to make a cluster of it, run `coord restore DIRECTORY`"
         )
     if UNKNOWN_CLUSTER not in (hello.cluster, me.cluster) and hello.cluster != me.cluster:
         raise LinkRefused(

@@ -351,7 +351,7 @@ class Links:
         if has_wildcard and me.membership.index and not me.address_to_verify and await self._finds_original(me.address):
             self._state.own_problem = (
                 f"member {self._me} {DIALS_NO_MEMBER} until it is restarted, because {me.address} is {_ORIGINAL_RUNS}:"
-                " to use a clone, run `coord recovery rebuild`"
+                " to use a clone, run `coord restore DIRECTORY`"
             )
             log.warning("%s", self._state.own_problem)
             return
@@ -362,7 +362,7 @@ class Links:
             problem = (
                 f"member {self._me} {DIALS_NO_MEMBER}, because it does not reach itself at its address {address}: if it"
                 f" has moved, run `coord member move {self._me} HOST:PORT`; to use a clone, run"
-                " `coord recovery rebuild`"
+                " `coord restore DIRECTORY`"
             )
             if problem != self._state.own_problem:
                 log.warning("%s (%s)", problem, " | ".join(failure.problem for failure in failures.values()))

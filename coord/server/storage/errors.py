@@ -55,7 +55,7 @@ class UnfinishedImport(StorageError):
     def __init__(self, directory: str) -> None:
         super().__init__(
             f"the migration into {directory} has failed or still runs: wait for it, or delete the directory and run"
-            " `coord migrate` again"
+            " `coord admin migrate` again"
         )
 
 
@@ -72,7 +72,7 @@ class DamagedDirectory(StorageError):
     def __init__(self, directory: str, what: str) -> None:
         super().__init__(
             f"{what}. Restore a backup with `coord restore`, or continue without the damaged part: "
-            f"`coord recovery repair {directory}`. A member of a larger cluster repairs itself instead, "
+            f"`coord admin repair {directory}`. A member of a larger cluster repairs itself instead, "
             "if it is started with --peer"
         )
         self.what = what

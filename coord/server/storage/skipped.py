@@ -1,4 +1,4 @@
-"""Entries that a member does not apply: `skipped.json`, a list of their indexes, written by `coord recovery skip`.
+"""Entries that a member does not apply: `skipped.json`, a list of their indexes, written by `coord admin skip`.
 
 If a command in the log cannot be applied, each member stops at that entry, and does so again after each restart. Then
 an operator can make all members treat that entry as a command without effect. The log itself is not changed. A lagging
@@ -28,7 +28,7 @@ def read_skipped(files: ReadableFiles) -> list[int]:
         return msgspec.json.decode(files.read(SKIPPED_NAME, 0, MAX_BYTES), type=list[int])
     except msgspec.DecodeError as error:
         raise DamagedFile(
-            files.directory, SKIPPED_NAME, 0, f"{error}; delete it and run `coord recovery skip` again"
+            files.directory, SKIPPED_NAME, 0, f"{error}; delete it and run `coord admin skip` again"
         ) from None
 
 

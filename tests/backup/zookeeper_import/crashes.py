@@ -155,7 +155,7 @@ def _found_at_zookeeper(directory: Path, form: dict[str, str]) -> Tree:
 
 def _found_at_coord(directory: Path, data: Path) -> Tree:
     # With --force, because the members of an ensemble are imported one by one.
-    done = Shell("127.0.0.1:1").ask("migrate", str(directory), "--data", str(data), "--force")
+    done = Shell("127.0.0.1:1").ask("admin", "migrate", str(directory), "--data", str(data), "--force")
     assert done.code == 0, done.stderr
     with coord.embedded(data, super_digest=SUPER_DIGEST) as server:
         wait_until(lambda: monitor(server.address).get("zk_ephemerals_count") == "0")

@@ -37,7 +37,7 @@ def server(parent: Path, number: int, last: int, epoch: int = 1, port: int = 1) 
 
 
 def run_import(data: Path, *arguments: str | Path) -> Ended:
-    return Shell("127.0.0.1:1").ask("migrate", *map(str, arguments), "--data", str(data), "--json")
+    return Shell("127.0.0.1:1").ask("admin", "migrate", *map(str, arguments), "--data", str(data), "--json")
 
 
 def error_of(done: Ended) -> str:

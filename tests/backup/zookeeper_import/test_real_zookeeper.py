@@ -62,7 +62,7 @@ def left(tmp_path_factory: pytest.TempPathFactory) -> Left:
 
 
 def run_import(directory: Path, data: Path, *options: str) -> Ended:
-    return Shell("127.0.0.1:1").ask("migrate", str(directory), "--data", str(data), *options)
+    return Shell("127.0.0.1:1").ask("admin", "migrate", str(directory), "--data", str(data), *options)
 
 
 def moved(directory: Path, data: Path, *options: str) -> Ended:

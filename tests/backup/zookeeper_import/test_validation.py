@@ -1,4 +1,4 @@
-"""ZooKeeper stores znodes that coord would refuse. `coord migrate` drops them, and says so."""
+"""ZooKeeper stores znodes that coord would refuse. `coord admin migrate` drops them, and says so."""
 
 from collections.abc import Mapping
 from dataclasses import replace

@@ -27,7 +27,7 @@ WRITE_OPTIONS = ("size", "keys", "warmup")
 
 
 def _options(*names: str) -> list[click.Parameter]:
-    """Return these options of `coord bench`, its options for the duration and the output, and --place."""
+    """Return these options of `coord admin bench`, its options for the duration and the output, and --place."""
     place = click.Option(
         ["--place"], type=click.Choice(list(PLACES)), default="loopback", help="Disks and distances to imitate."
     )

@@ -1,4 +1,4 @@
-"""`coord bench` prints its results as a table or as JSON, and fails if the server answered wrongly."""
+"""`coord admin bench` prints its results as a table or as JSON, and fails if the server answered wrongly."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""`coord tour`: the results that hold on every machine, and the examples that it plays."""
+"""`coord demo tour`: the results that hold on every machine, and the examples that it plays."""
 
 import re
 from pathlib import Path
@@ -45,7 +45,7 @@ async def test_examples_show_what_they_are_named_for(tmp_path: Path) -> None:
 @pytest.mark.ci
 async def test_partition_shows_what_each_choice_gives_up(tmp_path: Path) -> None:
     picture = tmp_path / "tour.svg"
-    async with coord("tour", "--quick", "--svg", str(picture), directory=tmp_path) as tour:
+    async with coord("demo", "tour", "--quick", "--svg", str(picture), directory=tmp_path) as tour:
         status = await tour.wait()
         assert status == 0, "\n".join(tour.printed)
         assert tour.processes_left() == []

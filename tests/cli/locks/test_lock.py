@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 @pytest.fixture
 def shell(coord_address: str) -> Shell:
     root = f"/cli-{os.urandom(8).hex()}"
-    assert Shell(coord_address).ask("create", root).code == 0
+    assert Shell(coord_address).ask("put", "--if-absent", root).code == 0
     return Shell(coord_address + root)
 
 

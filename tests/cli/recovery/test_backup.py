@@ -60,12 +60,21 @@ def test_damaged_backup_is_refused_with_file_and_offset(backup: Path, tmp_path: 
     assert not (tmp_path / "new").exists()
 
 
-@pytest.mark.parametrize("name", [".", "missing"])
-def test_restore_needs_a_file(tmp_path: Path, name: str) -> None:
-    ended = Shell("127.0.0.1:1").ask("restore", str(tmp_path / name), "--data", str(tmp_path / "new"))
+@pytest.mark.parametrize(
+    ("names", "code", "message"),
+    [
+        (["missing"], 1, "there is no backup"),
+        (["."], 1, "is not a member's data directory"),
+        ([".", "missing"], 2, "missing is not a directory"),
+    ],
+)
+def test_restore_needs_a_backup_or_data_directories(tmp_path: Path, names: list[str], code: int, message: str) -> None:
+    sources = [str(tmp_path / name) for name in names]
 
-    assert ended.code == 1
-    assert "there is no backup" in ended.stderr
+    ended = Shell("127.0.0.1:1").ask("restore", *sources, "--yes", "--data", str(tmp_path / "new"))
+
+    assert ended.code == code
+    assert message in ended.stderr
 
 
 def test_backup_without_server_writes_nothing(tmp_path: Path) -> None:
@@ -110,7 +119,7 @@ def test_invalid_restore_options_fail(backup: Path, tmp_path: Path, options: tup
 def test_rebuild_refuses_its_source_as_the_new_directory(old_cluster: OldCluster, tmp_path: Path) -> None:
     left = old_cluster.member(tmp_path / "left", 1, 30)
 
-    ended = Shell("127.0.0.1:1").ask("recovery", "rebuild", str(left), "--data", f"{left}/../left", "--yes")
+    ended = Shell("127.0.0.1:1").ask("restore", str(left), "--data", f"{left}/../left", "--yes")
 
     assert ended.code == 2
     assert "--data must be a new directory" in ended.stderr
@@ -120,7 +129,7 @@ def test_rebuild_refuses_its_source_as_the_new_directory(old_cluster: OldCluster
 def test_recover_reports_possible_losses_and_asks(old_cluster: OldCluster, tmp_path: Path) -> None:
     left = old_cluster.member(tmp_path / "left", 1, 30)
     shell = Shell("127.0.0.1:1")
-    command = ("recovery", "rebuild", str(left), "--data", str(tmp_path / "new"))
+    command = ("restore", str(left), "--data", str(tmp_path / "new"))
 
     assert "--yes" in shell.ask(*command).stderr, "stdin is not a terminal"
     with shell.on_terminal(*command) as terminal:
@@ -141,7 +150,7 @@ def test_recover_reports_possible_losses_and_asks(old_cluster: OldCluster, tmp_p
 def test_recover_reports_that_majority_is_present(old_cluster: OldCluster, tmp_path: Path) -> None:
     left = [str(old_cluster.member(tmp_path / str(member), member, 25 + member)) for member in (1, 2)]
 
-    done = Shell("127.0.0.1:1").ask("recovery", "rebuild", *left, "--data", str(tmp_path / "new"), "--yes")
+    done = Shell("127.0.0.1:1").ask("restore", *left, "--data", str(tmp_path / "new"), "--yes")
 
     assert f"{left[1]} is the most up-to-date" in done.stderr
     assert "nothing that was acknowledged is missing" in done.stderr

@@ -46,19 +46,19 @@ def wait_until_merged(shell: Shell) -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("command", ["restore", "recovery rebuild"])
-def test_new_cluster_counts_each_addition_once_and_keeps_chain_data(command: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("kind", ["backup", "directory"])
+def test_new_cluster_counts_each_addition_once_and_keeps_chain_data(kind: str, tmp_path: Path) -> None:
     old, backup, new = tmp_path / "old", tmp_path / "backup", tmp_path / "new"
     with serving(old) as shell:
         set_policy(shell, "/visits", "kind=crdt", "type=counter")
         set_policy(shell, "/flags", "kind=chain")
         assert add_five(shell.servers, 1) == 5
-        assert shell.ask("create", "/flags/dark", "on").code == 0
+        assert shell.ask("put", "--if-absent", "/flags/dark", "on").code == 0
         wait_until_merged(shell)
         saved = shell.ask("backup", str(backup))
 
-    source = [str(backup)] if command == "restore" else [str(old), "--yes"]
-    done = OFFLINE.ask(*command.split(), *source, "--data", str(new))
+    source = [str(backup)] if kind == "backup" else [str(old), "--yes"]
+    done = OFFLINE.ask("restore", *source, "--data", str(new))
 
     with serving(new) as shell:
         assert [add_five(shell.servers, number) for number in (1, 2, 2)] == [5, 10, 10]
@@ -83,7 +83,7 @@ def test_recover_names_directory_with_unmerged_writes(coord_cluster: Cluster, tm
     assert add_five(shell.servers, 2) == 10
     coord_cluster.kill(1)
 
-    done = OFFLINE.ask("recovery", "rebuild", str(left), "--yes", "--data", str(tmp_path / "new"))
+    done = OFFLINE.ask("restore", str(left), "--yes", "--data", str(tmp_path / "new"))
 
     assert f"{left} has unmerged writes that the new cluster lacks; znodes: 1, such as /visits" in done.stderr
     with serving(tmp_path / "new") as shell:

@@ -1,4 +1,4 @@
-"""`coord verify` and `coord recovery repair`: damaged data is found, and a single server can go on without it."""
+"""`coord verify` and `coord admin repair`: damaged data is found, and a single server can go on without it."""
 
 from pathlib import Path
 
@@ -18,7 +18,7 @@ def test_single_server_goes_on_without_damaged_data(tmp_path: Path) -> None:
     serve = coord_command(address, tmp_path)
     with serving(serve, address, tmp_path):
         for name in ("/a", "/b", "/c", "/d"):
-            assert shell.coord("create", name, name[1] * 2000).code == 0
+            assert shell.coord("put", "--if-absent", name, name[1] * 2000).code == 0
     assert "intact, cluster " in shell.ask("verify", str(data)).text
 
     wal = data / "0000000001.wal"
@@ -29,11 +29,11 @@ def test_single_server_goes_on_without_damaged_data(tmp_path: Path) -> None:
     assert damaged.code == 1
     assert f"{wal}, offset" in damaged.text
     refused = shell.coord(*serve[3:])
-    assert f"`coord recovery repair {data}`" in refused.stderr
-    repaired = shell.ask("recovery", "repair", str(data), "--yes")
+    assert f"`coord admin repair {data}`" in refused.stderr
+    repaired = shell.ask("admin", "repair", str(data), "--yes")
     assert repaired.code == 0
     assert "the earlier entries are kept" in repaired.text
-    assert "is not damaged" in shell.ask("recovery", "repair", str(data), "--yes").text
+    assert "is not damaged" in shell.ask("admin", "repair", str(data), "--yes").text
 
     with serving(serve, address, tmp_path):
         assert shell.coord("get", "/b").text == "b" * 2000

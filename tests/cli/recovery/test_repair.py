@@ -1,4 +1,4 @@
-"""`coord recovery repair` on directories without a server."""
+"""`coord admin repair` on directories without a server."""
 
 from contextlib import closing
 from pathlib import Path

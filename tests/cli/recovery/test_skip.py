@@ -1,4 +1,4 @@
-"""`coord recovery skip`: a cluster serves again after a log entry that no member can apply."""
+"""`coord admin skip`: a cluster serves again after a log entry that no member can apply."""
 
 from pathlib import Path
 
@@ -38,20 +38,20 @@ def test_member_starts_without_skipped_entry(tmp_path: Path) -> None:
     shell = Shell(address)
     serve = coord_command(address, tmp_path)
     with serving(serve, address, tmp_path):
-        assert shell.coord("create", "/a", "kept").code == 0
+        assert shell.coord("put", "--if-absent", "/a", "kept").code == 0
     index = add_poison(data)
 
     stopped = shell.coord(*serve[3:])
     assert stopped.code == 1
     assert f"cannot apply entry {index} of the log, PRUNE" in stopped.stderr
-    assert f"run `coord recovery skip {index} DIRECTORY` for the data directory of each" in stopped.stderr
-    unknown = shell.ask("recovery", "skip", str(index + 1), data, "--yes")
+    assert f"run `coord admin skip {index} DIRECTORY` for the data directory of each" in stopped.stderr
+    unknown = shell.ask("admin", "skip", str(index + 1), data, "--yes")
     assert unknown.code == 1
     assert f"its log has no command at index {index + 1}" in unknown.stderr
-    skipped = shell.ask("recovery", "skip", str(index), data, "--yes")
+    skipped = shell.ask("admin", "skip", str(index), data, "--yes")
     assert skipped.code == 0
     assert f"member 1, entry {index}: PRUNE" in skipped.text
 
     with serving(serve, address, tmp_path):
         assert shell.coord("get", "/a").text == "kept"
-        assert shell.ask("recovery", "skip", str(index), data, "--yes").code == 1, "the directory is in use"
+        assert shell.ask("admin", "skip", str(index), data, "--yes").code == 1, "the directory is in use"

@@ -408,9 +408,9 @@ def test_state_near_its_limit_is_reported(used: int, verdict: Verdict) -> None:
 async def test_refused_write_leads_to_the_finding_of_a_full_state(tmp_path: Path) -> None:
     async with running(tmp_path, 1, ["--max-state-bytes", "1000000"]) as cluster:
         ask = partial(trio.to_thread.run_sync, Shell(cluster.servers).ask)
-        assert (await ask("create", "/large", "x" * 990_000)).code == 0
+        assert (await ask("put", "--if-absent", "/large", "x" * 990_000)).code == 0
 
-        refused, outcome = await ask("create", "/more", "x" * 10_000), await ask("doctor")
+        refused, outcome = await ask("put", "--if-absent", "/more", "x" * 10_000), await ask("doctor")
 
     assert "`coord quota list` shows the quotas, and `coord doctor`" in refused.stderr
     assert any(line.startswith("BAD   state") and "of 1,000,000 bytes" in line for line in outcome.lines)

@@ -1,4 +1,4 @@
-"""`coord snapshot` on the command line."""
+"""`coord admin snapshot` on the command line."""
 
 from pathlib import Path
 
@@ -16,9 +16,9 @@ def test_snapshot_command_writes_snapshot_file(tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with serving(coord_command(address, tmp_path), address, tmp_path):
         shell = Shell(address)
-        assert shell.coord("create", "/a", "data").code == 0
-        said = shell.coord("snapshot")
-        document = shell.coord("snapshot", "--json").document
+        assert shell.coord("put", "--if-absent", "/a", "data").code == 0
+        said = shell.coord("admin", "snapshot")
+        document = shell.coord("admin", "snapshot", "--json").document
         newest = max((tmp_path / "data" / "snapshots").glob("*.snap"))
         assert newest.stat().st_size == document["bytes"]
     assert said.code == 0

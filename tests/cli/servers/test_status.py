@@ -166,7 +166,7 @@ def row(member: int, address: str) -> list[str]:
 async def test_status_of_a_clone_does_not_show_the_original_cluster(tmp_path: Path) -> None:
     client, peer = (f"127.0.0.1:{port}" for port in free_ports(2))
     async with running(tmp_path / "original") as cluster, trio.open_nursery() as nursery:
-        assert (await trio.to_thread.run_sync(Shell(cluster.address(3)).ask, "create", "/a")).code == 0
+        assert (await trio.to_thread.run_sync(Shell(cluster.address(3)).ask, "put", "--if-absent", "/a")).code == 0
         await cluster.stop(3)
         shutil.copytree(cluster.directory / "member-3", tmp_path / "clone")
         options = f"--data={tmp_path / 'clone'}", f"--client={client}", f"--peer={peer}", "--join=127.0.0.1:1"
@@ -176,5 +176,5 @@ async def test_status_of_a_clone_does_not_show_the_original_cluster(tmp_path: Pa
         nursery.cancel_scope.cancel()
 
     assert ended.code == 1
-    assert "coord recovery rebuild" in ended.text
+    assert "coord restore" in ended.text
     assert cluster.address(1) not in ended.text

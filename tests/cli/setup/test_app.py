@@ -62,8 +62,8 @@ def test_invalid_name_is_refused(folder: Path, name: str) -> None:
 
 def test_existing_subtree_quota_and_folder_are_kept(folder: Path) -> None:
     app(folder, "add", "complete")
-    as_operator(folder, "create", "/subtree")
-    for command in "create /quota", "quota set /quota --max-znodes=7", "rm /quota":
+    as_operator(folder, "put", "--if-absent", "/subtree")
+    for command in "put /quota a", "quota set /quota --max-znodes=7", "rm /quota":
         assert as_operator(folder, *command.split()).code == 0
     (folder / "apps/link").symlink_to("missing")
 
@@ -87,11 +87,11 @@ def test_unreachable_cluster_blocks_no_second_try(folder: Path) -> None:
 @pytest.mark.parametrize(("name", "next_name"), [("early", "early.pending"), ("committed", "committed")])
 def test_add_continues_after_a_crash(folder: Path, name: str, next_name: str) -> None:
     crash_before_naming(next_name, folder, "add", name)
-    assert (as_operator(folder, "stat", f"/{name}").code == 0) == (name == "committed")
+    assert (as_operator(folder, "get", "--stat", f"/{name}").code == 0) == (name == "committed")
 
     (profile,) = app(folder, "add", name).lines
 
-    assert coord("create", "/mine", "--profile", profile).code == 0
+    assert coord("put", "--if-absent", "/mine", "--profile", profile).code == 0
 
 
 def test_certificate_of_a_deleted_application_cannot_use_a_new_one_of_the_same_name(folder: Path) -> None:
@@ -147,7 +147,7 @@ def test_rekey_replaces_a_lost_folder_and_needs_the_subtree(folder: Path) -> Non
 
     (profile,) = app(folder, "rekey", "lost").lines
 
-    assert coord("create", "/mine", "--profile", profile).code == 0
+    assert coord("put", "--if-absent", "/mine", "--profile", profile).code == 0
     assert (app(folder, "rekey", "unknown").code, (folder / "apps/unknown").exists()) == (1, False)
 
 

@@ -146,7 +146,7 @@ def test_load_writes_the_data_before_an_acl_that_forbids_it(shell: Shell, client
 def test_export_of_a_chroot_does_not_replace_the_whole_cluster(coord_address: str) -> None:
     cluster, staging = Shell(coord_address), Shell(f"{coord_address}/staging")
     for path in "/staging", "/staging/a", "/production":
-        cluster.ask("create", path)
+        cluster.ask("put", "--if-absent", path)
     exported = staging.ask("export", "/").stdout
 
     refused = cluster.ask("import", "-", "--prune", stdin=exported)
@@ -252,11 +252,11 @@ def test_live_import_checks_items_before_it_writes(coord_address: str, defect: s
         loaded = load(shell, {"/items": "", "/items/item-100-0000000000": "", **defects[defect]}, "--live", *options)
 
         assert (loaded.code != 0, item in loaded.stderr) == (True, True)
-    assert shell.ask("stat", "/app").code == 1
+    assert shell.ask("get", "--stat", "/app").code == 1
 
 
 def test_import_with_a_chroot_says_where_it_writes(coord_address: str) -> None:
-    Shell(coord_address).ask("create", "/app")
+    Shell(coord_address).ask("put", "--if-absent", "/app")
     inside = Shell(f"{coord_address}/app")
 
     doubled = load(inside, {"/a": "1"})

@@ -28,8 +28,8 @@ def status(member: int, others: Mapping[int, MemberStatus], leader: int | None =
     ("answers", "summary", "words"),
     [
         ([status(1, {2: DOWN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "start at least 1 of members 2 and 3"),
-        ([status(1, {2: DOWN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "coord recovery rebuild"),
-        ([status(1, {2: DOWN, 3: DOWN}, leader=1)], "quorum lost: 1 of 3 members runs", "coord recovery rebuild"),
+        ([status(1, {2: DOWN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "coord restore"),
+        ([status(1, {2: DOWN, 3: DOWN}, leader=1)], "quorum lost: 1 of 3 members runs", "coord restore"),
         ([status(1, {2: DOWN, 3: DOWN}, last_index=0)], "quorum lost: 1 of 3 members runs", "start members 2 and 3"),
         (
             [status(1, {2: LINKED, 3: DOWN}, last_index=0)],

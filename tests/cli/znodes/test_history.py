@@ -1,4 +1,4 @@
-"""`coord history`, `coord erase-history` and --at."""
+"""`coord history`, `coord admin erase-history` and --at."""
 
 import getpass
 import socket
@@ -85,7 +85,7 @@ def test_dropped_value_is_not_shown_as_empty(shell: Shell, client: Client, monke
     assert (deletion["old"].keys(), deletion["old"]["stat"]["data_length"]) == ({"stat"}, 1000)
     assert "large data, no longer kept: 1,000 bytes -> 0 bytes" in shell.ask("history", "/config").text
     assert "dropped this large value" in shell.ask("get", "/config", "--at", before).stderr
-    assert shell.ask("stat", "/config", "--at", before, "--json").document["data_length"] == 1000
+    assert shell.ask("get", "--stat", "/config", "--at", before, "--json").document["data_length"] == 1000
     assert "config" in shell.ask("ls", "-l", "/", "--at", before).text
 
 
@@ -234,7 +234,7 @@ def test_erased_history_is_a_gap(shell: Shell, client: Client) -> None:
     before = now(client)
     client.set("/url", b"public")
 
-    assert shell.ask("erase-history", "--yes").code == 0
+    assert shell.ask("admin", "erase-history", "--yes").code == 0
 
     ended = shell.ask("history", "/url")
     gap = shell.ask("history", "/url", "--json").document["gap"]
@@ -250,10 +250,10 @@ def test_erased_history_is_a_gap(shell: Shell, client: Client) -> None:
 def test_erasing_needs_confirmation_and_takes_no_path(shell: Shell, client: Client) -> None:
     client.create("/app", b"kept")
 
-    assert shell.ask("erase-history").code == 2
-    assert shell.ask("erase-history", "/app", "--yes").code == 2
-    assert Shell(f"{shell.servers}/app").ask("erase-history", "--yes").code == 2
-    with shell.on_terminal("erase-history") as terminal:
+    assert shell.ask("admin", "erase-history").code == 2
+    assert shell.ask("admin", "erase-history", "/app", "--yes").code == 2
+    assert Shell(f"{shell.servers}/app").ask("admin", "erase-history", "--yes").code == 2
+    with shell.on_terminal("admin", "erase-history") as terminal:
         terminal.until_shown("[y/N]")
         terminal.type("n\n")
         assert terminal.wait() == 1
@@ -279,7 +279,7 @@ def test_past_is_read_at_a_zxid_a_time_or_a_duration(shell: Shell, client: Clien
     commands = (
         ("get", "/old"),
         ("get", "/old", "--json"),
-        ("stat", "/old"),
+        ("get", "--stat", "/old"),
         ("ls", "/"),
         ("ls", "-l", "/"),
         ("export", "/"),

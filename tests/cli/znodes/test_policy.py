@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
 def test_policies_are_set_listed_and_cleared(coord_address: str) -> None:
     shell = Shell(coord_address)
-    shell.ask("create", "/policy-test")
+    shell.ask("put", "--if-absent", "/policy-test")
     assert shell.ask("policy", "set", "/policy-test", "reads=linearizable").code == 0
     assert shell.ask("policy", "set", "/policy-test/a", "reads=session").code == 0
     assert shell.ask("get", "/policy-test").code == 0
@@ -52,14 +52,14 @@ def test_invalid_policy_is_explained(coord_address: str, arguments: tuple[str, .
 def test_crdt_znodes_remain_without_their_policy(coord_address: str) -> None:
     shell = Shell(coord_address)
     assert shell.ask("policy", "set", "/names", "kind=crdt", "type=register").code == 0
-    assert shell.ask("create", "/names/first", "ada").code == 0
+    assert shell.ask("put", "--if-absent", "/names/first", "ada").code == 0
     nested = shell.ask("policy", "set", "/names/first", "kind=crdt", "type=set")
     assert "/names/first: is inside /names (kind=crdt type=register); choose a path outside it" in nested.stderr
     assert "it is inside /names (kind=crdt type=register)" in shell.ask("policy", "clear", "/names/first").stderr
     assert "first run `coord policy clear`" in shell.ask("rm", "/names/first").stderr
-    written = shell.ask("set", "/names/second", "bob")
+    written = shell.ask("put", "/names/second", "bob")
     assert (written.code, written.text, shell.ask("get", "/names/second").text) == (0, "", "bob")
-    assert "/names/a: no such znode: create it first" in shell.ask("set", "/names/a/b", "eve").stderr
+    assert "its parent /names/a does not exist: give --parents" in shell.ask("put", "/names/a/b", "eve").stderr
     assert shell.ask("put", "--parents", "/names/a/b", "eve").code == 0
 
     assert shell.ask("policy", "clear", "/names").code == 0
@@ -73,7 +73,7 @@ def test_crdt_znodes_remain_without_their_policy(coord_address: str) -> None:
 def test_chain_znodes_remain_without_their_policy(coord_address: str) -> None:
     shell = Shell(coord_address)
     assert shell.ask("policy", "set", "/flags", "kind=chain").code == 0
-    assert shell.ask("create", "/flags/dark", "on").code == 0
+    assert shell.ask("put", "--if-absent", "/flags/dark", "on").code == 0
     wait_until(lambda: "/flags kind=chain members 1; dirty 0" in " ".join(shell.ask("status").text.split()))
 
     assert shell.ask("policy", "clear", "/flags").code == 0
@@ -86,13 +86,17 @@ def test_unwritten_counter_is_zero_and_negative_values_subtract(coord_address: s
     assert shell.ask("policy", "set", "/totals", "kind=crdt", "type=counter").code == 0
     assert [shell.ask("get", path).text for path in ("/totals", "/totals/home")] == ["0", "0"]
 
-    for line in ("set /totals/home -2", "put /totals/home -3 --json", "create /totals/a -4"):
+    for line in ("put /totals/home -2", "put /totals/home -3 --json", "put --if-absent /totals/a -4"):
         assert shell.ask(*line.split()).code == 0
 
     assert [shell.ask("get", path).text for path in ("/totals/home", "/totals/a")] == ["-5", "-4"]
-    assert "No such option" in shell.ask("set", "/totals/home", "-x").stderr
-    assert "'--version': -2 is not in the range" in shell.ask("set", "/totals/home", "--version", "-2", "+1").stderr
-    assert shell.ask("get", "/totals-missing").code == shell.ask("set", "/totals-missing", "-2").code == ExitCode.NO
+    assert "No such option" in shell.ask("put", "/totals/home", "-x").stderr
+    assert "'--version': -2 is not in the range" in shell.ask("put", "/totals/home", "--version", "-2", "+1").stderr
+    assert (
+        shell.ask("get", "/totals-missing").code
+        == shell.ask("put", "/totals-missing", "-2", "--if-exists").code
+        == ExitCode.NO
+    )
 
 
 def test_paths_are_relative_to_the_root_of_the_servers(coord_address: str) -> None:
@@ -115,7 +119,7 @@ def test_zookeeper_has_no_policies(zookeeper_address: str) -> None:
 def test_bench_reads_through_a_policy_and_removes_it(coord_address: str, policy: str) -> None:
     shell = Shell(coord_address)
     load = ("--mix", "get", "--sessions", "4", "--keys", "10", "--duration", "0.2", "--warmup", "0")
-    measured = shell.ask("bench", "--hosts", coord_address, *load, "--policy", policy, "--json")
+    measured = shell.ask("admin", "bench", "--hosts", coord_address, *load, "--policy", policy, "--json")
     assert measured.code == 0, measured.stderr
     assert json.loads(measured.text)["operations"] > 0
     assert "coord-bench" not in shell.ask("policy", "list").text
@@ -123,7 +127,7 @@ def test_bench_reads_through_a_policy_and_removes_it(coord_address: str, policy:
 
 def test_one_read_has_its_own_consistency(coord_address: str) -> None:
     shell = Shell(coord_address)
-    shell.ask("create", "/level-test", "text")
+    shell.ask("put", "--if-absent", "/level-test", "text")
     found = json.loads(shell.ask("get", "/level-test", "--reads", "linearizable", "--max-age", "5", "--json").text)
     assert (found["data"], found["server"]) == ("text", 1)
     assert 0 <= found["age_ms"] <= 5000
@@ -138,19 +142,19 @@ def test_member_without_a_quorum_counts_and_is_removed_only_by_force(coord_clust
     leader = coord_cluster.leader()
     alone = leader % 3 + 1
     majority, minority = Shell(coord_cluster.address(leader)), Shell(coord_cluster.address(alone))
-    assert minority.ask("create", "/visits").code == 0
+    assert minority.ask("put", "--if-absent", "/visits").code == 0
     assert minority.ask("policy", "set", "/visits", "kind=crdt", "type=counter").code == 0
     coord_cluster.isolate(alone)
 
     refused = majority.ask("member", "remove", str(alone))
     assert refused.code == ExitCode.NO
     assert "--force" in refused.stderr
-    wait_until(lambda: minority.ask("set", "/visits", "+0", "--timeout", "1").code == 0)  # it has noticed the partition
-    assert minority.ask("set", "/visits", "+5").code == 0
+    wait_until(lambda: minority.ask("put", "/visits", "+0", "--timeout", "1").code == 0)  # it has noticed the partition
+    assert minority.ask("put", "/visits", "+5").code == 0
     assert minority.ask("get", "/visits").text == "5"
-    for command in ("get", "stat", "ls", "tree"):
-        assert minority.ask(command, "/visits").code == 0
-        assert minority.ask(command, "/", "--timeout", "0.2").code == ExitCode.UNREACHABLE
+    for command in ("get", "get --stat", "ls", "ls --tree"):
+        assert minority.ask(*command.split(), "/visits").code == 0
+        assert minority.ask(*command.split(), "/", "--timeout", "0.2").code == ExitCode.UNREACHABLE
     assert f"because member {alone} may" in majority.ask("policy", "clear", "/visits", "--timeout", "1").stderr
-    assert minority.ask("create", "/plain", "--timeout", "0.5").code == ExitCode.UNREACHABLE
+    assert minority.ask("put", "--if-absent", "/plain", "--timeout", "0.5").code == ExitCode.UNREACHABLE
     assert majority.ask("member", "remove", str(alone), "--force").code == 0

@@ -11,22 +11,22 @@ pytestmark = pytest.mark.e2e
 @pytest.mark.ci
 def test_maximum_holds_until_it_is_replaced_or_cleared(coord_address: str) -> None:
     ask = Shell(coord_address).ask
-    ask("create", "-p", "/a/b", "four")
+    ask("put", "--if-absent", "-p", "/a/b", "four")
 
     ask("quota", "set", "/a", "--max-znodes=2")
-    assert ask("create", "/a/c").code == 1
+    assert ask("put", "--if-absent", "/a/c").code == 1
     ask("quota", "set", "/a", "--max-bytes=5")
-    assert (ask("create", "/a/c").code, ask("set", "/a/c", "long").code) == (0, 1)
+    assert (ask("put", "--if-absent", "/a/c").code, ask("put", "/a/c", "long").code) == (0, 1)
     ask("quota", "set", "/a/b", "--warn-znodes=7")
     ask("quota", "clear", "/a")
-    assert ask("set", "/a/c", "long").code == 0
+    assert ask("put", "/a/c", "long").code == 0
     assert ask("quota", "list").text.split()[-7:] == ["/a/b", "1", "7", "-", "4", "-", "-"]
 
 
 @pytest.mark.parametrize("server", SERVER_KINDS)
 def test_quota_is_counted_and_leaves_no_znodes(server: str, request: pytest.FixtureRequest) -> None:
     ask = Shell(request.getfixturevalue(f"{server}_address")).ask
-    ask("create", "-p", "/limited/a/b", "four")
+    ask("put", "--if-absent", "-p", "/limited/a/b", "four")
 
     ask("quota", "set", "/limited/a", "--warn-znodes=5", "--max-znodes=6", "--warn-bytes=7", "--max-bytes=8")
 
@@ -37,7 +37,7 @@ def test_quota_is_counted_and_leaves_no_znodes(server: str, request: pytest.Fixt
 
 def test_quota_without_effect_is_refused(coord_address: str) -> None:
     ask = Shell(coord_address).ask
-    ask("create", "/theirs")
+    ask("put", "--if-absent", "/theirs")
     codes = {"/": 2, "/zookeeper/quota": 2, "/a/zookeeper_limits": 2, "/missing": 1}
 
     assert {path: ask("quota", "set", path, "--max-znodes=1").code for path in codes} == codes

@@ -24,10 +24,10 @@ pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 def test_value_is_returned_byte_for_byte(shell: Shell) -> None:
     value = bytes(range(256))
 
-    created = shell.ask("create", "/a", "-", stdin=value)
+    created = shell.ask("put", "--if-absent", "/a", "-", stdin=value)
     got = shell.ask("get", "/a")
 
-    assert (created.code, created.text) == (0, "/a\n")
+    assert (created.code, created.text) == (0, "0\n")
     assert (got.code, got.stdout, got.stderr) == (0, value, "")
 
 
@@ -41,7 +41,7 @@ def test_put_creates_or_sets(shell: Shell) -> None:
 def test_value_comes_from_argument_file_or_stdin(shell: Shell, tmp_path: Path) -> None:
     file = tmp_path / "value"
     file.write_bytes(b"from a file")
-    shell.ask("create", "/a")
+    shell.ask("put", "--if-absent", "/a")
 
     for arguments, stdin, value in (
         (("an argument",), b"", b"an argument"),
@@ -49,17 +49,17 @@ def test_value_comes_from_argument_file_or_stdin(shell: Shell, tmp_path: Path) -
         (("-",), b"from stdin", b"from stdin"),
         (("--", "-x"), b"", b"-x"),
     ):
-        assert shell.ask("set", "/a", *arguments, stdin=stdin).code == 0
+        assert shell.ask("put", "/a", *arguments, stdin=stdin).code == 0
         assert shell.ask("get", "/a").stdout == value
-    assert shell.ask("set", "/a").code == 2
-    assert shell.ask("set", "/a", "x", "--file", str(file)).code == 2
+    assert shell.ask("put", "/a").code == 2
+    assert shell.ask("put", "/a", "x", "--file", str(file)).code == 2
 
 
 def test_conditional_write_exits_with_1_for_other_version(shell: Shell) -> None:
-    shell.ask("create", "/a", "0")
+    shell.ask("put", "--if-absent", "/a", "0")
 
-    first = shell.ask("set", "/a", "1", "--version", "0")
-    second = shell.ask("set", "/a", "2", "--version", "0")
+    first = shell.ask("put", "/a", "1", "--version", "0")
+    second = shell.ask("put", "/a", "2", "--version", "0")
 
     assert (first.code, first.text) == (0, "1\n")
     assert second.code == 1
@@ -69,18 +69,21 @@ def test_conditional_write_exits_with_1_for_other_version(shell: Shell) -> None:
 
 
 def test_negative_answers_exit_with_1(shell: Shell) -> None:
-    shell.ask("create", "/a/b", "--parents")
+    shell.ask("put", "--if-absent", "/a/b", "--parents")
 
     for arguments in (
         ("get", "/none"),
-        ("stat", "/none"),
+        ("get", "--stat", "/none"),
         ("ls", "/none"),
-        ("tree", "/none"),
-        ("set", "/none", "x"),
+        ("ls", "--tree", "/none"),
+        ("put", "/none", "x", "--if-exists"),
+        ("put", "/none", "x", "--version", "0"),
         ("rm", "/none"),
         ("acl", "get", "/none"),
-        ("create", "/none/b"),
-        ("create", "/a"),
+        ("put", "/none/b", "x"),
+        ("put", "/a", "--if-absent"),
+        ("put", "/a", "x", "--ttl", "60"),
+        ("put", "/a", "x", "--container"),
         ("rm", "/a"),
         ("rm", "/a/b", "--version", "7"),
     ):
@@ -98,7 +101,7 @@ def test_command_without_server_exits_with_3() -> None:
     shell = Shell(f"127.0.0.1:{free_ports(1)[0]}")
 
     read = shell.ask("get", "/a", "--timeout", "0.5")
-    write = shell.ask("set", "/a", "x", "--timeout", "0.5")
+    write = shell.ask("put", "/a", "x", "--timeout", "0.5")
 
     assert read.code == write.code == 3
     assert "no server reached in 0.5 s" in read.stderr
@@ -106,14 +109,14 @@ def test_command_without_server_exits_with_3() -> None:
 
 
 def test_too_large_value_is_reported(shell: Shell) -> None:
-    refused = shell.ask("create", "/a", "-", stdin=bytes(2_000_000))
+    refused = shell.ask("put", "--if-absent", "/a", "-", stdin=bytes(2_000_000))
 
     assert refused.code == 2
     assert "the server's limit is 1048575" in refused.stderr
 
 
 def test_denied_access_exits_with_4(shell: Shell) -> None:
-    shell.ask("create", "/a", "x", "--acl", "auth::cdrwa", "--auth", "digest:ann:secret")
+    shell.ask("put", "--if-absent", "/a", "x", "--acl", "auth::cdrwa", "--auth", "digest:ann:secret")
 
     assert shell.ask("get", "/a").code == 4
     assert shell.ask("get", "/a", "--auth", "digest:ann:secret").text == "x"
@@ -122,7 +125,7 @@ def test_denied_access_exits_with_4(shell: Shell) -> None:
 
 
 def test_acl_is_printed_as_given(shell: Shell) -> None:
-    shell.ask("create", "/a")
+    shell.ask("put", "--if-absent", "/a")
     assert shell.ask("acl", "get", "/a").text == "world:anyone:cdrwa\n"
 
     assert shell.ask("acl", "set", "/a", "world:anyone:ra", "ip:127.0.0.1:cdrwa", "--version", "0").text == "1\n"
@@ -136,31 +139,31 @@ def test_acl_is_printed_as_given(shell: Shell) -> None:
     assert shell.ask("acl", "set", "/a", "world:anyone").code == 2
 
 
-def test_create_numbers_makes_parents_and_refuses_ephemerals(shell: Shell) -> None:
-    assert "its parent /q does not exist: give --parents" in shell.ask("create", "/q/deep").stderr
-    assert shell.ask("create", "/q/deep/", "--sequence", "--parents").text == "/q/deep/0000000000\n"
-    assert shell.ask("create", "/q/deep/n-", "--sequence").text == "/q/deep/n-0000000001\n"
+def test_put_numbers_makes_parents_and_refuses_ephemerals(shell: Shell) -> None:
+    assert "its parent /q does not exist: give --parents" in shell.ask("put", "--if-absent", "/q/deep").stderr
+    assert shell.ask("put", "/q/deep/", "--sequence", "--parents").text == "/q/deep/0000000000\n"
+    assert shell.ask("put", "/q/deep/n-", "--sequence").text == "/q/deep/n-0000000001\n"
 
-    refused = shell.ask("create", "/e", "--ephemeral")
+    refused = shell.ask("put", "/e", "--ephemeral")
 
     assert refused.code == 2
     assert "would end with this command" in refused.stderr
 
 
-def test_create_accepts_container_and_ttl(shell: Shell) -> None:
-    assert shell.ask("create", "/jobs", "--container").text == "/jobs\n"
-    assert shell.ask("create", "/jobs/n-", "--sequence", "--ttl", "60").text == "/jobs/n-0000000000\n"
+def test_put_accepts_container_and_ttl(shell: Shell) -> None:
+    assert shell.ask("put", "/jobs", "--container").text == "0\n"
+    assert shell.ask("put", "/jobs/n-", "--sequence", "--ttl", "60").text == "/jobs/n-0000000000\n"
 
-    assert shell.ask("create", "/both", "--container", "--ttl", "60").code == 2
-    assert shell.ask("create", "/never", "--ttl", "0").code == 2
-    assert all("--ttl" in shell.ask("create", "/never", "--ttl", ttl).stderr for ttl in ("100us", "20000d"))
+    assert shell.ask("put", "/both", "--container", "--ttl", "60").code == 2
+    assert shell.ask("put", "/never", "--ttl", "0").code == 2
+    assert all("--ttl" in shell.ask("put", "/never", "--ttl", ttl).stderr for ttl in ("100us", "20000d"))
 
 
 def test_json_of_all_commands_has_same_znode_fields(shell: Shell) -> None:
-    created = shell.ask("create", "/a", "text", "--json").document
-    written = shell.ask("set", "/a", "-", "--json", stdin=b"\xff\x00").document
+    created = shell.ask("put", "--if-absent", "/a", "text", "--json").document
+    written = shell.ask("put", "/a", "-", "--json", stdin=b"\xff\x00").document
     got = shell.ask("get", "/a", "--json").document
-    stat = shell.ask("stat", "/a", "--json").document
+    stat = shell.ask("get", "--stat", "/a", "--json").document
     (listed,) = shell.ask("ls", "/", "-l", "--json").document
 
     assert created["version"] == 0
@@ -174,7 +177,7 @@ def test_json_of_all_commands_has_same_znode_fields(shell: Shell) -> None:
 
 def test_stat_explains_fields_and_ls_sorts(shell: Shell) -> None:
     for name in ("c", "a", "b"):
-        shell.ask("create", f"/x/{name}", "123", "--parents")
+        shell.ask("put", "--if-absent", f"/x/{name}", "123", "--parents")
 
     assert shell.ask("ls", "/x").lines == ["a", "b", "c"]
     rows = [line.split() for line in shell.ask("ls", "-l", "/x").lines]
@@ -183,27 +186,27 @@ def test_stat_explains_fields_and_ls_sorts(shell: Shell) -> None:
         ("0", "3", "b"),
         ("0", "3", "c"),
     ]
-    assert "writes of the data" in shell.ask("stat", "/x/a").text
+    assert "writes of the data" in shell.ask("get", "--stat", "/x/a").text
 
 
 def test_tree_is_limited_by_depth_and_count(shell: Shell) -> None:
     for path in ("/t/a/1", "/t/a/2", "/t/b/3"):
-        shell.ask("create", path, "--parents")
+        shell.ask("put", "--if-absent", path, "--parents")
 
-    assert shell.ask("tree", "/t").lines == [
+    assert shell.ask("ls", "--tree", "/t").lines == [
         "/t", "├── a", "│   ├── 1", "│   └── 2", "└── b", "    └── 3",
     ]  # fmt: skip
-    assert shell.ask("tree", "/t", "--depth", "1").lines == [
+    assert shell.ask("ls", "--tree", "/t", "--depth", "1").lines == [
         "/t", "├── a", "│   └── … 2 more", "└── b", "    └── … 1 more",
     ]  # fmt: skip
-    assert shell.ask("tree", "/t", "--max", "2").lines == ["/t", "├── a", "│   └── … 2 more", "└── … 1 more"]
-    root = shell.ask("tree", "/t", "--json").document
+    assert shell.ask("ls", "--tree", "/t", "--max", "2").lines == ["/t", "├── a", "│   └── … 2 more", "└── … 1 more"]
+    root = shell.ask("ls", "--tree", "/t", "--json").document
     assert [child["path"] for child in root["children"]] == ["/t/a", "/t/b"]
 
 
 def test_rm_deletes_subtree_only_with_yes(shell: Shell) -> None:
     for path in ("/r/a/1", "/r/b", "/kept"):
-        shell.ask("create", path, "--parents")
+        shell.ask("put", "--if-absent", path, "--parents")
 
     assert shell.ask("rm", "-r", "/r").code == 2, "without a terminal and --yes"
     assert shell.ask("ls", "/r").lines == ["a", "b"]
@@ -218,7 +221,7 @@ def test_rm_deletes_subtree_only_with_yes(shell: Shell) -> None:
 
 
 def test_rm_asks_on_terminal(shell: Shell) -> None:
-    shell.ask("create", "/r/a", "--parents")
+    shell.ask("put", "--if-absent", "/r/a", "--parents")
     for answer, code, left in (("n", 1, ["r"]), ("y", 0, [])):
         with shell.on_terminal("rm", "-r", "/r") as terminal:
             terminal.until_shown("Remove 2 znodes?")
@@ -229,8 +232,8 @@ def test_rm_asks_on_terminal(shell: Shell) -> None:
 
 
 def test_get_on_terminal_shows_printable_data(shell: Shell) -> None:
-    shell.ask("create", "/text", "on")
-    shell.ask("create", "/binary", "-", stdin=b"\xff\x1b")
+    shell.ask("put", "--if-absent", "/text", "on")
+    shell.ask("put", "--if-absent", "/binary", "-", stdin=b"\xff\x1b")
 
     for path, shown in (("/text", "on\r\n"), ("/binary", "00000000  ff 1b")):
         with shell.on_terminal("get", path) as terminal:
@@ -253,8 +256,8 @@ def watching(coord_address: str) -> Iterator[subprocess.Popen[bytes]]:
 
 def test_watch_prints_changes_until_interrupted(coord_address: str, watching: subprocess.Popen[bytes]) -> None:
     shell = Shell(coord_address)
-    shell.ask("create", "/w/child", "--parents")
-    shell.ask("set", "/w/child", "x")
+    shell.ask("put", "--if-absent", "/w/child", "--parents")
+    shell.ask("put", "/w/child", "x")
     shell.ask("rm", "/w/child")
 
     events: list[dict[str, Any]] = []
@@ -292,7 +295,7 @@ async def test_watch_continues_after_reconnect(tmp_path: Path) -> None:
             assert process.stderr.readline() == b"suspended: looking for a server\n"
             await cluster.start(1)
 
-            shell.coord("create", "/w")
+            shell.coord("put", "--if-absent", "/w")
             event = await trio.to_thread.run_sync(process.stdout.readline)
             assert event.split()[1:3] == [b"CREATED", b"/w"]
             assert process.wait(TEST_TIMEOUT) == 0
@@ -301,9 +304,9 @@ async def test_watch_continues_after_reconnect(tmp_path: Path) -> None:
 
 def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
     shell = Shell(coord_address)
-    shell.ask("create", "/resumed", "old")
-    zxid = json.loads(shell.ask("stat", "/resumed", "--json").stdout)["mzxid"]
-    shell.ask("set", "/resumed", "two\nlines")
+    shell.ask("put", "--if-absent", "/resumed", "old")
+    zxid = json.loads(shell.ask("get", "--stat", "/resumed", "--json").stdout)["mzxid"]
+    shell.ask("put", "/resumed", "two\nlines")
     assert shell.coord("watch", "/resumed", "--initial", "-n1", "--", "cat").stdout == b"two\nlines"
     shell.ask("rm", "/resumed")
     watch = ("watch", "/resumed", "--after", str(zxid))
@@ -321,14 +324,14 @@ def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
 
 def test_late_watch_prints_the_times_of_the_changes(coord_address: str) -> None:
     shell, path = Shell(coord_address), "/late"
-    shell.ask("create", path)
+    shell.ask("put", "--if-absent", path)
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     with shell.start("watch", path, "--json", "-n3", **pipes) as process:
         assert process.stderr is not None
         assert process.stderr.readline().startswith(b"watching")
         process.send_signal(signal.SIGSTOP)
         began = time.time()
-        for command in (("set", path, "x"), ("create", f"{path}/child"), ("rm", f"{path}/child")):
+        for command in (("put", path, "x"), ("put", f"{path}/child", ""), ("rm", f"{path}/child")):
             shell.ask(*command)
         ended = time.time()
         time.sleep(0.01)
@@ -341,10 +344,10 @@ def test_late_watch_prints_the_times_of_the_changes(coord_address: str) -> None:
 
 
 def test_missing_path_gets_suggestion(shell: Shell) -> None:
-    shell.ask("create", "-p", "/services/config")
+    shell.ask("put", "--if-absent", "-p", "/services/config")
 
-    assert "did you mean /services/config?" in shell.ask("stat", "/services/confg").stderr
-    assert "did you mean /services?" in shell.ask("create", "/servces/new").stderr
+    assert "did you mean /services/config?" in shell.ask("get", "--stat", "/services/confg").stderr
+    assert "did you mean /services?" in shell.ask("put", "--if-absent", "/servces/new").stderr
     assert "did you mean /services/config?" in shell.ask("get", "/servces/confg").stderr
     assert "did you mean" not in shell.ask("get", "/services/other").stderr
 
@@ -355,7 +358,7 @@ def test_watch_runs_command_for_each_event_although_it_fails(coord_address: str)
     with shell.on_terminal("watch", "/", "-r", "--initial", "-n3", "--", *command) as terminal:
         terminal.until_shown("sh ended with 7 after INITIAL /")
 
-        shell.ask("create", "/$(true)")
+        shell.ask("put", "--if-absent", "/$(true)")
         shell.ask("rm", "/$(true)")
 
         terminal.until_shown("\nCREATED /$(true)")
@@ -374,19 +377,23 @@ def test_get_imports_no_large_package(coord_address: str) -> None:
 
 def test_digest_makes_super_user() -> None:
     offline = Shell("")
-    digest = offline.ask("digest", "super", stdin="pä:ss word\n".encode()).text.strip()
+    digest = offline.ask("acl", "digest", "super", stdin="pä:ss word\n".encode()).text.strip()
     with embedded(super_digest=digest) as server:
         shell = Shell(server.address)
-        shell.ask("create", "/closed", "--acl", "world:anyone:c")
+        shell.ask("put", "--if-absent", "/closed", "--acl", "world:anyone:c")
 
         assert shell.ask("get", "/closed", "--auth", "digest:super:pä:ss word").code == 0
         assert shell.ask("get", "/closed", "--auth", "digest:super:wrong").code == 4
-    assert offline.ask("digest", "super").code == offline.ask("digest", "super:password", stdin=b"x").code == 2
+    assert (
+        offline.ask("acl", "digest", "super").code
+        == offline.ask("acl", "digest", "super:password", stdin=b"x").code
+        == 2
+    )
 
 
 def test_long_name_gets_no_suggestion(coord_address: str) -> None:
     """Other clients choose the names that a recursive command misses, and a comparison takes quadratic time."""
     shell, path = Shell(coord_address), "/" + "x" * 1000
-    shell.ask("create", path)
+    shell.ask("put", "--if-absent", path)
 
     assert shell.ask("get", f"{path}y").stderr.endswith("no such znode\n")

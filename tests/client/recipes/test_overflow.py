@@ -55,7 +55,7 @@ def write_files(directory: Path) -> Path:
 @pytest.fixture(scope="module")
 def old_coord(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     files, data = write_files(tmp_path_factory.mktemp("files")), tmp_path_factory.mktemp("coord") / "data"
-    done = Shell("127.0.0.1:1").ask("migrate", str(files), "--data", str(data))
+    done = Shell("127.0.0.1:1").ask("admin", "migrate", str(files), "--data", str(data))
     assert done.code == 0, done.stderr
     with coord.embedded(data) as server:
         yield server.address

@@ -311,7 +311,7 @@ async def test_clone_dials_no_member(journal: Journal) -> None:
         await trio.sleep(links.VERIFICATION_PAUSE + 0.2)
 
         assert two.links == []
-        assert "coord recovery rebuild" in clone.problem_with(TWO)
+        assert "coord restore" in clone.problem_with(TWO)
         nursery.cancel_scope.cancel()
 
 

@@ -1,6 +1,6 @@
 """Disaster recovery: all servers lose power, some disks are lost, and a new cluster is created from the others.
 
-The power fails in the middle of other faults. The new cluster is created as `coord recovery rebuild` does it,
+The power fails in the middle of other faults. The new cluster is created as `coord restore DIRECTORY` does it,
 and then runs on.
 
 The following must hold:

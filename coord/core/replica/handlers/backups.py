@@ -15,7 +15,7 @@ from coord_protocol.requests import OpCode
 
 
 class BackupRequests:
-    """The handlers of the requests that `coord snapshot` and `coord backup` send."""
+    """The handlers of the requests that `coord admin snapshot` and `coord backup` send."""
 
     def __init__(self, context: ReplicaContext) -> None:
         self._context = context

@@ -296,7 +296,7 @@ def _find_only_voter(present: Configuration, voters: set[MemberId], learners: se
         problem = "a single server gets no other members: to make a cluster of it"
     else:
         problem = ""
-    return problem and f"{problem}, stop it and run `coord recovery rebuild`"
+    return problem and f"{problem}, stop it and run `coord restore DIRECTORY`"
 
 
 def _info_of(member: MemberId, joining: Joining | None, known: MemberInfo | None) -> MemberInfo:

@@ -213,7 +213,7 @@ class CannotApply(CoordError):
     def __init__(self, index: int, command: bytes, error: Exception) -> None:
         super().__init__(
             f"cannot apply entry {index} of the log, {describe(command)}: {type(error).__name__}: {error}; if all"
-            f" members stop here, run `coord recovery skip {index} DIRECTORY` for the data directory of each,"
+            f" members stop here, run `coord admin skip {index} DIRECTORY` for the data directory of each,"
             " start them again, and report this message"
         )
 

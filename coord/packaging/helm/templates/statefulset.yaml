@@ -72,7 +72,7 @@ spec:
               cluster=--members={{ join "," $members }}
               [ "$id" -le {{ .Values.initialMembers }} ] || cluster=--join={{ $name }}-0.{{ $domain }}:2888
               {{- if not .Values.initSecret }}
-              COORD_SUPER_DIGEST=$(coord digest super </etc/coord/superuser/password)
+              COORD_SUPER_DIGEST=$(coord acl digest super </etc/coord/superuser/password)
               export COORD_SUPER_DIGEST
               {{- end }}
               exec coord serve --id="$id" "$cluster" "$@"

@@ -118,7 +118,7 @@ def test_kazoo_logs_in(server: Server) -> None:
 
 def test_command_logs_in_as_a_superuser(server: Server) -> None:
     environment = os.environ | {"COORD_SERVERS": by_name(server), "COORD_AUTH": "kerberos:zookeeper"}
-    for arguments in ("create", "/closed", "--acl", "sasl:bob:r"), ("get", "/closed"):
+    for arguments in ("put", "/closed", "", "--acl", "sasl:bob:r"), ("get", "/closed"):
         subprocess.run([sys.executable, "-m", "coord", *arguments], env=environment, check=True, timeout=TEST_TIMEOUT)
 
 

@@ -147,7 +147,7 @@ async def test_command_logs_in_with_its_profile_at_all_members(tmp_path: Path) -
                 )
 
         status, refused = await run("status", "--profile", "ann"), await run("ls", "/", "--servers", first)
-        bench = await run("bench", "--profile", "ann")
+        bench = await run("admin", "bench", "--profile", "ann")
 
     assert status.returncode == 0, status.stderr
     assert status.stdout.count(b"follower") == 2, status.stdout

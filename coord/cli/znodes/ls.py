@@ -1,4 +1,4 @@
-"""`coord ls` and `coord tree`: list znodes."""
+"""`coord ls`: list znodes."""
 
 import json
 from collections.abc import Iterator
@@ -21,20 +21,45 @@ from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join, parent_of, split
 
+MAX_DEPTH: Final = 100  # levels of --tree; a deeper tree is unreadable, and Python's recursion depth is limited
+DEFAULT_MAX: Final = 1000  # znodes of --tree
+NOT_PERMITTED: Final = -1
+"""Value of `Branch.hidden`, also in the output of `--json`, if the ACL forbids listing the znode's children."""
+
 
 @click.command()
 @click.argument("path", type=znode_path(), default="/")
 @click.option(
     "-l", "--long", "is_long", is_flag=True, help="Also show version, size, children, owner and time of change."
 )
+@click.option("--tree", is_flag=True, help="Draw the znode and its descendants, level by level until --max is reached.")
+@click.option("--depth", type=click.IntRange(1, MAX_DEPTH), help="With --tree: number of levels below PATH to show.")
+@click.option(
+    "-n", "--max", "most", type=click.IntRange(min=1),
+    help=f"With --tree: maximum number of znodes to show; the others are counted.  [default: {DEFAULT_MAX}]",
+)  # fmt: skip
 @at_option
 @json_option
 @cluster_options
-def ls(cluster: ClusterOptions, *, path: str, is_long: bool, at: TypedMoment | None, as_json: bool) -> None:
-    """List the children of a znode, one per line, sorted by name.
+def ls(
+    cluster: ClusterOptions,
+    *,
+    path: str,
+    is_long: bool,
+    tree: bool,
+    depth: int | None,
+    most: int | None,
+    at: TypedMoment | None,
+    as_json: bool,
+) -> None:
+    """List the children of a znode, one per line, sorted by name. With --tree, draw all its descendants.
 
     Exits with 1 if the znode does not exist. --long with --at reads the whole subtree.
     """
+    if tree and (is_long or at is not None):
+        raise click.UsageError("--tree shows only the current names, and excludes --long and --at")
+    if not tree and (depth or most):
+        raise click.UsageError("--depth and --max need --tree")
     run = partial(cluster.run, is_list=True, reads=path if at is None else None)
 
     async def read_names(client: Client) -> list[str]:
@@ -42,6 +67,10 @@ def ls(cluster: ClusterOptions, *, path: str, is_long: bool, at: TypedMoment | N
             return await client.get_children(path, in_pages=True)
         return await Admin(client).history.children(path, at=await resolve(client, path, "--at", at))
 
+    if tree:
+        root = run(lambda client: read_tree(client, path, depth or MAX_DEPTH, most or DEFAULT_MAX))
+        print_lines([json.dumps(asdict(root))] if as_json else [root.path, *_lines(root, "")])
+        return
     if not is_long:
         names = sorted(run(read_names))
         print_lines([json.dumps(names)] if as_json else names)
@@ -88,11 +117,6 @@ def _table(children: list[tuple[str, Stat | None]]) -> PlainTable:
     return shown
 
 
-MAX_DEPTH: Final = 100  # levels of `coord tree`; a deeper tree is unreadable, and Python's recursion depth is limited
-NOT_PERMITTED: Final = -1
-"""Value of `Branch.hidden`, also in the output of `--json`, if the ACL forbids listing the znode's children."""
-
-
 @dataclass(slots=True)
 class Branch:
     """A znode and the children that were found below it."""
@@ -102,33 +126,6 @@ class Branch:
     children: list["Branch"] = field(default_factory=list)
     hidden: int = 0
     """Number of children that are not shown, because of --depth or --max; or `NOT_PERMITTED`."""
-
-
-@click.command()
-@click.argument("path", type=znode_path(), default="/")
-@click.option(
-    "--depth",
-    type=click.IntRange(1, MAX_DEPTH),
-    default=MAX_DEPTH,
-    show_default=True,
-    help="Number of levels below PATH to show.",
-)
-@click.option(
-    "-n", "--max", "most", type=click.IntRange(min=1), default=1000, show_default=True,
-    help="Maximum number of znodes to show; the others are counted.",
-)  # fmt: skip
-@json_option
-@cluster_options
-def tree(cluster: ClusterOptions, *, path: str, depth: int, most: int, as_json: bool) -> None:
-    """Show a znode and its descendants, level by level until --max is reached.
-
-    Exits with 1 if the znode does not exist.
-    """
-    root = cluster.run(lambda client: read_tree(client, path, depth, most), is_list=True, reads=path)
-    if as_json:
-        click.echo(json.dumps(asdict(root)))
-    else:
-        print_lines([root.path, *_lines(root, "")])
 
 
 async def read_tree(client: Client, path: str, depth: int, most: int) -> Branch:

@@ -1,4 +1,4 @@
-"""`coord get` and `coord stat`: read one znode."""
+"""`coord get`: read one znode."""
 
 import json
 import sys
@@ -23,6 +23,7 @@ BYTES_PER_LINE: Final = 16
 
 @click.command()
 @path_argument
+@click.option("-s", "--stat", "only_stat", is_flag=True, help="Show the znode's metadata instead of its data.")
 @json_option
 @click.option(
     "--reads", "consistency", type=click.Choice(get_args(ReadConsistency)),
@@ -37,24 +38,29 @@ def get(
     cluster: ClusterOptions,
     *,
     path: str,
+    only_stat: bool,
     as_json: bool,
     consistency: ReadConsistency | None,
     max_age: float | None,
     at_least: int | None,
     at: TypedMoment | None,
 ) -> None:
-    """Write a znode's data to stdout, byte for byte.
+    """Write a znode's data to stdout, byte for byte. With --stat, show its metadata.
 
     On a terminal and in `coord shell`, text gets a final newline, and other data is shown in hexadecimal.
 
     Exits with 1 if the znode does not exist, but a CRDT counter reads as 0 until the first addition. CRDT subtrees are
     also read without a quorum.
 
-    With --reads or --max-age, --json also shows which server answered, and the age of its state.
+    With --reads or --max-age, --json also shows which server answered, and the age of its state. With --stat and
+    --at, pzxid is only an upper bound if children were created or deleted later.
     """
     is_default = consistency is None and max_age is None and at_least is None
-    if at is not None and not is_default:
-        raise click.UsageError("--at reads the past, and excludes --reads, --max-age and --at-least")
+    if (only_stat or at is not None) and not is_default:
+        raise click.UsageError(f"{'--stat' if only_stat else '--at'} excludes --reads, --max-age and --at-least")
+    if only_stat:
+        _show_stat(cluster, path, at, as_json=as_json)
+        return
 
     async def read(client: Client) -> tuple[Znode, dict[str, object]]:
         if at is not None:
@@ -117,18 +123,7 @@ def _hexadecimal(data: bytes) -> str:
     return "".join(lines)
 
 
-@click.command()
-@path_argument
-@at_option
-@json_option
-@cluster_options
-def stat(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, as_json: bool) -> None:
-    """Show a znode's metadata.
-
-    With --at, pzxid is only an upper bound if children were created or deleted later.
-
-    Exits with 1 if the znode does not exist.
-    """
+def _show_stat(cluster: ClusterOptions, path: str, at: TypedMoment | None, *, as_json: bool) -> None:
     from coord.cli.common.tables import PlainTable  # noqa: PLC0415  (`get` starts 20 ms sooner without rich)
 
     async def read(client: Client) -> Stat:
@@ -149,10 +144,10 @@ def stat(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, as_json:
 
 
 def _explained(stat: Stat) -> list[tuple[str, str, str]]:
-    """Return the rows of `coord stat`: the name, the value and the meaning of each field."""
+    """Return the rows of --stat: the name, the value and the meaning of each field."""
     owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "none"
     return [
-        ("version", str(stat.version), "writes of the data; for --version of set and rm"),
+        ("version", str(stat.version), "writes of the data; for --version of put and rm"),
         ("data_length", str(stat.data_length), "bytes"),
         ("num_children", str(stat.num_children), "children now"),
         ("ephemeral_owner", owner, "session or lease that owns the znode"),

@@ -1,0 +1,160 @@
+"""`coord put`: write a znode's data, or create a znode."""
+
+import json
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from typing import IO, Final, TypeVar
+
+import click
+
+from coord.cli.common.acl_option import acl_option
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.lines import print_lines
+from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue
+from coord.cli.common.znode_documents import stat_document
+from coord.cli.common.znode_paths import znode_path
+from coord_client import ACL, Client, Stat
+from coord_client._operations.policies import crdt_type
+from coord_protocol.errors import NoNode, NotReadOnly
+from coord_protocol.paths import validate_path
+from coord_protocol.requests import ANY_VERSION
+
+T = TypeVar("T")
+
+LONGEST_TTL: Final = 2**40 // 1000  # seconds; servers store the milliseconds in 40 bits
+
+
+def parse_new_path(text: str) -> str:
+    """Parse the path of a znode to create. The name of a sequential znode may be empty, because its number follows."""
+    validate_path(f"{text}0" if text.endswith("/") else text)
+    return text
+
+
+def _value_of(value: str | None, file: IO[bytes] | None) -> bytes | None:
+    """Return the data that the argument VALUE or the option --file gives, or None if neither is given."""
+    if value is not None and file is not None:
+        raise click.UsageError("give VALUE or --file, not both")
+    if value == "-":
+        file = sys.stdin.buffer
+    if file is None:
+        return None if value is None else value.encode(errors="surrogateescape")
+    return file.read()
+
+
+def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> T:
+    """Run `write` at any server, also one without a quorum, because writes to CRDT subtrees need none.
+
+    If a read-only server refuses the write, run it again at a server that has a quorum.
+    """
+
+    async def at_any_server(client: Client) -> T | None:
+        try:
+            return await write(client)
+        except NotReadOnly:
+            return None
+
+    written = cluster.run(at_any_server, writes=True, read_only=True)
+    return cluster.run(write, writes=True) if written is None else written
+
+
+def _check_kind(*, sequence: bool, ephemeral: bool, container: bool, ttl: float | None, in_shell: bool) -> None:
+    """Raise `UsageError` unless the options describe one kind of znode."""
+    if ephemeral and (container or ttl is not None):
+        raise click.UsageError("an ephemeral znode ends with its session: give neither --container nor --ttl")
+    if ephemeral and not in_shell:
+        raise click.UsageError(
+            "an ephemeral znode would end with this command. Create it in `coord shell`, or hold one while a program "
+            "runs with `coord lock`; programs hold one with coord_client, in a session or under a lease"
+        )
+    if container and (ttl is not None or sequence):
+        raise click.UsageError("a container is deleted after its last child: it cannot have a --ttl or be sequential")
+
+
+def _first_given(options: Mapping[str, object]) -> str | None:
+    return next((name for name, value in options.items() if value), None)
+
+
+@click.command(cls=TakesNegativeValue)
+@click.argument("path", type=znode_path(parse_new_path))
+@click.argument("value", required=False)
+@click.option("--file", type=click.File("rb"), help="Read the value from this file; - is stdin, as for VALUE.")
+@click.option("--if-absent", is_flag=True, help="Only create the znode; exit with 1 if it exists.")
+@click.option("--if-exists", is_flag=True, help="Only write to an existing znode; else exit with 1.")
+@click.option("--version", type=VERSION, help="Write only if the znode has this version; else exit with 1.")
+@click.option("-p", "--parents", is_flag=True, help="Also create missing parents.")
+@click.option("-s", "--sequence", is_flag=True, help="Append an increasing number to the name, and print the path.")
+@click.option("-e", "--ephemeral", is_flag=True, help="Delete the znode when the session ends; only in `coord shell`.")
+@click.option("--container", is_flag=True, help="Delete the znode some time after its last child.")
+@click.option(
+    "--ttl", type=Duration(min=0.001, max=LONGEST_TTL), help="Delete the znode if it is not written to for this long."
+)
+@acl_option
+@json_option
+@cluster_options
+def put(
+    cluster: ClusterOptions,
+    *,
+    path: str,
+    value: str | None,
+    file: IO[bytes] | None,
+    if_absent: bool,
+    if_exists: bool,
+    version: int | None,
+    parents: bool,
+    sequence: bool,
+    ephemeral: bool,
+    container: bool,
+    ttl: float | None,
+    acl: tuple[ACL, ...],
+    as_json: bool,
+) -> None:
+    """Write a znode's data, or create the znode with it. Print its new version, which is 0 for a new znode.
+
+    \b
+        coord put /app/mode fast                write or create
+        coord put /app/mode slow --version 3    compare and set
+        coord put -p /app/jobs --if-absent      create an empty znode
+        coord put /app/jobs/job- --sequence     create /app/jobs/job-0000000000
+
+    An existing znode keeps its ACL and its kind. So --sequence, --ephemeral, --container and --ttl imply --if-absent.
+    With --if-absent, VALUE may be left out.
+
+    In a CRDT subtree, no version is printed, because the servers do not agree on one. For a CRDT counter, VALUE is
+    added to the count: `coord put PATH +5`, or `coord put PATH -2`. An unwritten counter starts at 0.
+
+    Exits with 1 if the parent does not exist, or if a condition does not hold.
+    """
+    kinds = {"--sequence": sequence, "--ephemeral": ephemeral, "--container": container, "--ttl": ttl}
+    needs_new = _first_given({"--if-absent": if_absent, **kinds})
+    needs_old = _first_given({"--if-exists": if_exists, "--version": version is not None})
+    if needs_old and (for_new := needs_new or _first_given({"--parents": parents, "--acl": acl})):
+        raise click.UsageError(f"{needs_old} is for an existing znode, and {for_new} for a new one: give only one")
+    _check_kind(sequence=sequence, ephemeral=ephemeral, container=container, ttl=ttl, in_shell=bool(cluster.session))
+    given = _value_of(value, file)
+    if given is None and not needs_new:
+        raise click.UsageError("give a VALUE, - for stdin, or --file; --if-absent creates an empty znode")
+    data = given or b""
+    if not sequence:
+        path = path.rstrip("/") or "/"
+
+    async def write(client: Client) -> tuple[str, Stat]:
+        if needs_old:
+            return path, await client.set(path, data, ANY_VERSION if version is None else version)
+        try:
+            if not needs_new:
+                return path, await client.put(path, data, acl=acl or None, make_parents=parents)
+            return await client.create(
+                path, data, acl=acl or None, make_parents=parents, include_stat=True,
+                sequence=sequence, ephemeral=ephemeral, container=container, ttl=ttl,
+            )  # fmt: skip
+        except NoNode as error:  # the client's message names its own option
+            raise NoNode(error.path, "give --parents", summary=error.summary) from None
+
+    async def write_and_describe(client: Client) -> list[str]:
+        is_crdt = not sequence and await crdt_type(client, path) is not None
+        written, stat = await write(client)
+        if as_json:
+            return [json.dumps({"path": written, **stat_document(stat)})]
+        return [] if is_crdt else [written if sequence else str(stat.version)]
+
+    print_lines(_write(cluster, write_and_describe))
