@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.core.config import RETAINED_LOG_BYTES, SNAPSHOT_LOG_BYTES, HistorySettings, Limits
+from coord.core.frontend.handlers import multi_read
 from coord.core.state.history.change_history import MEMORY_BYTES
 from coord.core.state.log import command_bodies
 from coord.core.state.sessions import leases
@@ -41,7 +42,7 @@ def test_tables_of_limits_match_the_code() -> None:
     settings["limits.max_multi_operations"] = Limits().multi_operations
     settings |= {f"history.{name}": getattr(HistorySettings(), name) for name in ("memory_bytes", "max_bytes")}
     limits = settings | {"MAX_HANDSHAKES": MAX_HANDSHAKES}
-    for module in acl, command_bodies, leases, multi, paths, policies, records, system:
+    for module in acl, command_bodies, leases, multi, multi_read, paths, policies, records, system:
         limits |= vars(module)
     table = (ROOT / "coord/docs/guarantees/limits.md").read_text()
     rows = re.findall(r"^\|[^|]+\| ([\d,]+) ?(\w*) \| `([\w.]+)` \|", table, re.MULTILINE)

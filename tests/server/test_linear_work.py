@@ -112,7 +112,7 @@ def test_listing_copies_children_twice_while_they_change() -> None:
 
     for step in range(10):
         children[f"/a/new{step}"] = None
-        if listings.update(listing, parent(children, step), step):
+        if listings.update(listing, parent(children, step), first_pass=0):
             break
 
     assert next(copies) == 2
@@ -127,7 +127,7 @@ def test_listing_catches_up_with_deletions_in_many_chunks() -> None:
     listing = listings.of("/a")
 
     for step in range(20):
-        if listings.update(listing, parent(children, step), step):
+        if listings.update(listing, parent(children, step), first_pass=0):
             break
         for _ in range(7):
             del children[victims.pop()]

@@ -9,7 +9,6 @@ import pytest
 
 from coord.core.frontend.handlers import listings as module
 from coord.core.frontend.handlers.listings import (
-    ATTEMPTS_PER_SPEEDUP,
     CHUNK,
     MAX_CACHED_BYTES,
     MAX_ENCODED,
@@ -26,7 +25,8 @@ pytestmark = pytest.mark.ci
 
 def complete(listings: Listings, listing: Listing, znode: Znode) -> int:
     """Update the listing until it is complete; return how many calls that took."""
-    return next(attempt + 1 for attempt in count() if listings.update(listing, znode, attempt))
+    first_pass = listing.passes
+    return next(calls for calls in count(1) if listings.update(listing, znode, first_pass))
 
 
 @pytest.mark.parametrize("path", ["/", "/a", "/a/a", "/ü"])
@@ -110,13 +110,29 @@ def test_listing_is_completed_while_children_change() -> None:
     children = children_of("/a", [f"{number}" for number in range(5 * MAX_ENCODED)])
     listings = Listings()
     listing = listings.of("/a")
-    for attempt in range(10 * ATTEMPTS_PER_SPEEDUP):
-        if listings.update(listing, parent(children, attempt), attempt):
+    for zxid in range(50):
+        if listings.update(listing, parent(children, zxid), first_pass=0):
             break
         for path in random.sample(list(children), MAX_ENCODED // CHUNK * 2):
             del children[path]
             children[f"{path}x"] = None
     assert sorted(listed(listing)) == sorted(path[3:] for path in children)
+
+
+def test_request_is_answered_although_newer_requests_end_each_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "CHUNK", 10)
+    monkeypatch.setattr(module, "MAX_ENCODED", 10)
+    children = children_of("/a", [f"{number}" for number in range(100)])
+    listings = Listings()
+    listing = listings.of("/a")
+    answered = []
+
+    for zxid in range(15):
+        answered.append(listings.update(listing, parent(children, zxid), first_pass=0))
+        complete(listings, listing, parent(children, zxid))
+        children = children_of("/a", [f"{zxid}-{number}" for number in range(30)])
+
+    assert (answered[0], answered[-1]) == (False, True)
 
 
 def test_long_path_of_the_parent_does_not_slow_down_a_listing() -> None:

@@ -1,4 +1,4 @@
-"""Only its size limits a multi or a multiRead, and no turn does all the work for it."""
+"""Only its size limits a multi, and no turn does all the work for it. A long multiRead is routed in steps too."""
 
 from itertools import count
 
@@ -8,7 +8,6 @@ from coord.core.frontend.subtrees.router import Route, Router
 from coord.core.replica import command_sender
 from coord.core.state.log import admission
 from coord_protocol.errors import Code
-from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.policies import POLICY_PATH, policy_path
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
@@ -37,27 +36,14 @@ def creates_with_long_acls(number: int) -> list[Operation]:
     [
         (OpCode.MULTI, [(OpCode.CHECK, CheckVersionRequest("/", -1))] * 12_000),
         (OpCode.MULTI, creates_with_long_acls(45)),
-        (OpCode.MULTI_READ, [(OpCode.GET_DATA, GetDataRequest("/", False))] * 12_000),
     ],
-    ids=["operations", "entries of ACLs", "reads"],
+    ids=["operations", "entries of ACLs"],
 )
 def test_number_of_operations_is_not_limited(opcode: OpCode, operations: list[Operation]) -> None:
     code, body = connected(World()).ask(opcode, encode_multi_request(operations))
 
     results = decode_multi_response(body, 0)
     assert (code, len(results), find_failure(results)) == (Code.OK, len(operations), None)
-
-
-def test_stats_do_not_count_for_the_length_of_a_multi_read_reply(monkeypatch: pytest.MonkeyPatch) -> None:
-    client = connected(World())
-    create(client, "/a", bytes(MAX_FRAME_BYTES // 1000))
-    replies: list[bytes] = []
-    monkeypatch.setattr(client, "hear", replies.append)  # its own splitter refuses long frames, as Java's client does
-
-    client.request(OpCode.MULTI_READ, encode_multi_request([(OpCode.GET_DATA, GetDataRequest("/a", False))] * 1000))
-    client.world.settle()
-
-    assert len(replies[0]) > MAX_FRAME_BYTES
 
 
 def test_leader_checks_a_forwarded_multi_over_several_turns_and_in_order(monkeypatch: pytest.MonkeyPatch) -> None:

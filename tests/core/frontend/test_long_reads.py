@@ -9,8 +9,8 @@ from coord.core.frontend.handlers import listings, reads
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
-from coord_protocol.multi import decode_multi_response, encode_multi_request
-from coord_protocol.records import ACL, EventType, WatcherEvent
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import EventType, WatcherEvent
 from coord_protocol.requests import (
     CreateMode,
     CreateRequest,
@@ -19,11 +19,9 @@ from coord_protocol.requests import (
     GetChildren2Response,
     GetChildrenRequest,
     GetChildrenResponse,
-    GetDataRequest,
     GetEphemeralsRequest,
     GetEphemeralsResponse,
     OpCode,
-    SetDataRequest,
     SetWatches,
 )
 from tests.core.world import Client, World
@@ -55,17 +53,6 @@ def client(world: World) -> Client:
     return client
 
 
-def multi_read() -> bytes:
-    return encode_multi_request([(OpCode.GET_CHILDREN, GetChildrenRequest("/a", False))] * 2)
-
-
-def names_of_multi_read(body: bytes) -> set[str]:
-    (_, first), (_, second) = decode_multi_response(body, 0)
-    assert isinstance(first, GetChildrenResponse)
-    assert first == second
-    return set(first.children)
-
-
 NAMES = {str(number) for number in range(MANY)}
 
 READS: list[tuple[OpCode, Record | bytes, Callable[[bytes], set[str]]]] = [
@@ -75,7 +62,6 @@ READS: list[tuple[OpCode, Record | bytes, Callable[[bytes], set[str]]]] = [
         GetChildrenRequest("/a", False),
         lambda body: set(GetChildren2Response.decode(body).children),
     ),
-    (OpCode.MULTI_READ, multi_read(), names_of_multi_read),
     (
         OpCode.GET_EPHEMERALS,
         GetEphemeralsRequest("/a/"),
@@ -120,86 +106,6 @@ def test_long_listing_shows_the_latest_state(world: World, client: Client) -> No
     other.ask(OpCode.DELETE, DeleteRequest("/a/1", -1))
     event = WatcherEvent.decode(client.take()[3])
     assert (event.type, event.path) == (EventType.CHILDREN_CHANGED, "/a")
-
-
-def test_large_multi_read_takes_several_turns(world: World, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reads, "MAX_READS", 10)
-    many = [(OpCode.GET_DATA, GetDataRequest(f"/a/{number}", False)) for number in range(MANY + 5)]
-    client.request(OpCode.MULTI_READ, encode_multi_request(many))
-    world.take_turns(TURNS)
-    assert not client.frames
-    world.settle()
-    results = decode_multi_response(client.take()[3], 0)
-    assert [opcode for opcode, _ in results] == [OpCode.GET_DATA] * MANY + [OpCode.ERROR] * 5
-
-
-def test_multi_read_of_few_long_listings_takes_several_turns(
-    world: World, client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(reads, "MIN_CACHED_CHILDREN", MANY + 1)
-    monkeypatch.setattr(reads, "MAX_READS", 20)
-    monkeypatch.setattr(reads, "_NAMES_LIKE_A_READ", 1)
-    parents = [f"/{number}" for number in range(10)]
-    paths = [*parents, *(f"{parent}/{number}" for parent in parents for number in range(20))]
-    client.ask(OpCode.MULTI, encode_multi_request([(OpCode.CREATE, CreateRequest(one, b"", OPEN, 0)) for one in paths]))
-    lists = [(OpCode.GET_CHILDREN, GetChildrenRequest(parent, False)) for parent in parents]
-
-    client.request(OpCode.MULTI_READ, encode_multi_request(lists))
-    world.take_turns(TURNS)
-
-    assert not client.frames
-    world.settle()
-    assert len(decode_multi_response(client.take()[3], 0)) == len(parents)
-
-
-def test_multi_read_shows_a_single_state(world: World, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A znode that is moved while the request is served is found in exactly one place."""
-    monkeypatch.setattr(reads, "MAX_READS", 10)
-    other = world.client()
-    other.connect()
-    ends = (OpCode.GET_DATA, GetDataRequest("/a/0", False)), (OpCode.GET_DATA, GetDataRequest("/moved", False))
-    between = [(OpCode.GET_DATA, GetDataRequest(f"/a/{number}", False)) for number in range(1, 51)]
-
-    client.request(OpCode.MULTI_READ, encode_multi_request([ends[0], *between, ends[1]]))
-    world.take_turns(2)
-    move = [(OpCode.DELETE, DeleteRequest("/a/0", -1)), (OpCode.CREATE, CreateRequest("/moved", b"", OPEN, 0))]
-    other.request(OpCode.MULTI, encode_multi_request(move))
-    world.settle()
-
-    results = [opcode for opcode, _ in decode_multi_response(client.take()[3], 0)]
-    assert (results[0], results[-1]) == (OpCode.ERROR, OpCode.GET_DATA)
-
-
-@pytest.mark.parametrize(
-    ("distinct", "entries", "is_served"),
-    [(8, 1, True), (2, 1, True), (24, 1, False), (8, 3, False)],
-    ids=["few znodes", "repeated znodes", "many znodes", "long ACLs"],
-)
-def test_multi_read_is_refused_if_too_many_of_its_znodes_keep_changing(
-    monkeypatch: pytest.MonkeyPatch, distinct: int, entries: int, is_served: bool
-) -> None:
-    """Otherwise the last attempt would read all of them in one turn, and the leader would send no heartbeat."""
-    monkeypatch.setattr(reads, "MAX_READS", 1)
-    monkeypatch.setattr(reads, "LONG_STEP_READS", 10)
-    world = World(stopwatch=count().__next__)
-    client, writer = world.client(), world.client()
-    client.connect()
-    writer.connect()
-    paths = [f"/{number % distinct}" for number in range(24)]
-    acl = (*OPEN, *(ACL(1, "ip", f"10.0.0.{number}") for number in range(1, entries)))
-    for path in paths[:distinct]:
-        writer.ask(OpCode.CREATE, CreateRequest(path, b"", acl, 0))
-    writes = encode_multi_request([(OpCode.SET_DATA, SetDataRequest(path, b"", -1)) for path in paths[:distinct]])
-    many = encode_multi_request([(OpCode.GET_DATA, GetDataRequest(path, False)) for path in paths])
-
-    client.request(OpCode.MULTI_READ, many)
-    for _ in range(1000):
-        if client.frames:
-            break
-        writer.request(OpCode.MULTI, writes)
-        world.take_turns(1)
-
-    assert (client.take()[2] == Code.OK) == is_served
 
 
 def test_memory_of_requests_in_steps_is_limited(client: Client) -> None:

@@ -1,6 +1,8 @@
 """The handlers of the requests that need only the tree and the log.
 
-reads            requests that are answered from the local state; `listings` caches long lists of children
+reads            requests that are answered from the local state
+multi_read       several reads that show the tree at one moment
+listings         the cache of long lists of children
 changes          the reads of the history: readChanges and readHistory
 writes           requests that become a command of the log
 leases           the writes for coord's leases

@@ -1,9 +1,13 @@
 """Encoded answers to getChildren, shared by all clients that ask for the same znode.
 
-After a change, all clients that watch a znode list it at once. So the names of many children are kept encoded, in
-chunks, in the order in which the children were created: new children come last, and a deletion changes one chunk.
-Updating a listing of 300,000 names takes 5 ms, or 20 ms if the names are not in the processor's cache. Encoding them
-all takes 75 ms, over several turns.
+After a change, all clients that watch a znode list it at once. Encoding 300,000 names takes 75 ms, which is too long
+for each change, and too long for one turn. So the names are kept encoded in chunks, and only the chunks that have
+changed are encoded again: `_update_chunks` has an example. That takes 5 ms, or 20 ms if the names are not in the
+processor's cache.
+
+A *pass* brings the chunks up to date with one copy of the children's paths, and may take several turns. If the children
+have changed meanwhile, another pass follows. A request is answered only by a pass that ends before the next change. So
+each pass that a request waits for lets it encode more names in a turn, until one turn suffices.
 """
 
 from collections.abc import Iterable, Sequence
@@ -26,11 +30,7 @@ CHUNK: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of children in a chunk."""
 
 MAX_ENCODED: Final[Annotated[int, Limit(smallest=2)]] = 10_000
-"""Base number of names that one call of `Listings.update` encodes: two or three milliseconds of work."""
-
-ATTEMPTS_PER_SPEEDUP: Final[Annotated[int, Limit(smallest=1)]] = 50
-"""Number of unsuccessful calls of `Listings.update` for one request after which each call encodes `MAX_ENCODED` more
-names."""
+"""Number of names that a request encodes in one step of its first pass: two or three milliseconds of work."""
 
 _PATH_BYTES: Final = 8  # size of the reference to a path in a chunk's tuple
 
@@ -63,7 +63,7 @@ class Listing:
         """State of the znode and paths of its children at the start of the current pass; None if no pass is in
         progress."""
         self.passes = 0
-        """Number of consecutive passes over the children that were already out of date when they ended."""
+        """Number of passes that have ended."""
         self._encoded = b""
         """Cached result of `encoded`; empty after a change."""
 
@@ -91,41 +91,10 @@ class Listing:
         if self._paths is None:  # the paths are copied once per pass: a copy in each step would take quadratic time
             self._paths = state, list(znode.children or ())
         copied, paths = self._paths
-        chunks: list[_Chunk] = []
-        position = encoded = 0
-        for number, chunk in enumerate(self.chunks):
-            known = chunk.paths
-            end = position + len(known)
-            # New children come last, so a chunk is unchanged if its first and its last child are still as far apart.
-            if end > len(paths) or paths[position] is not known[0] or paths[end - 1] is not known[-1]:
-                if encoded >= limit:
-                    self.chunks = chunks + self.chunks[number:]
-                    return False
-                encoded += len(known)
-                left = []
-                end = position
-                for path in known:  # a child that was created again, or put back by an undone multi, comes later
-                    if end < len(paths) and paths[end] is path:
-                        left.append(path)
-                        end += 1
-                if not left:
-                    continue
-                chunks.append(_chunk(self.path, left))
-            else:
-                chunks.append(chunk)
-            position = end
-        if chunks and position < len(paths) and len(chunks[-1].paths) < CHUNK:
-            position -= len(chunks.pop().paths)
-        while position < len(paths) and encoded < limit:
-            some = paths[position : position + CHUNK]
-            chunks.append(_chunk(self.path, some))
-            position += CHUNK
-            encoded += CHUNK
-        self.chunks = chunks
-        if position < len(paths):
+        if not _update_chunks(self.chunks, self.path, paths, CHUNK, limit):
             return False
         self.state, self._paths = copied, None
-        self.passes = 0 if copied == state else self.passes + 1
+        self.passes += 1
         return copied == state
 
 
@@ -147,13 +116,12 @@ class Listings:
             listing = self._all[path] = Listing(path)
         return listing
 
-    def update(self, listing: Listing, znode: Znode, attempt: int) -> bool:
+    def update(self, listing: Listing, znode: Znode, first_pass: int) -> bool:
         """Update a listing for as long as one turn allows; return whether the listing is complete.
 
-        `attempt` counts the calls for one request. Later calls do more work, so that the listing gets complete even if
-        other clients create and delete children all the time.
+        `first_pass` is the value of `Listing.passes` when the request began.
         """
-        is_complete = listing.catch_up(znode, MAX_ENCODED * (1 + listing.passes + attempt // ATTEMPTS_PER_SPEEDUP))
+        is_complete = listing.catch_up(znode, MAX_ENCODED * (1 + listing.passes - first_pass))
         _, before = self._cached.pop(listing.path, (None, 0))
         self._cached_bytes -= before
         if is_complete:  # an incomplete listing is kept in memory only by its requests
@@ -175,6 +143,61 @@ def encode_names(path: str, znode: Znode) -> bytes:
     # The names are sorted, not the paths: each comparison of paths would read the parent's path, which may have 4,000
     # characters.
     return _LENGTH.pack(znode.child_count) + encode_texts(sorted(_names(path, znode.children)))
+
+
+def _update_chunks(chunks: list[_Chunk], parent: str, paths: list[str], chunk_size: int, limit: int) -> bool:
+    """Change `chunks` so that they have the children `paths`, and return True. Stop and return False after about
+    `limit` names were encoded; the next call with the same `paths` continues.
+
+    >>> paths, chunks = [f"/{name}" for name in "abcdefg"], []
+    >>> def update(limit):
+    ...     is_complete = _update_chunks(chunks, "/", paths, 3, limit)
+    ...     return is_complete, ["".join(chunk.paths) for chunk in chunks]
+    >>> update(limit=6)
+    (False, ['/a/b/c', '/d/e/f'])
+    >>> update(limit=6)
+    (True, ['/a/b/c', '/d/e/f', '/g'])
+
+    The tree keeps children in the order of their creation. So a deleted child shortens its own chunk, and a new child
+    joins the last chunk. A chunk is unchanged, and is kept, if its first and last path are still as far apart:
+
+    >>> middle = chunks[1]
+    >>> paths.remove("/b")
+    >>> paths.append("/h")
+    >>> update(limit=6), chunks[1] is middle
+    ((True, ['/a/c', '/d/e/f', '/g/h']), True)
+
+    Paths are compared by identity, because a child that is deleted and created again has a new string object. With
+    `==`, the chunk /d/e/f would seem unchanged here:
+
+    >>> paths[3:] = ["/x", "".join(["/", "f"])]
+    >>> update(limit=9)
+    (True, ['/a/c', '/d/x/f'])
+    """
+    number = position = encoded = 0
+    while number < len(chunks):
+        known = chunks[number].paths
+        end = position + len(known)
+        if end > len(paths) or paths[position] is not known[0] or paths[end - 1] is not known[-1]:
+            if encoded >= limit:
+                return False
+            encoded += len(known)
+            end = position
+            for path in known:  # the remaining children are still adjacent in `paths`
+                if end < len(paths) and paths[end] is path:
+                    end += 1
+            if end == position:
+                del chunks[number]
+                continue
+            chunks[number] = _chunk(parent, paths[position:end])
+        number, position = number + 1, end
+    if chunks and position < len(paths) and len(chunks[-1].paths) < chunk_size:
+        position -= len(chunks.pop().paths)
+    while position < len(paths) and encoded < limit:
+        chunks.append(_chunk(parent, paths[position : position + chunk_size]))
+        position += chunk_size
+        encoded += chunk_size
+    return position >= len(paths)
 
 
 def _chunk(path: str, children: Sequence[str]) -> _Chunk:

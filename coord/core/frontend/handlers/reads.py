@@ -6,10 +6,7 @@ them; a client that needs all these writes sends `sync` first. A watch is set on
 `exists` of a missing znode.
 """
 
-from collections import Counter
-from collections.abc import Callable, Generator, Iterator, Sequence
-from functools import partial
-from itertools import count
+from collections.abc import Callable, Iterator, Sequence
 from struct import Struct
 from struct import error as struct_error
 from typing import Annotated, Final
@@ -19,6 +16,7 @@ from coord.core.frontend.connection import MAX_QUEUED_BYTES, Answer, ReplySteps
 from coord.core.frontend.events import ClientEvent, ReplyTooLong
 from coord.core.frontend.handlers.changes import ChangesHandler
 from coord.core.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
+from coord.core.frontend.handlers.multi_read import MultiRead
 from coord.core.frontend.operations import Operation, ReplySize
 from coord.core.frontend.pages import MAX_PAGE_CHARACTERS, MAX_PAGE_ITEMS, Page, page_by_name
 from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
@@ -41,7 +39,6 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
-from coord_protocol.multi import END, encode_error_result, encode_result, iterate_multi_read_request
 from coord_protocol.paths import split
 from coord_protocol.records import ClientInfo
 from coord_protocol.requests import (
@@ -80,30 +77,6 @@ _WATCHES_IN_STEP: Final[Annotated[int, Limit(smallest=1)]] = 200
 MAX_COMPARED: Final[Annotated[int, Limit(smallest=1)]] = 10_000
 """Number of ephemeral znodes that one turn compares with a request: one or two milliseconds."""
 
-MAX_RESTARTS: Final[Annotated[int, Limit(smallest=1)]] = 3
-"""Number of times a multiRead is restarted before it continues in long steps."""
-
-LONG_STEP_READS: Final[Annotated[int, Limit(smallest=100)]] = 25_000
-"""Number of small reads in a long step: 0.1 s, which is well below an election timeout."""
-
-MAX_LONG_STEPS: Final[Annotated[int, Limit(smallest=2)]] = 10
-"""Number of long steps after which a multiRead is refused, because its znodes change faster than they can be read."""
-
-MAX_READS: Final[Annotated[int, Limit(smallest=2)]] = 500
-"""Number of reads of a multiRead that one turn answers: two milliseconds, if they are small."""
-
-_RESULT_BYTES: Final = 81
-"""Length of the result of a getData without the data. These bytes of each read do not count for the length limit of a
-multiRead's reply, so that the number of reads is limited only by the size of the request."""
-
-_NO_NODE: Final = encode_error_result(Code.NO_NODE)
-
-_NAMES_LIKE_A_READ: Final = 10
-"""Number of names in a listing that take as long as one small read."""
-
-_MAX_ACL_READS: Final = 16
-"""Number of small reads that take as long as the check of the most expensive ACL. A short ACL counts one per entry."""
-
 MAX_QUEUED_CHILDREN: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of children or other items above which a read after a write waits until everything before it is answered:
 encoding them takes more than 0.1 ms."""
@@ -116,9 +89,6 @@ _ITEM_BYTES: Final = 128
 
 _SMALL_DATA: Final[Annotated[int, Limit(smallest=1)]] = 1024
 """While no znode has more data than this, reads after a write are weighed without looking up their znodes."""
-
-_MIN_NAME_BYTES: Final = LENGTH.size + 1
-"""Minimum length of a name or path in a reply."""
 
 
 class ReadHandler:
@@ -147,8 +117,8 @@ class ReadHandler:
         self.handlers: dict[int, Answer] = {
             OpCode.GET_DATA: self._get_data,
             OpCode.EXISTS: self._exists,
-            OpCode.GET_CHILDREN: partial(self._list, has_stat=False),
-            OpCode.GET_CHILDREN2: partial(self._list, has_stat=True),
+            OpCode.GET_CHILDREN: self._get_children,
+            OpCode.GET_CHILDREN2: self._get_children2,
             OpCode.CHILDREN_PAGE: self._list_page,
             OpCode.READ_CHILDREN: self._read_children,
             OpCode.TURN: self._turn,
@@ -257,6 +227,12 @@ class ReadHandler:
             self._watches.add_data(caller.connection, path)
         return reply_encoding.ok(xid, zxid, znode.stat_bytes())
 
+    def _get_children(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
+        return self._list(caller, xid, frame, has_stat=False)
+
+    def _get_children2(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
+        return self._list(caller, xid, frame, has_stat=True)
+
     def _list(self, caller: Caller, xid: int, frame: bytes, *, has_stat: bool) -> bytes | ReplySteps:
         request = GetChildrenRequest.decode(frame, BODY)
         path = request.path or "/"
@@ -269,10 +245,14 @@ class ReadHandler:
         return self._list_many(caller, xid, path, watch=request.watch, has_stat=has_stat)
 
     def _list_many(self, caller: Caller, xid: int, path: str, *, watch: bool, has_stat: bool) -> ReplySteps:
-        found = yield from self._find_names(caller, path)
-        if isinstance(found, Code):
-            return self._error(xid, found)
-        return self._answer_list(caller, xid, path, *found, watch=watch, has_stat=has_stat)
+        """Encode a long listing in steps. The reply shows the znode as it is in the last step."""
+        listing = self._listings.of(path)
+        first_pass = listing.passes
+        while not isinstance(found := self._look_up(caller, path, READ), Code):
+            if self._listings.update(listing, found, first_pass):
+                return self._answer_list(caller, xid, path, found, listing.encoded(), watch=watch, has_stat=has_stat)
+            yield None
+        return self._error(xid, found)
 
     def _answer_list(
         self, caller: Caller, xid: int, path: str, znode: Znode, names: bytes, *, watch: bool, has_stat: bool
@@ -281,21 +261,6 @@ class ReadHandler:
             self._watches.add_child(caller.connection, path)
         reply = reply_encoding.ok(xid, self._machine.applied_index, names, znode.stat_bytes() if has_stat else b"")
         return self._maybe_long(caller, path, reply)
-
-    def _find_names(self, caller: Caller, path: str) -> Generator[None, None, tuple[Znode, bytes] | Code]:
-        """Return a znode and the encoded names of its children, both as of the last step, or an error code."""
-        listing = None
-        for attempt in count():
-            found = self._look_up(caller, path, READ)
-            if isinstance(found, Code):
-                return found
-            if found.child_count < MIN_CACHED_CHILDREN:
-                return found, encode_names(path, found)
-            listing = listing or self._listings.of(path)
-            if self._listings.update(listing, found, attempt):
-                return found, listing.encoded()
-            yield
-        raise AssertionError("unreachable")
 
     def _list_page(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = ChildrenPageRequest.decode(frame, BODY)
@@ -346,56 +311,14 @@ class ReadHandler:
             found.append(encode_texts(some))
             number += len(some)
             size += len(found[-1])
-            self._check_length(size, "getEphemerals")
+            if size > self._max_reply:
+                limit = f"limits.max_frame_bytes = {self._max_reply}"
+                raise LimitExceeded("a getEphemerals whose reply is too large", limit)
         return reply_encoding.ok(xid, self._machine.applied_index, LENGTH.pack(number), b"".join(found))
 
-    def _multi_read(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
-        """Answer all reads from the same state, as ZooKeeper does. If the state changes during a pause, the reads of
-        the znodes that have changed are repeated. The last repetition must not pause, so its work is limited."""
-        reads: list[tuple[OpCode, str]] = []
-        for opcode, request in iterate_multi_read_request(frame, BODY):
-            reads.append((opcode, request.path or "/"))  # type: ignore[attr-defined]  # both kinds of reads have a path
-            if len(reads) % MAX_READS == 0:
-                yield None
-        distinct = Counter(reads)
-        znodes: list[Znode | None] = [None] * len(distinct)
-        results = dict.fromkeys(distinct, _NO_NODE)
-        size, long_steps = len(reads) * (len(_NO_NODE) - _RESULT_BYTES), 0
-        for attempt in count():
-            index, work, is_late = self._machine.applied_index, 0, attempt >= MAX_RESTARTS
-            for number, (read, times) in enumerate(distinct.items()):
-                opcode, path = read
-                znode = self._view.find(path)
-                if znode is not znodes[number]:  # a change replaces a znode's object
-                    size -= times * len(results[read])
-                    znodes[number] = znode
-                    results[read] = yield from self._read_one(caller, opcode, path, size)
-                    size += times * len(results[read])
-                    self._check_length(size, "multiRead")
-                    work += _work_of(opcode, znode)
-                elif not is_late:
-                    work += 1
-                if work >= (LONG_STEP_READS if is_late else MAX_READS):
-                    work, long_steps = 0, long_steps + is_late
-                    if long_steps > MAX_LONG_STEPS:
-                        what = "a multiRead of too many znodes that keep changing"
-                        raise LimitExceeded(what, f"LONG_STEP_READS = {LONG_STEP_READS}")
-                    yield None
-            if self._machine.applied_index == index:
-                body = b"".join(map(results.__getitem__, reads))
-                return self._maybe_long(caller, "/", reply_encoding.ok(xid, index, body, END))
-        raise AssertionError("unreachable")
-
-    def _read_one(self, caller: Caller, opcode: OpCode, path: str, size: int) -> Generator[None, None, bytes]:
-        """Return the encoded result of one read of a multiRead. `size` is the length of the other results."""
-        found = self._look_up(caller, path, READ)
-        if isinstance(found, Code):
-            return encode_error_result(found)
-        if opcode is OpCode.GET_DATA:
-            return encode_result(opcode, found.get_data_body())
-        self._check_length(size + _MIN_NAME_BYTES * found.child_count, "multiRead")
-        listed = yield from self._find_names(caller, path)
-        return encode_error_result(listed) if isinstance(listed, Code) else encode_result(opcode, listed[1])
+    def _multi_read(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        body = MultiRead(self._view, caller, self._max_reply).answer(frame)
+        return self._maybe_long(caller, "/", reply_encoding.ok(xid, self._machine.applied_index, body))
 
     def _look_up(self, caller: Caller, path: str, perms: int) -> Znode | Code:
         """Return the znode, or an error code."""
@@ -509,11 +432,6 @@ class ReadHandler:
         page = Page(self._machine, caller)
         return self._ok(xid, page.leases(request.kind, request.after, with_znodes=not request.omits_znodes))
 
-    def _check_length(self, size: int, request: str) -> None:
-        """Refuse a request as soon as its answer is longer than clients accept."""
-        if size > self._max_reply:
-            raise LimitExceeded(f"a {request} whose reply is too large", f"limits.max_frame_bytes = {self._max_reply}")
-
     def _maybe_long(self, caller: Caller, path: str, reply: bytes) -> bytes:
         """Return the reply, and report it if it is longer than clients accept by default. A client that does not accept
         such a reply disconnects, and then asks again, endlessly."""
@@ -541,11 +459,3 @@ def _watcher_type(request: CheckWatchesRequest | RemoveWatchesRequest) -> Watche
         return WatcherType(request.type)
     except ValueError:
         raise MarshallingError(request.path, f"unknown watch type {request.type}") from None
-
-
-def _work_of(opcode: OpCode, znode: Znode | None) -> int:
-    """Return the number of small reads that take as long as one read of a multiRead."""
-    if znode is None:
-        return 1
-    names = znode.child_count if opcode is OpCode.GET_CHILDREN else 0
-    return min(len(znode.acl) or 1, _MAX_ACL_READS) + names // _NAMES_LIKE_A_READ
