@@ -1,4 +1,4 @@
-"""Which paths and names a client sees in lists and in the status. `e2e/test_strangers.py` sends every request."""
+"""Which paths and names a client sees in lists and in the status. See also `e2e/test_anonymous_clients.py`."""
 
 from typing import Final
 
