@@ -1,11 +1,13 @@
 """The server side of the ZooKeeper protocol, without sockets and without Raft.
 
-`frontend.Frontend` is the entry point. Other packages extend it through the interfaces in `request`, `reply` and
-`subtrees`; `coord.core.assembly` connects them.
+Other packages extend the frontend through the interfaces in `request`, `reply` and `subtrees`; `coord.core.assembly`
+connects them.
 
 These modules decide how a request is served:
 
-    dispatcher       looks up the opcode in `operations`, the table of all request types
+    frontend         the entry point, which builds and connects the other parts
+    operations       the table of all request types
+    dispatcher       gives each request to its handler
     handlers/        the handlers for the plain tree, and for the connection itself
     subtrees/        leads the requests for a subtree with a policy to its backend
     flow/            the order of requests and replies, and the limits for time and memory

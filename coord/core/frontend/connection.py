@@ -221,10 +221,12 @@ class RequestQueue:
     """Commands that wait for their admission by the `FairQueue`. They precede all commands in `held`."""
 
     virtual_finish: float = 0.0
-    """Virtual time of the `FairQueue` at which the connection's share has paid for its last scheduled command."""
+    """Rank of the connection in the `FairQueue`, which admits the command with the lowest rank first. Each command
+    raises the rank by its work. Otherwise a client that floods the server could take the whole window."""
 
     confirmed_xid: int | None = None
-    """Xid of a blocked linearizable read for which this server's state is known to be recent enough."""
+    """Xid of a blocked linearizable read whose quorum round has ended. Without this mark, the read would start another
+    round each time that it is served again."""
 
 
 @dataclass(slots=True)
@@ -255,7 +257,8 @@ class Liveness:
     """The session timeout that the handshake has negotiated."""
 
     reply_window: float = 0.0
-    """Seconds after `covered_at` in which replies may be sent: a third of the timeout, plus the grace period."""
+    """Seconds after `covered_at` in which replies may be sent: a third of the timeout, plus the grace period. A later
+    reply could make the client trust a session that has expired."""
 
     covered_at: float = 0.0
     """Arrival time of the newest request that the log is known to have recorded as a sign of life."""
@@ -264,7 +267,8 @@ class Liveness:
     """Arrival time of the newest request."""
 
     unconfirmed_since: float = 0.0
-    """Time since which `touched_at` has been later than `covered_at`. It has no meaning at other times."""
+    """Arrival time of the first request since the log last caught up with the client's signs of life. A client that
+    waits too long from this time on is disconnected, so that it can try another server before its session expires."""
 
     is_touched: bool = False
     """Whether the connection is on the list for the next keep-alive command."""

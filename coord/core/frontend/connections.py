@@ -71,9 +71,11 @@ class Connections:
         self.is_removed = False
         """Whether the server knows that it was removed from the cluster. It then serves only its status."""
         self.sent_events = self.withheld_events = 0
-        """Numbers of watch events since the last turn that could serve requests."""
+        """Numbers of watch events since the last turn that could serve requests: see `MAX_EVENTS` and
+        `MAX_WITHHELD`."""
         self._closed_traffic = Traffic()
-        """Traffic that the counters of the open connections do not contain."""
+        """Traffic of closed connections, and from before a reset of the connections' counters. Without it, the server's
+        totals would decrease when a client leaves."""
 
     # Statistics
 

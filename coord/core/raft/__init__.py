@@ -101,8 +101,26 @@ turn            some inputs, followed by one call of `take_ready`
 ready           the actions that result from a turn (`Ready`)
 local values    durable keys and values of one member, which are not replicated (`Persist.values`)
 
-The rules for all servers are in the module `server`, and the rules of each role in `follower`, `candidate` and
-`leader`. Linearizable reads are in `reads`. The module `recovery` describes members that have lost data.
+Modules
+-------
+    server       the class `Raft`, with the rules for all servers
+    follower     the rules of a follower
+    candidate    the rules of a candidate
+    leader       the rules of a leader
+    progress     the leader's record of each peer's log
+    heartbeats   the times at which the leader's rounds began
+    quorum       majorities of voters
+    reads        linearizable reads
+    recovery     members that have lost data
+    log          the entry batches in memory, and the writes that the disk has not confirmed
+    membership   configurations of voters and learners
+    messages     the messages between members
+    validation   refuses messages that no correct member sends
+    ready        the actions that result from a turn
+    stored       the data with which a member starts
+    config       the settings
+    types        indexes, terms, ids and entry batches
+
 The simulator checks the invariants in `tests.sim.checks.consensus`. A change to the rules for commits, reads or
 recovery also belongs in the model, `tests/model/raft.pml`.
 

@@ -119,7 +119,8 @@ class Follower:
         self._last_reply: AppendReply | AppendRejected | None = None
         self._offer: Offer | None = None
         self._offer_match = BEFORE_FIRST
-        """match_index when the offer arrived."""
+        """`match_index` when the leader's offer of a snapshot arrived. If the log has advanced since, the snapshot is
+        no longer needed."""
         self.reads = ForwardedReads()
 
     def hears_leader(self, now: float, raft: "Raft") -> bool:

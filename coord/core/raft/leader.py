@@ -140,7 +140,8 @@ class Leader:
         self._disk_moved = False
         """Whether the durable index of this member or of a peer moved in this turn."""
         self._stall_index = self.term_start
-        """Last index that was appended before the disk had been silent for an election timeout."""
+        """Last index that was appended before the disk had been silent for an election timeout. A commit beyond this
+        index shows that the other members' disks work, so that a transfer of the leadership would help."""
         log.append(EntryBatch(self.term_start, 1, raft.term, b""))
 
     def hears_leader(self, now: float, raft: "Raft") -> bool:

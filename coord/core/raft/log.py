@@ -91,7 +91,8 @@ class Log:
         self._committed_due_at = 0.0
         """Time from which the next Persist contains the commit index."""
         self._handed: deque[tuple[int, Index]] = deque()
-        """(token, last index written by then) of each Persist that the disk has not confirmed."""
+        """Token and last index of each Persist that the disk has not confirmed. A confirmation names only the token,
+        and this list gives the new `durable_index`."""
         self.reported_commit = BEFORE_FIRST
         """Newest commit index that a leader has reported. This log may not have the entries yet."""
         self.reported_term = Term(0)

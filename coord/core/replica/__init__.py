@@ -9,9 +9,13 @@
     subsystem            the interface for features that have timers, or messages of their own
     leadership/          tasks that only the leader has
     snapshots/           writing and installing snapshots
-    integrity/           comparisons of the members' data, and the reaction to full disks
+    integrity/           the comparison of the members' states, and the reaction to full disks
     reporting/           events and the status, for operators
     handlers/            handlers of the requests that need Raft or the disk
 
-`inputs`, `messages` and `disk_requests` define what a replica exchanges with its driver and with other members.
+These modules define what a replica exchanges with its driver and with other members:
+
+    inputs               the inputs and outputs of a turn, except those for clients
+    messages             the messages between members that are not for Raft
+    disk_requests        the requests to the disk, and their answers
 """

@@ -47,7 +47,7 @@ class Applier:
         self.is_interrupted = False
         """Whether a batch is partly applied. The state may then show half of a command, so nothing may read it."""
         self._previewed = 0
-        """Index of the last entry that `preview` has returned."""
+        """Index of the last entry that `preview` has returned, so that it returns no entry twice."""
 
     def add(self, batches: Sequence[EntryBatch]) -> None:
         """Add batches behind all earlier batches."""

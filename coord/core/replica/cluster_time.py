@@ -41,9 +41,11 @@ class ClusterTime:
         self._offset: float | None = None
         """The cluster's time minus the monotonic clock, in seconds; None until `observe` is called."""
         self._source = (0, 0)
-        """Term of the last observed batch, and the zxid of the last jump before it."""
+        """Term of the last observed batch, and the zxid of the last jump before it. Only a new leader or a jump can
+        turn the time back. While both values stay, a batch with a much older time was merely delayed."""
         self._jumped_at = inf
-        """Time of the first estimate, or of its last change by more than `MAX_SKEW`."""
+        """Time of the first estimate, or of its last change by more than `MAX_SKEW`. A young estimate may come from a
+        wrong clock: see `has_lasted`."""
 
     @property
     def is_known(self) -> bool:

@@ -91,7 +91,8 @@ class Schedule:
         self.deadline = clock.now
         """Time at which there must be a turn for the ticks, even without input."""
         self._earliest = clock.now
-        """End of the shortest pause; a lower bound for `due_at` and `deadline`."""
+        """Earliest time of the next ticks, `SHORTEST_PAUSE` after the previous ticks. Without this bound, a busy server
+        would run the ticks in each turn."""
 
     def begin_pause(self) -> None:
         """Record that the ticks run in this turn."""

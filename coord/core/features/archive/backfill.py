@@ -59,7 +59,7 @@ class _Ended:
     """The history has reached a limit, or no member has an older file."""
 
     stored_from: Position
-    """Start of the files at that time."""
+    """Start of this member's files when the copy ended. If the start changes later, a new copy may be needed."""
 
 
 class Backfill:
@@ -75,11 +75,12 @@ class Backfill:
         """The member that has not answered the latest request yet."""
         self._pace = Pace(MAX_COPIED_BYTES // 4)  # on a fast link, a usual file takes one round trip
         self._file: HistoryFile | None = None
-        """A received file that the disk has not got yet."""
+        """A completely received file, until the archive takes it for the disk."""
         self._began_at = 0.0
-        """Time since which the present file is wanted."""
+        """Time at which the search for the next older file began. Clients wait for the copy only until `MAX_COPY_WAIT`
+        after this time."""
         self._moved_at = 0.0
-        """The later of `_began_at` and the arrival of the latest part."""
+        """Time of the copy's latest progress. The status shows the copy as stalled `STALLED_AFTER` later."""
         self.begin()
 
     @property

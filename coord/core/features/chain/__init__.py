@@ -6,9 +6,9 @@ all members of the chain, and not only for a majority.
 The chain keeps no data. Its znodes are ordinary znodes, and ordinary entries of the log write them. So snapshots,
 backups, quotas, ACLs and the audit log need no code for it. The chain decides three things:
 
-    member.py    which members belong to the chain, and up to which index the log is stable
-    backend.py   when a read may be answered, and which output waits
-    relay.py     how the entries travel
+    member    which members belong to the chain, and up to which index the log is stable
+    backend   when a read may be answered, and which output waits
+    relay     how the entries travel
 
 Terms
 -----

@@ -42,10 +42,12 @@ class ChainMember(Subsystem):
         self._outbox = context.outbox
         self.backend = backend
         self._complete_at = inf
-        """Latest time at which this member's log had all entries that were reported as committed."""
+        """Latest time at which this member's log had all entries that the leader had reported as committed. A member
+        that lags for long could not finish a quorum round, so it sends its readers to other servers."""
         self._relay = Relay(raft, context.machine, context.outbox, context.environment.on_event)
         self._slowest_rate = 1 - context.config.timing.max_clock_drift
-        """Seconds by which the slowest clock of any member advances at least, while the fastest advances by 1 s."""
+        """Lowest rate of this member's clock relative to the leader's clock. The member asks for a lease that is longer
+        by this factor, so that the log does not end a lease that the member still uses."""
         longest = (MAX_DURATION_MS / 1000 - 1) * self._slowest_rate  # see `_request_lease`
         self._duration = min(LEASE_DURATION * raft.config.election_timeout, longest)
         self.is_idle = True
@@ -63,7 +65,7 @@ class ChainMember(Subsystem):
         self._request_index = 0
         """Log index of the latest request that is applied."""
         self._request_ms = 0
-        """Lease clock at `_request_index`, in ms."""
+        """Lease clock at which this member's latest request was applied: see `LeaseRequest.previous_ms`."""
         self.message_handlers = {ChainReport: self._on_report, RelayedAppend: self._on_relayed}
         self.on_progress()
 

@@ -33,7 +33,8 @@ PAUSE_AFTER_FAILURE: Final = 4
 """Election timeouts after a failure of the relay in which the leader sends all entries itself."""
 
 SLOWEST_LINK: Final = 10_000_000
-"""Bytes per second that the timeout allows for each link of the chain."""
+"""Bytes per second that each link of the chain is assumed to carry at least. The leader waits longer for a long relayed
+Append, or it would take a slow transfer for a failed relay."""
 
 _HEARTBEATS: Final = frozenset({CommandKind.KEEP_ALIVE, CommandKind.RENEW_READ_LEASE})
 """Commands that each member sends several times a second. A short delay does not harm them."""

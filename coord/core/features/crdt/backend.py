@@ -60,7 +60,7 @@ _UNSUPPORTED: Final[dict[int, str]] = {
 """The reason for each write that CRDT subtrees refuse."""
 
 _FIRST_WRITE: Final = {DataType.COUNTER: b"+0", DataType.MAXIMUM: b"0"}
-"""The write that creates a znode without data."""
+"""The write that stands for a create without data, by data type. Empty data is no valid write of a number."""
 
 _decode_seen: Final = msgspec.json.Decoder(dict[str, int]).decode
 _encode_seen: Final = msgspec.json.Encoder().encode
@@ -134,9 +134,11 @@ class CrdtBackend(Backend, Subsystem):
         self._disk_timeout = OUTAGE_ELECTION_TIMEOUTS * context.config.raft.election_timeout
         self._waiting: deque[_Waiting] = deque()
         self._stored_changes = 0
-        """Value of `DeltaStore.stored_changes` when `_token` was taken."""
+        """Value of `DeltaStore.stored_changes` when `_token` was taken. While the two are equal, a reply needs no
+        further write to the disk."""
         self._token = 0
-        """Token of the write to the disk that contains these changes."""
+        """Token of the write to the disk that contains all accepted changes. A reply before that write could
+        acknowledge a change that a crash loses."""
 
     def plan_read(self) -> ReadPlan:
         """Send clients to another server while the view is incomplete: for a short time after a restart or a new

@@ -44,7 +44,8 @@ MAX_REBUILT: Final[Annotated[int, Limit(smallest=2)]] = 200
 """Number of small entries that one turn adds to a new view: about 5 ms of work."""
 
 _KEY: Final = Struct(">cIQQ")
-"""`_KIND` and the id of the delta. On the disk, the path of an entry or the id of a client follows it."""
+"""Start of each key under which a delta is stored on the disk: `_KIND`, and the id of the delta. The path of an entry,
+or the id of a client, follows."""
 
 _KIND: Final = b"m"
 
@@ -85,11 +86,14 @@ class UnmergedDelta:
     positions: dict[_Name, int] = field(default_factory=dict)
     """Position of the latest change of each entry, and of each unacknowledged addition."""
     counts: Counter[str] = field(default_factory=Counter)
-    """Number of entries in each subtree that can have a policy."""
+    """Number of entries in each subtree that can have a policy. A hand-over must know whether a subtree still has
+    unmerged writes, without a scan of all entries."""
     _changes: list[tuple[int, _Name]] = field(default_factory=list)
-    """The items of `positions` in ascending order, mixed with outdated items."""
+    """The changes in the order of their positions, so that `part` finds the changes after a position by a binary
+    search. An item is outdated if `positions` has a later position for its name."""
     _early: dict[str, set[bytes]] = field(default_factory=dict)
-    """For each path, the clients with an addition that has arrived before the entry that contains it."""
+    """For each path, the clients with an addition that has arrived before the counter's entry that contains it. Their
+    additions are examined again when that entry arrives, or a repeated addition could count twice."""
 
     def take(self, changes: DeltaChanges) -> DeltaChanges:
         """Unite this copy with `changes`. Return the entries that were new, and the record of each client whose

@@ -48,7 +48,8 @@ MAX_PART_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024
 """Number and size of the changes at which a message ends, so that the receiver takes a few milliseconds for it."""
 
 LONG_BYTES: Final = 4096
-"""Size of the changes from which a message is long. Shorter messages take at most a sixth of a link with 1 Mbit/s."""
+"""Size of a message's changes above which no changes follow until the receiver has answered. Otherwise repetitions
+would pile up on a slow link. Shorter messages take at most a sixth of a link with 1 Mbit/s."""
 
 
 @dataclass(slots=True)
@@ -90,7 +91,8 @@ class Exchange(Subsystem):
         self._waiting: set[MemberId] = set()
         """Members that get a message in the next `tick`, because they wait for an answer or for the next part."""
         self._proposed: dict[DeltaId, int] = {}
-        """Term in which this member has proposed each delta of an ended process. The command may end with that term."""
+        """Term in which this leader has proposed each delta of an ended process. A delta is proposed once in a term,
+        and again in a later term, because an election may have discarded the command."""
         self._hand_over = HandOver()
         """Latest hand-over of this process."""
         self._hand_over_token: int | None = None

@@ -34,7 +34,8 @@ class Backlog:
         self.long: deque[Connection] = deque()
         """Connections with more requests, or with a request that is served in steps. They are served in rotation."""
         self._new_bytes = 0
-        """Bytes that have begun to wait since the memory of all connections was last added up."""
+        """Bytes that have begun to wait since the memory of all connections was last added up. That sum visits each
+        connection, so it is repeated only after a quarter of the limit has arrived."""
 
     @property
     def has_work(self) -> bool:

@@ -23,7 +23,7 @@ class _Admitted(NamedTuple):
     """The commands that one turn has admitted."""
 
     last: int
-    """Number of the last command in the command queue."""
+    """Number of the turn's last command. When that command is applied, the window has room for `work` again."""
     work: int
 
 
@@ -38,9 +38,10 @@ class FairQueue:
         """Work that was admitted in this turn."""
         self._unapplied: deque[_Admitted] = deque()
         self._waiting: list[tuple[float, ConnectionId, Connection]] = []
-        """Heap of the connections with waiting commands, by `RequestQueue.virtual_finish`."""
+        """Heap of the connections with waiting commands, by their rank (`RequestQueue.virtual_finish`)."""
         self._virtual_time = 0.0
-        """Work that a connection would have been granted so far if it had always waited."""
+        """Work that each waiting connection has been due so far, as its equal share. A connection that begins to wait
+        gets at least this rank, so it cannot save up a share while it is idle."""
 
     def try_admit(self, command: bytes, receiver: Slot | OnOutcome, work: int) -> bool:
         """Add a command to the command queue, unless the window is full or other commands wait."""

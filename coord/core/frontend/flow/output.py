@@ -44,7 +44,7 @@ class ClientOutput:
         """Whether held output waits for a keep-alive command that is not proposed yet."""
         self._closing: deque[_Closing] = deque()
         self._reading: dict[ConnectionId, bool] = {}
-        """Next value of `Replies.reading`."""
+        """Connections from which the hub must start (True) or stop (False) reading at the end of this turn."""
 
     def enqueue(self, connection: Connection, data: bytes) -> None:
         """Add complete frames to the output of a connection."""

@@ -47,7 +47,8 @@ from coord.core.state.znodes.watches import TooManyWatches
 from coord_protocol.errors import Code, MarshallingError, TooManyItems
 
 COUNTED_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 8192
-"""Pending requests are counted against `limits.max_waiting_bytes` in steps of this many bytes."""
+"""Growth of a connection's pending requests after which they are counted against `limits.max_waiting_bytes`. Counting
+each request would cost a call for each pipelined request."""
 
 Encode = Callable[[int, int], bytes]
 """Encodes a reply when all earlier replies are sent: (xid, the applied index at that time) → frame."""

@@ -6,7 +6,8 @@ listings         the cache of long lists of children
 changes          the reads of the history: readChanges and readHistory
 writes           requests that become a command of the log
 leases           the writes for coord's leases
-claims           the claim of an item; `consumers` wakes the consumers that wait for an item
+claims           the claim of an item
+consumers        wakes the consumers that wait for an item
 control          ping, sync, setWatches and closeSession
 authentication   `auth` and SASL, and the refusal of clients that lack a required identity
 """

@@ -56,7 +56,9 @@ MAX_PAGE_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 *
 """Length of the paths and data at which a page ends. Its last change may exceed this length."""
 
 MAX_COMPARED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 2000
-"""Size of the largest subtree whose zxids are compared with a position that is older than the history."""
+"""Number of znodes that are searched for a change when a watch resumes from a position that is older than the history.
+If no znode has changed since, the client has missed nothing. A larger subtree is not searched, and its client is told
+of a gap."""
 
 MAX_SKIPPED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 500
 """Number of skipped files at which a page ends: about two milliseconds."""
@@ -103,8 +105,9 @@ class _Selection:
         self.has_met_dropped_acl = False
         """Whether a change was hidden only because the history no longer has one of its ACLs."""
         self._is_locked_out = not _may_read(caller, _nearest_znode(machine, root))
-        """Whether the root is deleted, and its nearest ancestor is closed. An operator cannot replace the ACL of a
-        deleted znode, so that ancestor's ACL must end a client's access."""
+        """Whether the client may not read the watched znode or, if that znode is deleted, its nearest ancestor. An
+        operator cannot replace the ACL of a deleted znode, so the ancestor's ACL is the only way to end a client's
+        access to the past data."""
 
     @property
     def is_full(self) -> bool:
@@ -192,7 +195,14 @@ class ChangesHandler:
             raise RequestRefused(Code.NO_AUTH)
 
     def _reply(self, xid: int, root: str, files: Iterable[FileHead], fill: _Fill) -> bytes | ReplySteps:
-        """Return the reply that `fill` makes of the next `files`, or without files of the segments in memory."""
+        """Return one page of the history, whose body `fill` encodes. The client has not read `files` yet.
+
+        A page covers only one source, so that a request reads at most one file. The source is the first that applies:
+
+        * The next files, if they have no change below `root`. The page only advances the client's position.
+        * The next file, which the disk must read first.
+        * The segments in memory, if no file is left.
+        """
         skipped: list[Segment] = []
         heads = islice(files, MAX_SKIPPED_FILES)
         for head in heads:

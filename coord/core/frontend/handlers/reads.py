@@ -82,13 +82,15 @@ MAX_QUEUED_CHILDREN: Final[Annotated[int, Limit(smallest=1)]] = 1000
 encoding them takes more than 0.1 ms."""
 
 _PAGE_BYTES: Final = MAX_QUEUED_BYTES // 128
-"""Weight of an empty page. Other clients can fill a page while it waits, and a full page takes a few milliseconds."""
+"""Weight (`Slot.weight`) of an empty page, which lets at most 128 pages wait behind a write. Other clients can fill the
+pages meanwhile, and all are then encoded in one turn, in a few milliseconds each."""
 
 _ITEM_BYTES: Final = 128
 """Typical length of an item in a page, without its data."""
 
 _SMALL_DATA: Final[Annotated[int, Limit(smallest=1)]] = 1024
-"""While no znode has more data than this, reads after a write are weighed without looking up their znodes."""
+"""Length of data up to which a getData behind a write is assumed to return the tree's longest data. That estimate saves
+the look-up of the znode. With longer data, it would let too few reads wait."""
 
 
 class ReadHandler:

@@ -63,7 +63,8 @@ class ClientDeadlines:
         self._blocked_since = inf
         """Time since which no turn could serve requests; infinity if the last turn could."""
         self._check_handshakes_at = self._check_sessions_at = inf
-        """Times before which no handshake, and no client with a session, has waited too long."""
+        """Earliest times at which a handshake, or a client with a session, may have waited too long. The connections
+        are not scanned before these times."""
 
     def on_leader(self, *, is_known: bool) -> None:
         """Record whether a leader is known."""

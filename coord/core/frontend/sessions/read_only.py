@@ -53,10 +53,12 @@ class ReadOnlyMode:
         self._handshakes = handshakes
         self._deadlines = deadlines
         self._has_begun = False
-        """Whether `tick` has accepted the clients that were waiting when the mode began."""
+        """Whether the handshakes that were waiting for a leader when read-only mode began have been answered. Later
+        handshakes are answered when they arrive."""
         self._accepted: list[Connection] = []
         self._silent_at = inf
-        """Earliest time at which one of the accepted clients may have been silent for its session timeout."""
+        """Earliest time at which a read-only client may have been silent for its session timeout. The log expires no
+        read-only session, so this server must disconnect such a client itself."""
 
     @property
     def is_on(self) -> bool:

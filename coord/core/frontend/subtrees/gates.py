@@ -58,7 +58,7 @@ class Gates:
         """Number of the current turn. A connection gets at most one gate in a turn, with the highest index: the entries
         of one turn become stable at about the same time, and thousands of gates would take time."""
         self._opened_index = 0
-        """The stable index at the last call of `open`."""
+        """The stable index at the last call of `open`. No further gate can open until the stable index is higher."""
 
     def close(self, connection: Connection, index: int) -> None:
         """Make all further output of a connection wait until `index` is stable.

@@ -70,7 +70,8 @@ class Router:
         self._by_prefix = {f"{path}/": Route(backend, path) for path, backend in mounts.by_path.items()}
         self._policies: Policies | None = None
         self._version = 0
-        """The policies, and their version, for which the following attributes were computed."""
+        """The policies, and their version, from which the routes were computed. `update` compares them with the tree's
+        policies, so that no request uses the route of a policy that has changed."""
         self.has_mounts = False
         """Whether any path may have a backend."""
         self.with_own_data: list[Backend] = []

@@ -23,7 +23,8 @@ from coord.core.state.log import commands
 from coord.core.state.machine import OnOutcome, Outcome
 
 MAX_SEALED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
-"""Bytes of commands after which no more are sealed in a turn. A megabyte takes 10 ms to encode, send and write."""
+"""Bytes of commands that one turn passes to the log. Further commands wait for the next turn, so that they delay no
+heartbeat: a megabyte takes 10 ms to encode, send and write."""
 
 
 class SealedBlock(msgspec.Struct, frozen=True, gc=False):
@@ -60,7 +61,8 @@ class CommandQueue:
         """Commands that are not sealed yet."""
         self._sealed: deque[SealedBlock] = deque()
         self._has_rest = False
-        """Whether the latest call of `seal` has left commands unsealed."""
+        """Whether commands wait for the next turn because of `MAX_SEALED_BYTES`. No requests are read meanwhile, or the
+        waiting commands could grow without a limit."""
         self.is_congested = False
         """Whether so many commands are not applied yet that no more requests should be read from clients."""
         self._next = 1

@@ -38,7 +38,9 @@ class FreshnessRequests(Subsystem):
         self._current_at = NEVER
         """Latest time at which this server is known to have had all committed writes."""
         self._awaited: tuple[int, float] = 0, NEVER
-        """A log index, and the time up to which a state with that index is known to be current."""
+        """A commit index that this server has learned, and the time at which that index was the newest. When the index
+        is applied, `_current_at` advances to that time. A server that always lags a little never reaches the newest
+        index, so it must remember an older one."""
         self.handlers: Mapping[int, Handler] = {OpCode.FRESHNESS: self._check}
 
     def _check(self, request: Request, reply: Reply) -> None:

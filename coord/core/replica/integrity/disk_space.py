@@ -57,7 +57,8 @@ class DiskSpace(Subsystem):
         """Earliest time of the next snapshot that makes room; infinity while such a snapshot is under way."""
         self._missing_snapshots = 0
         self._state_bytes = 0
-        """Largest size of the state since `_missing_snapshots` was set."""
+        """Largest size of the state since the last snapshots were planned. Further snapshots free space only after the
+        state has shrunk by `MIN_FREED_BYTES` from this size."""
         self._reports: dict[MemberId, float] = {}
         """Time of the latest report of each member without room."""
         self._warned_at = -inf

@@ -72,7 +72,8 @@ class _NewMember:
         """Time at which the member's `match_index` last increased."""
         self.match_index = 0
         self.goal = goal
-        """Commit index at the start of the current round."""
+        """Commit index at the start of the current round of catching up. A member that reaches this index quickly
+        enough can become a voter without delaying commits (Ongaro's thesis, section 4.2.1)."""
         self.round_since = now
         self.is_ready = False
         """Whether the member completed its latest round fast enough to become a voter."""
@@ -107,7 +108,8 @@ class MembershipChanges:
         self._change_since = 0.0
         """Time at which this leader began to work on that change."""
         self._without_quorum_since = inf
-        """Time since which the last step of that change waits for a majority of the new voters; otherwise infinity."""
+        """Time since which the change in progress cannot complete, because the new voters have no majority; otherwise
+        infinity. The leader gives up such a change after a timeout."""
         self._given_up: TargetMembers | None = None
         """The newest change that this leader has given up."""
         self._leadership_transfers = 0

@@ -52,7 +52,8 @@ class Proposer:
         """Accepted blocks that are not proposed yet, each with its number of commands."""
         self._proposed_at = -inf
         self._expects_group = False
-        """Set when a block has to wait for the disk, and cleared when a wait for a second block was in vain."""
+        """Whether a single block waits `GROUP_WAIT` for a second block, so that both need only one sync. True after a
+        block had to wait for the disk, and false after a wait in vain, so that a lone writer is not delayed."""
         self._has_waited_for_disk = False
         """Whether the held blocks have waited for the disk. They then do not wait for a second block too."""
         self._held_until = inf

@@ -122,7 +122,8 @@ class StateLimit:
         self._machine = machine
         self._max_bytes = max_bytes
         self._replacing: int | None = None
-        """The limit that a proposed command replaces; None if no command is under way."""
+        """The old limit of the state while the command with the new limit is under way, so that the command is proposed
+        only once; otherwise None."""
 
     def tick(self) -> bytes | None:
         """Return the command that sets the limit, if the limit differs from the setting. The limit is checked in each
@@ -148,8 +149,9 @@ class Upgrades:
         self._machine = machine
         self._is_running = is_running
         self._answers_due_at = raft.now + raft.config.heartbeat_interval
-        """Time by which the running members have answered this leader. The first configuration of a new cluster waits
-        equally long, and the first clients wait for that configuration."""
+        """Time by which the running members have answered this leader. From then on, a member that has never run no
+        longer keeps the feature level down. The first configuration of a new cluster waits equally long, and the first
+        clients wait for that configuration."""
         self._asked: tuple[int, tuple[MemberId, ...], int] | None = None
         """The feature level that was proposed last, the members that supported it, and the index of the applied
         configuration. The command may have no effect after a change of the configuration, so it is then repeated."""

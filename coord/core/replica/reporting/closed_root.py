@@ -18,7 +18,8 @@ class ClosedRootCheck(Subsystem):
     def __init__(self, context: ReplicaContext) -> None:
         self._context = context
         self._acls: list[Acl] = []
-        """The ACLs at the latest check; empty until the member has caught up, because old ACLs need no warning."""
+        """The ACLs of the root and of the system znodes at the latest check. Empty until the member has caught up,
+        because an ACL that a later entry replaces needs no warning."""
         self._open: tuple[str, ...] = ()
 
     def tick(self, now: float) -> None:

@@ -26,11 +26,13 @@ class Pace:
         self._max_bytes = max_bytes
         self._min_bytes = self._bytes = min(PROBE_BYTES, max_bytes)
         self._answers = 0
-        """Number of answers since the last request that had no answer."""
+        """Number of answers since the start of the transfer, or since its last timeout. It decides which requests are
+        probes."""
         self._asked_at: float | None = None
         """Time of the request that is under way, or None."""
         self._base = 0.0
-        """Shortest time in seconds that an answer has taken, from the latest probe on."""
+        """Seconds that an answer takes on an idle link: the shortest time since the latest probe. Without this value, a
+        long round trip would look like a full link, and the requests would stay short."""
 
     def ask(self, now: float) -> int:
         """Return the length of the next request. If the previous request has no answer, it may still occupy the link.

@@ -70,7 +70,8 @@ class _Current(NamedTuple):
     log_id: LogId
     begun_at: float = 0.0
     log_bytes: int = 0
-    """The part of `SnapshotWriter._log_bytes` that the snapshot contains."""
+    """Bytes of the log between the previous snapshot and this one. They stop counting towards the next snapshot only
+    when this snapshot is durable."""
     waiters: tuple[Waiter, ...] = ()
     """Waiters that the snapshot will serve."""
 
@@ -109,7 +110,8 @@ class SnapshotWriter:
         """Index up to which entries may be removed from the log in memory; BEFORE_FIRST if there is nothing to remove.
         The log that was loaded from the disk begins before the newest snapshot."""
         self._kept_bytes = config.retained_log_bytes
-        """Size of the log in memory at which the compaction ends."""
+        """Bytes of the log that stay in memory after a snapshot, so that a member that lags a little gets entries
+        instead of the whole snapshot."""
         self._waiting: list[Waiter] = []
         """Waiters that need a snapshot which has not begun yet."""
         self.fetched_at: dict[MemberId, float] = {}

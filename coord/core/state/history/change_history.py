@@ -122,7 +122,8 @@ class ChangeHistory:
         self.has_work = False
         """Whether the archive may have new work since its last tick."""
         self._acl_room = 0
-        """Room in bytes that the open segment has got for its longest ACLs."""
+        """Memory in bytes of the longest ACLs of one change in the open segment. The segment may grow by this much, or
+        each change below long ACLs would end a segment of its own."""
         self._open(Position(0), 0)
 
     @property

@@ -92,7 +92,7 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
     child_count: int
 
     replaced: tuple[Data, int, int, int, int] | None
-    """The values that a write has replaced: data, mzxid, mtime_ms, version and creates. None for other changes."""
+    """Always None: the row at `previous` has the values that this write has replaced."""
 
     @property
     def acl(self) -> Acl:
@@ -129,10 +129,10 @@ class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", 
     version: int
 
     first: int
-    """Index of the `RecordedChange` that has the znode's other fields."""
+    """Index in the segment of the `RecordedChange` that has the znode's path and its other fields."""
 
     previous: int
-    """Index of the write that this write has replaced."""
+    """Index in the segment of the write that this write has replaced."""
 
     replaced: ClassVar[None] = None
     """The row at `previous` has the replaced values."""

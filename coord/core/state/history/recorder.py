@@ -17,7 +17,8 @@ _CREATED: Final = int(EventType.CREATED)
 _DATA_CHANGED: Final = int(EventType.DATA_CHANGED)
 
 MAX_REPEATED_DATA_BYTES: Final = 4096
-"""Longest data that is recorded for a command that neither contains nor removes it."""
+"""Longest data that the history records for a raiseSequence, which does not change the data. Without this limit, a
+short command could add megabytes to the history."""
 
 _REASONS: Final = {
     EndReason.EXPIRED: DeletionReason.EXPIRED,

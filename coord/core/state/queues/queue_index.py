@@ -38,7 +38,7 @@ class QueueIndex:
         self._places: dict[str, _Place] = {}
         self._delays: SortedList[tuple[int, str]] = SortedList()
         self._delay_ends: dict[str, int] = {}
-        """End of each delay by the lease clock, as `_delays` has it."""
+        """End of each delay by its path, so that a changed or deleted delay can be found in `_delays`."""
 
         self.next_end_ms = NEVER_MS
         """End of the first delay, by the lease clock."""

@@ -35,7 +35,8 @@ from coord_protocol.queues import (
 )
 
 _LONGEST_SUFFIX: Final = f"/{item_prefix(0)}{0:010}/{CLAIM_PREFIX}{2**63}"
-"""The longest path of a claim below its directory."""
+"""The longest path of a claim below its directory. A directory without room for this suffix is refused, because its
+claims would have invalid paths."""
 
 _TARGETS: Final = {Settlement.TO_DEAD: DEAD, Settlement.TO_ITEMS: ITEMS}
 

@@ -21,8 +21,9 @@ MAX_TOTAL_BYTES: Final = 256 * 1024 * 1024
 """Memory for the outcomes of all sessions. Above it, each session gets only `SMALL_OUTCOMES_BYTES`."""
 
 _SHRINKING_SHARES: Final = ((3 / 4, 512 * 1024), (1, 32 * 1024))
-"""Memory of one session when more than half of `MAX_TOTAL_BYTES` is used, up to each fraction. So a few sessions that
-never acknowledge cannot take the memory that ordinary sessions need."""
+"""Limits for the outcomes of one session while memory is scarce, as (fraction, bytes). When all outcomes fill more than
+half of `MAX_TOTAL_BYTES`, a session may keep 512 KiB; above three quarters, 32 KiB. Otherwise a few sessions that never
+acknowledge could take the memory that the writes of ordinary sessions need."""
 
 _Int64 = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
 

@@ -29,7 +29,8 @@ class LeaseRequest(MemberStatement, frozen=True):
     """Index up to which the member has applied and stored the log."""
 
     previous_ms: Int64
-    """Lease clock at the member's previous request; 0 for the first request of a process."""
+    """Lease clock at the member's previous request; 0 for the first request of a process. A member whose previous
+    request is older than a lease lasts is too slow for the chain, and is refused: it would delay each chain write."""
 
     duration_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_DURATION_MS)]
     """Time for which the cluster must honour the lease, from the lease clock at which it applies the request."""

@@ -56,7 +56,8 @@ class Policies:
         self.closed: dict[str, int] = {}
         """Roots of the CRDT subtrees that accept no writes, each with the zxid at which its policy was written."""
         self.latest_close = 0
-        """Upper bound for the zxids in `closed`. Never decreases."""
+        """Upper bound for the zxids in `closed`. Never decreases. A member whose latest hand-over is older than this
+        zxid owes another hand-over."""
         self._below: defaultdict[str, Counter[Policy]] = defaultdict(Counter)
         """For each path that has subtrees with a policy below it: how many of these subtrees have each policy."""
         self._last_asked = "", False

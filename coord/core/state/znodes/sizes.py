@@ -34,7 +34,8 @@ _BITS: Final = 48
 _MASK: Final = (1 << _BITS) - 1
 DATA_BYTE: Final = 1 << _BITS
 ZNODE: Final = 1 << 2 * _BITS
-"""Values of one byte of data and of one znode in the sums. A byte of overhead has the value 1."""
+"""A sum packs three counts into one integer, so that one addition updates all three: bytes of overhead in the lowest
+bits, bytes of data in units of `DATA_BYTE`, and znodes in units of `ZNODE`."""
 
 MAX_PENDING_PARENTS: Final[Annotated[int, Limit(smallest=1)]] = 200
 """Number of parents whose changes may wait for `propagate`: a millisecond of work at the greatest depth."""

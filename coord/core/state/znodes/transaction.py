@@ -29,7 +29,8 @@ Call = tuple[Callable[..., object], tuple[Any, ...]]
 """A function and its arguments."""
 
 _BYTES_LIKE_A_CHANGE: Final = 512
-"""A short command can move an item with long data, which the history records twice."""
+"""Bytes of written data that count as one change between two pauses. A short command can move an item with long data,
+which the history records twice. So a count of the changes alone would allow a long step."""
 
 
 class Transaction:

@@ -58,7 +58,7 @@ class Tree:
         machine."""
 
         self.max_bytes = MAX_STATE_BYTES
-        """Limit of the state, in bytes. It bounds the sum of `memory` and the memory of the plain leases.
+        """Limit of the state, in bytes. It bounds the sum of `Indexes.memory` and the memory of the plain leases.
         Replicated."""
 
         self.handed_over = 0

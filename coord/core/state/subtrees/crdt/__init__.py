@@ -1,7 +1,7 @@
 """Data that each member accepts alone and that all members merge: conflict-free replicated data types (CRDTs).
 
-    entries.py   the four types: what a client may write, and how the writes of several members are merged
-    delta.py     the writes that one process has accepted and the log does not contain yet
+    entries   the four types: what a client may write, and how the writes of several members are merged
+    delta     the writes that one process has accepted and the log does not contain yet
 
 A write goes through these steps:
 
