@@ -19,6 +19,7 @@ from coord_protocol.requests import (
     ExistsRequest,
     GetChildrenRequest,
     GetChildrenResponse,
+    GetDataRequest,
     OpCode,
     SetDataRequest,
     SetWatches,
@@ -127,6 +128,27 @@ def test_turn_with_many_clients_stays_within_its_budget() -> None:
         turns += 1
 
     assert 5 < turns < 400
+
+
+def test_reads_behind_the_writes_of_one_batch_are_answered_over_several_turns() -> None:
+    """Each client may let almost a megabyte of replies wait behind its write."""
+    ticks, seconds_per_step = count(), 0
+    world = World(stopwatch=lambda: next(ticks) * seconds_per_step)
+    clients = [world.client() for _ in range(3)]
+    for client in clients:
+        client.connect()
+    clients[0].ask(OpCode.CREATE, CreateRequest("/large", bytes(700_000), OPEN, 0))
+    for client in clients:
+        client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1))
+        client.request(OpCode.GET_DATA, GetDataRequest("/large", False))
+    world.take_turns(1)
+    seconds_per_step = 1
+
+    world.take_turns(1)
+
+    assert [len(client.frames) for client in clients] == [2, 2, 0]
+    world.settle()
+    assert len(clients[2].frames) == 2
 
 
 def test_connection_is_closed_while_others_are_answered(monkeypatch: pytest.MonkeyPatch) -> None:
