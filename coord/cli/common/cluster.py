@@ -3,7 +3,7 @@
     @click.command()
     @cluster_options
     def sync(cluster: ClusterOptions) -> None:
-        cluster.run(lambda client: client.sync())
+        cluster.read(lambda client: client.sync())
 
 Commands connect only through `ClusterOptions`, so that each connection has the user's TLS settings, and so that the
 user's credentials and operator rights are used only at the cluster for which they are meant.
@@ -57,7 +57,7 @@ STATUS_TIMEOUT: Final = 2.0  # seconds to connect to one server, again for an el
 DIAGNOSIS_TIMEOUT: Final = 1.0  # seconds to wait for a status that explains an error; it takes a few milliseconds
 
 T = TypeVar("T")
-
+Work = Callable[[Client], Awaitable[T]]
 
 _FILE: Final = click.Path(dir_okay=False, readable=False, path_type=Path)
 _OPTIONS: Final = (
@@ -102,6 +102,16 @@ class SharedSession(NamedTuple):
     portal: "BlockingPortal"
     client: Client
 
+    def run(self, work: Work[T]) -> T:
+        """Run `work` in the session's event loop, and return its result."""
+        task = self.portal.start_task_soon(work, self.client)
+        try:
+            while not wait([task], SIGNAL_CHECK_INTERVAL).done:  # on Windows, Ctrl-C ends no wait of a thread
+                pass
+            return task.result()
+        finally:
+            task.cancel()  # after Ctrl-C, the task would keep running in the shell's event loop
+
 
 @dataclass(frozen=True, slots=True)
 class ClusterOptions:
@@ -123,6 +133,9 @@ class ClusterOptions:
     """Timeout in seconds for reading all pages of a list. It is None (no limit) unless the user gives --timeout,
     because other clients decide how long a list is."""
 
+    needs_quorum: bool = field(default=True, kw_only=True)
+    """Whether `read`, `write` and `follow` use only servers that have a quorum."""
+
     default_acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
     tls: Renewable[SSLContext] | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
@@ -130,7 +143,7 @@ class ClusterOptions:
     password."""
 
     session: SharedSession | None = None
-    """Open session that `run` uses; None outside of `coord shell`."""
+    """Open session that `read`, `write` and `follow` use; None outside of `coord shell`."""
 
     named: tuple[Address, ...] = ()
     """In the result of `at`: the addresses that the user has given. Any other address was learned from a server, and is
@@ -227,61 +240,49 @@ class ClusterOptions:
         """Return a server's values of `mntr`. Raises `OSError` if it accepts no connection."""
         return await anyio.to_thread.run_sync(monitor, str(address), timeout, self.tls, abandon_on_cancel=True)
 
-    def run(
-        self,
-        work: Callable[[Client], Awaitable[T]],
-        *,
-        writes: bool = False,
-        endless: bool = False,
-        is_list: bool = False,
-        read_only: bool = False,
-        reads: str | None = None,
-        or_as_operator: bool = False,
-    ) -> T:
-        """Call `work` with a client and return its result. Raises `Failure` instead of `CoordError`.
+    def read(self, work: Work[T], *, is_list: bool = False, path: str | None = None) -> T:
+        """Call `work`, which only reads, with a client and return its result. Raises `Failure` instead of `CoordError`.
 
-        `writes`: the work writes, so the message of a connection error says whether the work may have had an effect.
-        `endless`: the work has no timeout. Finding a server still has one.
         `is_list`: the work reads a list of any length, so `list_timeout` applies instead of `timeout`.
-        `read_only`: a server without a quorum may be used.
-        `reads`: the path that the work reads. A server without a quorum is used if this path is in a CRDT subtree.
-        `or_as_operator`: if an ACL forbids the work, the work is repeated on the server's operator socket.
+        `path`: the path that the work reads. A server without a quorum is used if this path is in a CRDT subtree.
         """
+        with errors_as_exit_codes():
+            return self._run(self._with_timeout(work, is_list=is_list), path=path)
 
-        async def in_session(client: Client) -> T:
-            try:
-                with anyio.move_on_after(None if endless else self.list_timeout if is_list else self.timeout):
-                    return await (as_operator(client, work) if or_as_operator else work(client))
-            except NoNode as error:
-                if similar := await similar_path(client, error.path):
-                    raise Failure(f"{error}; did you mean {similar}?", ExitCode.NO) from None
-                raise
-            except (CoordError, ExceptionGroup) as error:
-                if writes and isinstance(cause := first_leaf(error), CoordError):
-                    cause.definite = False  # the error describes one request, and the work may have sent others
-                raise
+    def write(self, work: Work[T], *, is_list: bool = False) -> T:
+        """Like `read`, for work that writes. The history names the user as the author, and the message of a connection
+        error says whether the work may have had an effect."""
+        return self.follow(self._with_timeout(work, is_list=is_list), writes=True)
+
+    def follow(self, work: Work[T], *, writes: bool = False) -> T:
+        """Like `read`, or with `writes` like `write`, but the work has no timeout. Finding a server still has one."""
+        with errors_as_exit_codes(writes=writes):
+            return self._run(partial(_with_unknown_outcome, work), author=_author()) if writes else self._run(work)
+
+    def _with_timeout(self, work: Work[T], *, is_list: bool) -> Work[T]:
+        async def limited(client: Client) -> T:
+            with anyio.move_on_after(self.list_timeout if is_list else self.timeout):
+                return await work(client)
             raise OperationTimeout(f"{self.servers}: no answer in {self.timeout:g} s")
 
-        async def in_new_session() -> T:
-            if reads is not None:
-                async with self.connect(connect_timeout=self.timeout, read_only=True) as client:
-                    if await _may_read(client, reads, self.timeout):
-                        return await in_session(client)
-            name = _author() if writes else None
-            async with self.connect(connect_timeout=self.timeout, read_only=read_only, name=name) as client:
-                return await in_session(client)
+        return limited
 
-        with errors_as_exit_codes(writes=writes):
-            if self.session is None:
-                # A command that needs trio has already imported it. The other commands start 55 ms sooner on asyncio.
-                return anyio.run(in_new_session, backend="trio" if "trio" in sys.modules else "asyncio")
-            task = self.session.portal.start_task_soon(in_session, self.session.client)
-            try:
-                while not wait([task], SIGNAL_CHECK_INTERVAL).done:  # on Windows, Ctrl-C ends no wait of a thread
-                    pass
-                return task.result()
-            finally:
-                task.cancel()  # after Ctrl-C, the task would keep running in the shell's event loop
+    def _run(self, work: Work[T], *, path: str | None = None, author: str | None = None) -> T:
+        """Run `work` in the session of `coord shell`, or else in a new session."""
+        work = partial(_with_suggestion, work)
+        if self.session is not None:
+            return self.session.run(work)
+        # A command that needs trio has already imported it. The other commands start 55 ms sooner on asyncio.
+        backend = "trio" if "trio" in sys.modules else "asyncio"
+        return anyio.run(self._run_in_new_session, work, path, author, backend=backend)
+
+    async def _run_in_new_session(self, work: Work[T], path: str | None, author: str | None) -> T:
+        if path is not None:
+            async with self.connect(connect_timeout=self.timeout, read_only=True) as client:
+                if await _may_read(client, path, self.timeout):
+                    return await work(client)
+        async with self.connect(connect_timeout=self.timeout, read_only=not self.needs_quorum, name=author) as client:
+            return await work(client)
 
     async def _describe_outage(self) -> str:
         """Return the error message for a cluster whose servers answer, but have no leader; otherwise ""."""
@@ -295,6 +296,32 @@ class ClusterOptions:
         if not statuses or diagnosis.leader is not None:
             return ""
         return f"{self.servers}: {diagnosis.summary}; see `coord status`"
+
+
+def or_as_operator(work: Work[T]) -> Work[T]:
+    """Return work that is repeated on the server's operator socket if an ACL forbids it."""
+    return lambda client: as_operator(client, work)
+
+
+async def _with_suggestion(work: Work[T], client: Client) -> T:
+    """Run `work`. If a znode is missing, the error names an existing znode with a similar path."""
+    try:
+        return await work(client)
+    except NoNode as error:
+        if similar := await similar_path(client, error.path):
+            raise Failure(f"{error}; did you mean {similar}?", ExitCode.NO) from None
+        raise
+
+
+async def _with_unknown_outcome(work: Work[T], client: Client) -> T:
+    """Run `work`, and mark its error as not definite: the error describes one request, and the work may have sent
+    others."""
+    try:
+        return await work(client)
+    except (CoordError, ExceptionGroup) as error:
+        if isinstance(cause := first_leaf(error), CoordError):
+            cause.definite = False
+        raise
 
 
 def _author() -> str:
@@ -371,7 +398,7 @@ def connection_options(command: Callable[..., T]) -> Callable[..., T]:
 
 
 def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add the options of `connection_options` and --timeout to a command that calls `ClusterOptions.run`."""
+    """Add the options of `connection_options` and --timeout to a command that reads, writes or follows."""
 
     @connection_options
     @click.option(

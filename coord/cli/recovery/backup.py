@@ -9,7 +9,7 @@ import click
 from coord.backup.backup_file import Draft
 from coord.backup.download import back_up
 from coord.backup.errors import DATA_ERRORS
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.znodes.policy import read_crdt_roots
@@ -37,7 +37,7 @@ def backup(cluster: ClusterOptions, *, file: Path, as_json: bool) -> None:
     tally = Tally()
     with errors_as_exit_codes(*DATA_ERRORS), closing(Draft(file)) as draft, progress_bar("saving", tally.read):
         crdt_roots = read_crdt_roots(cluster)
-        saved = cluster.run(lambda client: back_up(client, draft, tally.update), endless=True, or_as_operator=True)
+        saved = cluster.follow(or_as_operator(lambda client: back_up(client, draft, tally.update)))
     for path in map(printable, crdt_roots):
         warning = f"warning: {path} is a CRDT subtree, and its unmerged writes are not in the backup"
         click.echo(f"{warning}: see `coord status`", err=True)

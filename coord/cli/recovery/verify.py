@@ -42,7 +42,7 @@ def verify(
     if log == bool(paths):
         raise click.UsageError("give either the PATH of a backup or a data directory, or --log for a running cluster")
     if log:
-        click.echo(cluster.run(lambda client: Admin(client).prove(head, zxid=zxid or 0)))
+        click.echo(cluster.read(lambda client: Admin(client).prove(head, zxid=zxid or 0)))
     elif head is not None or zxid is not None:
         raise click.UsageError("--head and --zxid need --log")
     else:

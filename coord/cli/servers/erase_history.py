@@ -28,5 +28,5 @@ def erase_history(cluster: ClusterOptions, *, yes: bool) -> None:
     require_terminal_or_yes(yes)
     if not yes:
         click.confirm(f"Erase the history of ALL znodes on all members of {cluster.servers}?", abort=True, err=True)
-    cluster.run(lambda client: Admin(client).erase_history(), writes=True)
+    cluster.write(lambda client: Admin(client).erase_history())
     click.echo("erased the history of all znodes; the log, snapshots and backups keep their copies", err=True)

@@ -171,7 +171,7 @@ def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
         await Admin(client).change_members([JoiningMember(id, address, known.part is Part.LEARNER)])
         await _wait(client)
 
-    cluster.run(readdress, writes=True)
+    cluster.write(readdress)
     click.echo(f"stored {address} as the peer address of member {id}; its server must listen there")
     _warn_unless_listening(id, address)
 
@@ -217,7 +217,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
             await trio.sleep(POLL_INTERVAL)
 
     for address in addresses:
-        if now_leads := cluster.at(address).run(hand_over, writes=True):
+        if now_leads := cluster.at(address).write(hand_over):
             break
     else:
         raise Failure(f"the leader, member {leader}, was not reached; name it in --servers", ExitCode.UNREACHABLE)
@@ -252,7 +252,7 @@ def _change(
         for answer in answers:
             if answer.status is not None and answer.status.member not in leaving:
                 trio.run(await_history, answer.status.member, answer, cluster.status_of, is_running and not no_wait)
-    status = cluster.run(change, writes=True, endless=not no_wait)
+    status = cluster.write(change) if no_wait else cluster.follow(change, writes=True)
     if status is None:
         return
     click.echo(done)

@@ -20,7 +20,7 @@ def snapshot(cluster: ClusterOptions, *, as_json: bool) -> None:
     Only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
     the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile.
     """
-    taken = cluster.run(lambda client: Admin(client).snapshot())
+    taken = cluster.read(lambda client: Admin(client).snapshot())
     if as_json:
         click.echo(json.dumps({"zxid": taken.zxid, "bytes": taken.file_bytes}))
     else:

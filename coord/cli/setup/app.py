@@ -126,7 +126,7 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
         refuse_existing(own, f"{_how_to_undo(root)}, which needs no new credentials; otherwise choose another name")
         servers, cluster = _cluster_in(folder, via, timeout)
         files = client_files(authority, name, servers + root)
-        cluster.run(create, writes=True, endless=True)
+        cluster.follow(create, writes=True)
         rename(pending, own)
     click.echo(own / PROFILE)
 
@@ -162,7 +162,7 @@ def rekey(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
         servers, cluster = _cluster_in(folder, via, timeout)
         files = client_files(authority, name, servers + root)
         with locked(folder):
-            cluster.run(replace_identity, writes=True, endless=True)
+            cluster.follow(replace_identity, writes=True)
     click.echo(own / PROFILE)
 
 

@@ -62,7 +62,7 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
         return found
 
     with progress_bar("reading", tally.read):
-        stored = cluster.run(read, is_list=True)
+        stored = cluster.read(read, is_list=True)
     if stored[path].stat.ephemeral_owner:
         raise Failure(f"{path}: is ephemeral, so it cannot be exported; `coord get` prints its data", ExitCode.NO)
     znodes = {each.removeprefix(path.rstrip("/")) or "/": znode for each, znode in exported_contents(stored).items()}
@@ -136,7 +136,7 @@ def import_(
                 raise
     if plan.items and not dry_run:
         try:
-            cluster.run(lambda client: append_items(client, plan.items), writes=True, is_list=True)
+            cluster.write(lambda client: append_items(client, plan.items), is_list=True)
         except Failure as error:
             state = "the other znodes are written, and some items may be appended; another run appends all items again"
             raise Failure(f"{error.message}\n{state}", error.exit_code) from None
@@ -162,7 +162,7 @@ def _compare(
         return found, await crdt_subtrees(client, root), client.session.has_extensions
 
     with progress_bar("comparing", reading.read):
-        stored, types, is_coord = cluster.run(read, is_list=True)
+        stored, types, is_coord = cluster.read(read, is_list=True)
     plan = plan_live(stored, wanted) if live else LivePlan(wanted)
     sequences = find_sequences(stored, plan.wanted, prunes=prune, can_raise=is_coord)
     deletions = find_deletions(stored, wanted)
@@ -177,7 +177,7 @@ def _compare(
             check_creation(client, path, content)
 
     if changes or plan.items:
-        cluster.run(check, is_list=True)
+        cluster.read(check, is_list=True)
     return changes, len(deletions), plan
 
 
@@ -215,7 +215,7 @@ def _write(cluster: ClusterOptions, changes: list[Difference], root: str) -> Non
 
     try:
         with progress_bar("writing", tally.read):
-            cluster.run(write, is_list=True)
+            cluster.write(write, is_list=True)
     except Failure as error:
         remedy = "`coord import --dry-run` shows what is left"
         message = f"{error.message}\n{tally.done:,} of {len(changes):,} changes are known to be written; {remedy}"

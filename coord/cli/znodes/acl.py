@@ -7,7 +7,7 @@ import sys
 import click
 
 from coord.cli.common.acl_option import acl_documents, acl_entry, format_acl
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import VERSION
 from coord.cli.common.znode_documents import stat_document
@@ -42,7 +42,7 @@ def acl() -> None:
 @cluster_options
 def get(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
     """Print the ACL entries, one per line, in the form that `acl set` accepts."""
-    entries, stat = cluster.run(lambda client: client.get_acl(path), or_as_operator=True)
+    entries, stat = cluster.read(or_as_operator(lambda client: client.get_acl(path)))
     if as_json:
         click.echo(json.dumps({"path": path, "acl": acl_documents(entries), "aversion": stat.aversion}))
     else:
@@ -71,7 +71,7 @@ def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], versio
         replaced = None if client.session.handshake.credentials or cluster.logins else fix_up(entries, digests)
         return await client.set_acl(path, replaced or entries, expected)
 
-    stat = cluster.run(write, writes=True, or_as_operator=True)
+    stat = cluster.write(or_as_operator(write))
     click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.aversion)
 
 

@@ -2,6 +2,7 @@
 
 import json
 import sys
+from dataclasses import replace
 from typing import Final, get_args
 
 import click
@@ -83,8 +84,8 @@ def get(
             return b"0", {"stat": None}
         return data or (b"0" if await _is_counter(client, path) else b""), {"stat": stat_document(stat), **source}
 
-    reads = path if is_default and at is None else None
-    data, details = cluster.run(read_or_zero, is_list=at is not None, read_only=consistency == "any", reads=reads)
+    cluster = replace(cluster, needs_quorum=consistency != "any")
+    data, details = cluster.read(read_or_zero, is_list=at is not None, path=path if is_default and at is None else None)
     if as_json:
         click.echo(json.dumps({"path": path, **data_document(data), **details}))
     elif sys.stdout.isatty() or cluster.session is not None:
@@ -133,7 +134,7 @@ def _show_stat(cluster: ClusterOptions, path: str, at: TypedMoment | None, *, as
             raise NoNode(path)
         return found
 
-    found = cluster.run(read, reads=path) if at is None else cluster.run(read, is_list=True)
+    found = cluster.read(read, path=path) if at is None else cluster.read(read, is_list=True)
     if as_json:
         click.echo(json.dumps({"path": path, **stat_document(found)}))
         return

@@ -109,7 +109,7 @@ def history(
         is_complete = recursive or report.holders or report.summaries  # a recipe's children are its inner znodes
         return query, report, not is_complete and await _has_had_children(client, path, report.changes)
 
-    query, report, omits_children = cluster.run(read, is_list=True)
+    query, report, omits_children = cluster.read(read, is_list=True)
     if as_json:
         click.echo(json.dumps(_document(query, report)))
         return

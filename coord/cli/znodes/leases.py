@@ -69,7 +69,7 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
     Exits with 1 if there is no lease or session with this id.
     """
     look_up = partial(_look_up, lease_id=lease_id, with_znodes=True)
-    info = cluster.run(lambda client: read_unfiltered(client, look_up, lambda info: info.is_filtered), is_list=True)
+    info = cluster.read(lambda client: read_unfiltered(client, look_up, lambda info: info.is_filtered), is_list=True)
     if info.is_filtered:
         click.echo(HIDDEN_BY_ACLS, err=True)
     if as_json:
@@ -151,7 +151,7 @@ def _list(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
             info for info in await client.leases.list(kind, with_znodes=as_json) if info.lease_id not in own_sessions
         ]
 
-    infos = cluster.run(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
+    infos = cluster.read(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
     if _is_any_filtered(infos):
         click.echo(HIDDEN_BY_ACLS, err=True)
     _print_all(infos, kind, as_json=as_json)
@@ -216,4 +216,4 @@ def _end(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
             raise Failure(f"{shown} is a {found}: to end it, use coord {found} revoke {shown}", ExitCode.NO)
         await Admin(client).revoke_lease(lease_id)
 
-    cluster.run(end, writes=True)
+    cluster.write(end)

@@ -60,7 +60,7 @@ def ls(
         raise click.UsageError("--tree shows only the current names, and excludes --long and --at")
     if not tree and (depth or most):
         raise click.UsageError("--depth and --max need --tree")
-    run = partial(cluster.run, is_list=True, reads=path if at is None else None)
+    read = partial(cluster.read, is_list=True, path=path if at is None else None)
 
     async def read_names(client: Client) -> list[str]:
         if at is None:
@@ -68,14 +68,14 @@ def ls(
         return await Admin(client).history.children(path, at=await resolve(client, path, "--at", at))
 
     if tree:
-        root = run(lambda client: read_tree(client, path, depth or MAX_DEPTH, most or DEFAULT_MAX))
+        root = read(lambda client: read_tree(client, path, depth or MAX_DEPTH, most or DEFAULT_MAX))
         print_lines([json.dumps(asdict(root))] if as_json else [root.path, *_lines(root, "")])
         return
     if not is_long:
-        names = sorted(run(read_names))
+        names = sorted(read(read_names))
         print_lines([json.dumps(names)] if as_json else names)
         return
-    children = run(
+    children = read(
         lambda client: _children_with_stats(client, path) if at is None else _past_children(client, path, at)
     )
     if as_json:

@@ -5,7 +5,7 @@ import json
 import click
 
 from coord.admin import Admin
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_paths import path_argument
@@ -60,7 +60,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
         # The ACL is passed explicitly, because a session on the operator socket lacks the user's default ACL.
         await Admin(client).set_policy(path, new, acl=cluster.default_acl, timeout=cluster.timeout)
 
-    cluster.run(write, writes=True, endless=True, or_as_operator=True)
+    cluster.follow(or_as_operator(write), writes=True)
 
 
 @policy.command(name="list")
@@ -70,7 +70,7 @@ def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the subtrees that have a policy."""
     root = cluster.chroot
     whole = cluster.at(*cluster.addresses) if root else cluster  # the policy znodes are outside of the chroot
-    found = whole.run(lambda client: _read_all(client, root), is_list=True, or_as_operator=True)
+    found = whole.read(or_as_operator(lambda client: _read_all(client, root)), is_list=True)
     if as_json:
         click.echo(json.dumps([{"path": path, **_settings_of(text)} for path, text in found]))
     elif found:
@@ -100,7 +100,7 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
                 raise Failure(f"{path}: has no policy of its own; it is inside {subtree} ({inherited})", ExitCode.NO)
         raise Failure(f"{path}: has no policy of its own", ExitCode.NO)
 
-    cluster.run(remove, writes=True, endless=True, or_as_operator=True)
+    cluster.follow(or_as_operator(remove), writes=True)
 
 
 def _settings_of(text: str) -> dict[str, str]:
@@ -110,7 +110,7 @@ def _settings_of(text: str) -> dict[str, str]:
 
 def read_crdt_roots(cluster: ClusterOptions) -> list[str]:
     """Return the roots of the cluster's CRDT subtrees."""
-    policies = cluster.at(*cluster.addresses).run(_read_all, is_list=True, or_as_operator=True)
+    policies = cluster.at(*cluster.addresses).read(or_as_operator(_read_all), is_list=True)
     return [path for path, text in policies if _settings_of(text).get("kind") == "crdt"]
 
 

@@ -2,13 +2,14 @@
 
 import json
 import sys
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import IO, Final, TypeVar
 
 import click
 
 from coord.cli.common.acl_option import acl_option
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions, Work, cluster_options, json_option
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue
 from coord.cli.common.znode_documents import stat_document
@@ -41,7 +42,7 @@ def _value_of(value: str | None, file: IO[bytes] | None) -> bytes | None:
     return file.read()
 
 
-def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> T:
+def _write(cluster: ClusterOptions, write: Work[T]) -> T:
     """Run `write` at any server, also one without a quorum, because writes to CRDT subtrees need none.
 
     If a read-only server refuses the write, run it again at a server that has a quorum.
@@ -53,8 +54,8 @@ def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> 
         except NotReadOnly:
             return None
 
-    written = cluster.run(at_any_server, writes=True, read_only=True)
-    return cluster.run(write, writes=True) if written is None else written
+    written = replace(cluster, needs_quorum=False).write(at_any_server)
+    return cluster.write(write) if written is None else written
 
 
 def _check_kind(*, sequence: bool, ephemeral: bool, container: bool, ttl: float | None, in_shell: bool) -> None:

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import click
 
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Size
 from coord.cli.common.tables import PlainTable
@@ -78,7 +78,7 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
         with _needing_admin(path):
             await client.transaction(*changes)
 
-    cluster.run(write, writes=True, or_as_operator=True)
+    cluster.write(or_as_operator(write))
 
 
 @quota.command(name="list")
@@ -87,10 +87,9 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
 def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the subtrees that have a quota, with their use and their limits."""
     _refuse_chroot(cluster)
-    rows, refusals = cluster.run(
-        lambda client: read_unfiltered(client, _read_all, lambda found: bool(found.refusals)),
+    rows, refusals = cluster.read(
+        or_as_operator(lambda client: read_unfiltered(client, _read_all, lambda found: bool(found.refusals))),
         is_list=True,
-        or_as_operator=True,
     )
     for error in refusals:
         click.echo(f"warning: {error}", err=True)
@@ -122,7 +121,7 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
                 await client.delete(empty)
                 empty = parent_of(empty)
 
-    cluster.run(remove, writes=True, or_as_operator=True)
+    cluster.write(or_as_operator(remove))
 
 
 def limits_text(

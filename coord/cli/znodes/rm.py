@@ -3,7 +3,6 @@
 import json
 import sys
 from collections.abc import Sequence
-from contextlib import nullcontext
 
 import click
 
@@ -67,8 +66,11 @@ def rm(
                     raise
 
     try:
-        with progress_bar("deleting", lambda: (len(removed), total)) if recursive else nullcontext():
-            cluster.run(remove, writes=True, endless=recursive)  # deleting a subtree has no timeout
+        if recursive:
+            with progress_bar("deleting", lambda: (len(removed), total)):
+                cluster.follow(remove, writes=True)
+        else:
+            cluster.write(remove)
     finally:
         if as_json:
             click.echo(json.dumps({"removed": removed}))
@@ -86,4 +88,4 @@ def _count(cluster: ClusterOptions, paths: Sequence[str]) -> int:
                 continue
         return total
 
-    return cluster.run(count)
+    return cluster.read(count)

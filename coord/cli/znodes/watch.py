@@ -114,7 +114,7 @@ def watch(
             await _follow(after, client, path, recursive, initial, most or inf, report)
             nursery.cancel_scope.cancel()
 
-    cluster.run(run, endless=True)
+    cluster.follow(run)
 
 
 async def _follow(
