@@ -6,10 +6,10 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from typing import Literal, TypeVar, overload
 
-from coord_client._operations.changes import ChangeStream, open_changes
+from coord_client._operations.changes import ChangeStream, TransactionReader
 from coord_client._operations.deletion import delete_subtree
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.pages import ChildPages
@@ -487,5 +487,8 @@ class BaseClient:
             after = self.position()
         else:
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
-        async with open_changes(self.session, path, self.session.lineage.zxid_of(after), recursive=recursive) as stream:
+        full, zxid = self.session.chroot.to_server(path), self.session.lineage.zxid_of(after)
+        reader = TransactionReader(self.session, full, zxid, is_recursive=recursive)
+        await reader.fetch()  # the entry raises the errors of the first page, such as `HistoryCompacted`
+        with closing(ChangeStream(self.session, path, reader)) as stream:
             yield stream

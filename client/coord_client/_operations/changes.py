@@ -17,14 +17,12 @@ the position of a quiet watch out of the servers' history.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from typing import Final, NamedTuple, Self
+from typing import Final, NamedTuple
 
 import anyio
 
 from coord_client._runtime.retry import retry_forever
-from coord_client._runtime.streams import Stream, stream_left
+from coord_client._runtime.streams import Stream
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.watches import Watch, end_early
@@ -174,13 +172,12 @@ class ChangeStream(Stream[ChangeSet]):
     the watched znode. It raises `ClusterReset` if the cluster was restored or replaced.
     """
 
-    def __init__(self, session: Session, path: str, after: int, *, recursive: bool) -> None:
+    def __init__(self, session: Session, path: str, reader: TransactionReader) -> None:
         self.path = path
         """Path of the watched znode."""
         self._session = session
         self._require_answer = session.require_answer
-        self._reader = TransactionReader(session, session.chroot.to_server(path), after, is_recursive=recursive)
-        self._is_closed = False
+        self._reader = reader
 
     @property
     def position(self) -> int:
@@ -194,17 +191,12 @@ class ChangeStream(Stream[ChangeSet]):
 
     def close(self) -> None:
         """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
-        self._is_closed = True
+        self._is_left = True
         self._reader.stop_watching()
-
-    def __aiter__(self) -> Self:
-        if self._is_closed:
-            raise stream_left()
-        return self
 
     async def __anext__(self) -> ChangeSet:
         await anyio.lowlevel.checkpoint()
-        while not self._is_closed:
+        while not self._is_left:
             self._reader.cursor.lineage.require(self.path)
             if changes := self._reader.take_transaction():
                 return ChangeSet(changes[0].zxid, tuple(map(self._event_of, changes)), changes[0].time_ms)
@@ -217,26 +209,15 @@ class ChangeStream(Stream[ChangeSet]):
     async def _has_item(self) -> bool:
         if not self._reader.unread and not self._reader.is_watching:
             await retry_forever(self._fetch)
-        return bool(self._reader.unread) and not self._is_closed
+        return bool(self._reader.unread) and not self._is_left
 
     async def _fetch(self) -> None:
         """Fetch the next page unless the stream is closed, without retries."""
-        if not self._is_closed:
+        if not self._is_left:
             await self._reader.fetch()
-        if self._is_closed:  # also if it was closed during the request
+        if self._is_left:  # also if it was closed during the request
             self._reader.stop_watching()
 
     def _event_of(self, change: ChangeRecord) -> ZnodeEvent:
         state = (None, None) if change.type == EventType.DELETED else (change.data or b"", change.stat)
         return ZnodeEvent(EventType(change.type), self._session.chroot.to_client(change.path), *state)
-
-
-@asynccontextmanager
-async def open_changes(session: Session, path: str, after: int, *, recursive: bool) -> AsyncIterator[ChangeStream]:
-    """Open a stream of the changes after a zxid. Raises the errors of its first page, such as `HistoryCompacted`."""
-    stream = ChangeStream(session, path, after, recursive=recursive)
-    try:
-        await stream._fetch()
-        yield stream
-    finally:
-        stream.close()

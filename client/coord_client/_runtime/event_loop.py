@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from types import ModuleType
 from typing import Final, Protocol, Self, TypeVar
 
 import anyio
 
-from coord_client._runtime.streams import Stream, stream_left
+from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import RequireAnswer
 
 T = TypeVar("T")
@@ -116,7 +117,6 @@ class Mailbox(Stream[T]):
         self._items: deque[T] = deque()
         self._arrived = new_event()
         self._is_closed = False
-        self._is_left = False
 
     def put(self, item: T) -> bool:
         """Add an item. Return False, without adding it, if the mailbox is full or closed."""
@@ -137,10 +137,18 @@ class Mailbox(Stream[T]):
         self._is_closed = True
         self._arrived.set()
 
-    def leave(self) -> None:
-        """Close the mailbox at the end of its scope. A loop that begins later raises `RuntimeError`."""
-        self._is_left = True
-        self.close()
+    @contextmanager
+    def subscribed(self, readers: list[Self], *, is_closed: bool) -> Iterator[Self]:
+        """Keep the mailbox in `readers` during its scope. `is_closed`: whether the source sends no further items."""
+        if is_closed:
+            self.close()
+        readers.append(self)
+        try:
+            yield self
+        finally:
+            readers.remove(self)
+            self._is_left = True
+            self.close()
 
     async def next(self, timeout: float | None = None) -> T:
         """Like `Stream.next`. A `timeout` of 0 does not wait for an item."""
@@ -150,11 +158,6 @@ class Mailbox(Stream[T]):
 
     async def _has_item(self) -> bool:
         return bool(self._items)
-
-    def __aiter__(self) -> Self:
-        if self._is_left:
-            raise stream_left()
-        return self
 
     async def __anext__(self) -> T:
         await anyio.lowlevel.checkpoint()

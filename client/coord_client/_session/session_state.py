@@ -1,7 +1,7 @@
 """The state of a session, and the delivery of its changes to the tasks that wait for them."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from enum import Enum
 from typing import Final
 
@@ -70,19 +70,11 @@ class StateBroadcast:
         """Wait for the next call of `set` or `close`."""
         await self._changed.wait()
 
-    @contextmanager
-    def observe(self) -> Iterator[Mailbox[SessionState]]:
+    def observe(self) -> AbstractContextManager[Mailbox[SessionState]]:
         """Return a mailbox that receives the current state and each later state. A full mailbox drops its oldest."""
         reader: Mailbox[SessionState] = Mailbox(STATES_KEPT)
         reader.put(self.current)
-        if self._is_closed:
-            reader.close()
-        self._readers.append(reader)
-        try:
-            yield reader
-        finally:
-            self._readers.remove(reader)
-            reader.leave()
+        return reader.subscribed(self._readers, is_closed=self._is_closed)
 
     def _wake_waiting(self) -> None:
         self._changed.set()

@@ -158,14 +158,8 @@ class ConfigCache(Generic[T]):
         """
         reader: Mailbox[ConfigState[T]] = Mailbox(1, self._client.session.require_answer)
         reader.put(self._current())
-        if self._client.session.is_closed:
-            reader.close()
-        self._readers.append(reader)
-        try:
+        with reader.subscribed(self._readers, is_closed=self._client.session.is_closed):
             yield reader
-        finally:
-            self._readers.remove(reader)
-            reader.leave()
 
     async def refresh(self) -> None:
         """Read the znode now, so that `value` includes this client's own writes. Raises the errors of a connection."""

@@ -21,15 +21,17 @@ If the session is lost, the body is cancelled before another candidate can lead,
 with one or two round trips each. kazoo and Curator do the same.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncIterator
+from contextlib import closing
 from functools import partial
+from types import EllipsisType
 
 import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import retry_forever
-from coord_client._runtime.streams import Stream, changes_of
+from coord_client._runtime.streams import Stream
 from coord_client.recipes._common.contender import (
     EXCLUSIVE,
     Contender,
@@ -107,14 +109,32 @@ class Election(Lockable[Leadership]):
         Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
         a short time may be skipped. Continues through connection loss and session expiry.
         """
-        async with changes_of(self._leaders, self._client.session.require_answer) as leaders:
+        with closing(_Leaders(self._client, self.path)) as leaders:
             yield leaders
 
-    async def _leaders(self) -> AsyncGenerator[Contender | None, None]:
-        while True:
-            leader = await retry_forever(self.leader)
-            yield leader
-            await retry_forever(partial(self._wait_for_change, leader))
+
+class _Leaders(Stream[Contender | None]):
+    """The successive leaders of the election at `path`."""
+
+    def __init__(self, client: BaseClient, path: str) -> None:
+        self._require_answer = client.session.require_answer
+        self._client = client
+        self._path = path
+        self._latest: Contender | EllipsisType | None = ...
+        """Result of the previous step; `...` before the first step."""
+
+    def close(self) -> None:
+        self._is_left = True
+
+    async def __anext__(self) -> Contender | None:
+        while not self._is_left:
+            if self._latest is not ...:
+                await retry_forever(partial(self._wait_for_change, self._latest))
+            leader = await retry_forever(partial(first_contender, self._client, self._path))
+            if leader != self._latest:
+                self._latest = leader
+                return leader
+        raise StopAsyncIteration
 
     async def _wait_for_change(self, leader: Contender | None) -> None:
         """Wait until the leader may have changed.
@@ -123,13 +143,13 @@ class Election(Lockable[Leadership]):
         """
         try:
             if leader is None:
-                _, watch = await children_and_watch(self._client, self.path)
+                _, watch = await children_and_watch(self._client, self._path)
             else:
                 _, watch = await self._client.get_and_watch(leader.znode)
         except NoNode:
             return
         try:
-            if leader is not None or await self.leader() is None:
+            if leader is not None or await first_contender(self._client, self._path) is None:
                 await watch.wait()
         finally:
             watch.cancel()

@@ -247,7 +247,6 @@ class ChangeStream(Stream[ChangeSet]):
     def close(self) -> None:
         """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
 
-    def __iter__(self) -> Self: ...
     def __next__(self) -> ChangeSet: ...
 
 class Client(_BaseClient):

@@ -174,14 +174,8 @@ class Replicated(Generic[V]):
         deleted since the previous step. So a slow reader skips moments, and misses no key.
         """
         stream = _KeyChanges(set(self._records()), self._client.session.require_answer)
-        if self._client.session.is_closed:
-            stream.close()
-        self._streams.append(stream)
-        try:
+        with stream.subscribed(self._streams, is_closed=self._client.session.is_closed):
             yield stream
-        finally:
-            self._streams.remove(stream)
-            stream.leave()
 
     # Writes.
 
