@@ -27,9 +27,9 @@ from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.contender import Layout
 from coord_client.recipes.config import ConfigCache, config, parser_for
 from coord_client.recipes.counter import Counter
-from coord_client.recipes.election import Election
+from coord_client.recipes.election import Election, Leadership, election_kind
 from coord_client.recipes.holding import Held
-from coord_client.recipes.lock import Lock, LockLayout
+from coord_client.recipes.lock import Lock, LockLayout, lock_kind
 from coord_client.recipes.once import once_per
 from coord_client.recipes.partitioner import Id, Partitioner
 from coord_client.recipes.queue._queue import DEFAULT_MAX_ATTEMPTS, Queue
@@ -107,13 +107,12 @@ class Client(BaseClient):
         return Lock(
             client=self,
             path=path,
-            shared=shared,
-            permits=permits,
+            kind=lock_kind(path, layout, shared=shared, permits=permits),
+            make_held=Held,
             name=name,
             timeout=timeout,
             margin=margin,
             grace_period=grace_period,
-            layout=layout,
         )
 
     def election(
@@ -134,7 +133,14 @@ class Client(BaseClient):
         take part.
         """
         return Election(
-            client=self, path=path, name=name, timeout=timeout, margin=margin, grace_period=grace_period, layout=layout
+            client=self,
+            path=path,
+            kind=election_kind(path, layout),
+            make_held=Leadership,
+            name=name,
+            timeout=timeout,
+            margin=margin,
+            grace_period=grace_period,
         )
 
     def once_per(

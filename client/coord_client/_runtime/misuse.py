@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import warnings
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -47,7 +48,7 @@ def made_by(call: str) -> Callable[[C], C]:
     """
 
     def decorate(kind: C) -> C:
-        initialize = vars(kind)["__init__"]
+        initialize = inspect.getattr_static(kind, "__init__")
 
         @functools.wraps(initialize)
         def checked(self: object, *arguments: object, **options: object) -> None:

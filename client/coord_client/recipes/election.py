@@ -35,6 +35,7 @@ from coord_client._runtime.streams import Stream
 from coord_client.recipes._common.contender import (
     EXCLUSIVE,
     Contender,
+    Kind,
     Layout,
     contenders_of,
     first_contender,
@@ -76,24 +77,6 @@ class Election(Lockable[Leadership]):
     `async with` and `acquire` return when we are the leader.
     """
 
-    def __init__(
-        self,
-        *,
-        client: BaseClient,
-        path: str,
-        name: str | None,
-        timeout: float | None,
-        margin: float,
-        grace_period: float,
-        layout: Layout,
-    ) -> None:
-        if layout not in EXCLUSIVE:
-            raise ValueError(f"{path}: layout must be one of {tuple(EXCLUSIVE)}, not {layout!r}")
-        kind = EXCLUSIVE[layout]._replace(mark=ELECTION_MARK)
-        super().__init__(
-            client, path, kind, Leadership, name=name, timeout=timeout, margin=margin, grace_period=grace_period
-        )
-
     async def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""
         return await first_contender(self._client, self.path)
@@ -111,6 +94,13 @@ class Election(Lockable[Leadership]):
         """
         with closing(_Leaders(self._client, self.path)) as leaders:
             yield leaders
+
+
+def election_kind(path: str, layout: Layout) -> Kind:
+    """Return the form of the candidates' names. Raises `ValueError` for an unknown layout."""
+    if layout not in EXCLUSIVE:
+        raise ValueError(f"{path}: layout must be one of {tuple(EXCLUSIVE)}, not {layout!r}")
+    return EXCLUSIVE[layout]._replace(mark=ELECTION_MARK)
 
 
 class _Leaders(Stream[Contender | None]):

@@ -25,7 +25,6 @@ seen, and `held.fence()` for transactions in coord.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
@@ -48,9 +47,10 @@ from coord_client._runtime.misuse import async_only
 from coord_client._runtime.timeouts import asking, seconds_of
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.contender import Deletion, Kind, OwnContender, first_contender, loss_mark, permits_of
-from coord_protocol.arguments import require_seconds
+from coord_protocol.arguments import require_optional_seconds, require_seconds
 from coord_protocol.errors import CoordError, NoAuth, WaitTimeout
 from coord_protocol.paths import validate_path
+from coord_protocol.turns import UNLIMITED
 
 NAMING_TIMEOUT: Final = 0.2  # seconds after a timeout in which the name of the holder is read, for the error
 
@@ -70,9 +70,9 @@ def require_margin(client: BaseClient, margin: float) -> None:
 
 
 def require_free_permit(client: BaseClient, path: str, permits: int = 1) -> None:
-    """Raise `RuntimeError` if the caller would wait for itself, as it has all permits, or another kind of lock."""
+    """Raise `RuntimeError` if the caller is a reader already, or has all permits, or another kind of lock."""
     held = client.session.grants.holders.get((path, current_holder()))
-    if held and (len(held) >= permits or permits_of(held[0]) != permits):
+    if held and (permits == UNLIMITED or len(held) >= permits or permits_of(held[0]) != permits):
         raise RuntimeError(f"{path}: this task or thread holds it already, and it is not re-entrant; release it first")
 
 
@@ -195,23 +195,19 @@ class Lockable(Generic[H]):
 
     def __init__(
         self,
+        *,
         client: BaseClient,
         path: str,
         kind: Kind,
         make_held: Callable[[BaseClient, str, OwnContender, float, float], H],
-        *,
         name: str | None,
         timeout: float | None,
         margin: float,
         grace_period: float,
-        permits: int = 1,
-        is_shared: bool = False,
     ) -> None:
-        """Check the arguments, and send no request.
-
-        `permits`: number of holders at a time. `is_shared`: whether the holders are readers, whose number has no limit.
-        """
+        """Check the arguments, and send no request."""
         validate_path(path)
+        require_optional_seconds(timeout=timeout)
         require_grace_period(grace_period)
         self.path = path
         """Path of the lock."""
@@ -226,9 +222,8 @@ class Lockable(Generic[H]):
         self._client = client
         self._kind = kind
         self._make_held = make_held
-        self._permits = permits
         self._holders: list[H] = []
-        self._places = sys.maxsize if is_shared else permits
+        self._places = kind.permits
         """Limit for the holders of this object. A holder that has lost the grant counts until it has released it."""
         self._users: list[Event] = []
         """One event for each holder and each call of `_acquire`, the oldest first. The first `_places` users may
@@ -274,7 +269,7 @@ class Lockable(Generic[H]):
         Any other error of `work` is raised after the release. Raises `WaitTimeout` and `ClientClosed`.
         """
         require_async(self.path, work)
-        require_free_permit(self._client, self.path, self._permits)
+        require_free_permit(self._client, self.path, self._kind.permits)
         return await in_foreground(self._client, self.path, partial(self._compete, work))
 
     @takes_work
@@ -311,7 +306,7 @@ class Lockable(Generic[H]):
 
     async def _acquire(self, timeout: float | None) -> H:
         require_margin(self._client, self.margin)
-        require_free_permit(self._client, self.path, self._permits)
+        require_free_permit(self._client, self.path, self._kind.permits)
         end = inf if timeout is None else anyio.current_time() + seconds_of(timeout)
         await anyio.lowlevel.checkpoint_if_cancelled()  # a cancelled caller creates no znode
         node = OwnContender(self._client, self.path, self._kind, self.name)

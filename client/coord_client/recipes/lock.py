@@ -26,12 +26,11 @@ number of permits. So the number can change while the lock is in use, and the lo
 
 from typing import Final, Literal
 
-from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import made_by
 from coord_client.recipes._common.contender import EXCLUSIVE, READER, Contender, Kind, contenders_of, holders_of
 from coord_client.recipes.holding import Held, Lockable
-from coord_protocol.arguments import require_optional_seconds, require_type
-from coord_protocol.turns import MAX_PERMITS
+from coord_protocol.arguments import require_type
+from coord_protocol.turns import MAX_PERMITS, UNLIMITED
 
 LockLayout = Literal["kazoo", "curator", "curator-read-write"]
 
@@ -40,7 +39,7 @@ _WRITERS: Final = {
     "curator": EXCLUSIVE["curator"],
     "curator-read-write": Kind("curator", "__WRIT__"),
 }
-_READERS: Final = {"kazoo": READER, "curator-read-write": Kind("curator", "__READ__")}
+_READERS: Final = {"kazoo": READER, "curator-read-write": Kind("curator", "__READ__", permits=UNLIMITED)}
 
 
 @made_by("client.lock(path)")
@@ -50,36 +49,6 @@ class Lock(Lockable[Held]):
     The lock is not re-entrant, not even for a reader, because a writer may wait between the reader's two requests. A
     reader cannot become a writer. With several permits, each task or thread gets its own permit.
     """
-
-    def __init__(
-        self,
-        *,
-        client: BaseClient,
-        path: str,
-        shared: bool,
-        permits: int,
-        name: str | None,
-        timeout: float | None,
-        margin: float,
-        grace_period: float,
-        layout: LockLayout,
-    ) -> None:
-        require_type("shared", shared, bool)
-        require_type("permits", permits, int)
-        require_optional_seconds(timeout=timeout)
-        kind = _kind_of(path, layout, shared=shared, permits=permits)
-        super().__init__(
-            client,
-            path,
-            kind,
-            Held,
-            name=name,
-            timeout=timeout,
-            margin=margin,
-            grace_period=grace_period,
-            permits=permits,
-            is_shared=shared,
-        )
 
     async def holders(self) -> list[Contender]:
         """Return the holders, the oldest first: one writer, several readers, or the owners of permits.
@@ -93,8 +62,10 @@ class Lock(Lockable[Held]):
         return await contenders_of(self._client, self.path)
 
 
-def _kind_of(path: str, layout: LockLayout, *, shared: bool, permits: int) -> Kind:
+def lock_kind(path: str, layout: LockLayout, *, shared: bool, permits: int) -> Kind:
     """Return the form of the contenders' names. Raises `ValueError` for arguments that contradict each other."""
+    require_type("shared", shared, bool)
+    require_type("permits", permits, int)
     if layout not in _WRITERS:
         raise ValueError(f"{path}: layout must be one of {tuple(_WRITERS)}, not {layout!r}")
     if not 1 <= permits <= MAX_PERMITS:
@@ -104,7 +75,7 @@ def _kind_of(path: str, layout: LockLayout, *, shared: bool, permits: int) -> Ki
             raise ValueError(f"{path}: a semaphore has no readers; leave out `shared`")
         if layout != "kazoo":
             raise ValueError(f"{path}: Curator's locks have no permits; leave out `permits` or `layout`")
-        return Kind("kazoo", f"-permits={permits}__lock__")
+        return Kind("kazoo", f"-permits={permits}__lock__", permits=permits)
     if shared and layout not in _READERS:
         raise ValueError(f"{path}: Curator's mutex has no readers; give all clients layout='curator-read-write'")
     return (_READERS if shared else _WRITERS)[layout]

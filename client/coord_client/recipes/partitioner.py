@@ -159,13 +159,11 @@ class Partitioner(Generic[Id]):
                 log.info("%s: the work has returned, and this worker keeps the partition", owned.path)
             await owned.wait_for_stop()
 
-        path = join(self.path, f"owners/{partition}")
-        grant = partial(Partition, partition)
         lock = Lockable(
-            self._client,
-            path,
-            _KIND,
-            grant,
+            client=self._client,
+            path=join(self.path, f"owners/{partition}"),
+            kind=_KIND,
+            make_held=partial(Partition, partition),
             name=self.name,
             timeout=None,
             margin=self._margin,

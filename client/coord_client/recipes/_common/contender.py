@@ -55,9 +55,12 @@ class Kind(NamedTuple):
     mark: str = ""
     """First hex digits of the unique part, by which `coord.admin` recognizes the recipe."""
 
+    permits: int = 1
+    """Number of holders at a time, as the marker states it; `UNLIMITED` for readers."""
+
 
 EXCLUSIVE: Final[dict[Layout, Kind]] = {"kazoo": Kind("kazoo", "__lock__"), "curator": Kind("curator", "lock-")}
-READER: Final = Kind("kazoo", "__rlock__")
+READER: Final = Kind("kazoo", "__rlock__", permits=UNLIMITED)
 
 
 class Contender(NamedTuple):
