@@ -45,7 +45,6 @@ from coord_client._connecting import connect
 from coord_client._grants.grant import Grant
 from coord_client._operations.changes import ChangeSet, ChangeStream, ZnodeEvent
 from coord_client._operations.lease_key import LeaseKey
-from coord_client._operations.leases import Lease, Leases
 from coord_client._operations.transaction import Create, Delete, Op, Set
 from coord_client._runtime.streams import Stream
 from coord_client._session.session_state import SessionState
@@ -58,6 +57,7 @@ from coord_client.recipes.config import ConfigCache, ConfigState, RejectedData
 from coord_client.recipes.counter import Added, Counter
 from coord_client.recipes.election import Election, Leadership
 from coord_client.recipes.holding import Held
+from coord_client.recipes.lease import Lease, Leases
 from coord_client.recipes.lock import Lock
 from coord_client.recipes.partitioner import Partition, Partitioner
 from coord_client.recipes.queue._item import Item

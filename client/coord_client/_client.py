@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from coord_client._grants.grant import JOB_GRACE_PERIOD
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.leases import DEFAULT_TTL, Lease, LeaseKeeper, Leases
 from coord_client._runtime.misuse import made_by
 from coord_client._session.session import Session
 from coord_client.crdt import Crdts
@@ -29,6 +28,7 @@ from coord_client.recipes.config import ConfigCache, config, parser_for
 from coord_client.recipes.counter import Counter
 from coord_client.recipes.election import Election, Leadership, election_kind
 from coord_client.recipes.holding import Held
+from coord_client.recipes.lease import DEFAULT_TTL, Lease, LeaseKeeper, Leases
 from coord_client.recipes.lock import Lock, LockLayout, lock_kind
 from coord_client.recipes.once import once_per
 from coord_client.recipes.partitioner import Id, Partitioner
@@ -62,7 +62,7 @@ class Client(BaseClient):
         self, ttl: float = DEFAULT_TTL, *, name: str | None = None, meta: bytes = b"", grace_period: float = 0.0
     ) -> AbstractAsyncContextManager[Lease]:
         """Grant a lease: `async with client.lease(ttl=10, name="nightly") as lease: …`; see
-        `coord_client._operations.leases`.
+        `coord_client.recipes.lease`.
 
         `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
         list of leases. Raises `NoAuth` unless the client may create children of the root, a child of the root, or the

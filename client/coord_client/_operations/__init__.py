@@ -1,1 +1,1 @@
-"""The operations that a session offers: znodes, transactions, leases and policies. Begin with `base_client`."""
+"""The operations that a session offers: znodes, transactions, watches and policies. Begin with `base_client`."""

@@ -1,4 +1,4 @@
-"""The operations on znodes, which are all that recipes, leases and policies need from a client.
+"""The operations on znodes, which are all that recipes and policies need from a client.
 
 `Client` adds the features that are built from these operations. Applications always get a `Client`.
 """

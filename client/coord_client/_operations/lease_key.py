@@ -1,4 +1,4 @@
-"""The key of a lease (`coord_client._operations.leases`)."""
+"""The key of a lease (`coord_client.recipes.lease`)."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ from coord_client.recipes._common.contender import (
     leave_to,
 )
 from coord_client.recipes._common.marks import ELECTION_MARK
-from coord_client.recipes._common.recovery import children_and_watch
+from coord_client.recipes._common.recovery import read_or_watch
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.errors import NoCandidate, NoNode
 
@@ -133,7 +133,7 @@ class _Leaders(Stream[Contender | None]):
         """
         try:
             if leader is None:
-                _, watch = await children_and_watch(self._client, self._path)
+                _, watch = await read_or_watch(self._client, self._client.get_children_and_watch, self._path)
             else:
                 _, watch = await self._client.get_and_watch(leader.znode)
         except NoNode:

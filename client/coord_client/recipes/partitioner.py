@@ -54,7 +54,7 @@ from coord_client.recipes._assignment import assign
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.contender import EXCLUSIVE, READER, OwnContender
 from coord_client.recipes._common.marks import PARTITION_MARK
-from coord_client.recipes._common.recovery import children_and_watch
+from coord_client.recipes._common.recovery import read_or_watch
 from coord_client.recipes.holding import Held, Lockable, require_margin
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarge
@@ -173,14 +173,10 @@ class Partitioner(Generic[Id]):
 
     async def _read_assignment(self) -> tuple[dict[str, list[str]], int | None, Watch]:
         """Return the assignment, the version of its znode or None, and a watch."""
-        while True:
-            with suppress(NoNode):
-                (data, stat), watch = await self._client.get_and_watch(self._assignment)
-                return _decode_assignment(data), stat.version, watch
-            exists, watch = await self._client.exists_and_watch(self._assignment)
-            if not exists:
-                return {}, None, watch
-            watch.cancel()
+        znode, watch = await read_or_watch(self._client, self._client.get_and_watch, self._assignment)
+        if znode is None:
+            return {}, None, watch
+        return _decode_assignment(znode.data), znode.stat.version, watch
 
     # The first worker.
 
@@ -189,9 +185,9 @@ class Partitioner(Generic[Id]):
         await place.wait_for_turn()
         old, version, rewritten = await self._read_assignment()
         try:
-            znodes, joined_or_left = await children_and_watch(self._client, self._lists)
+            znodes, joined_or_left = await read_or_watch(self._client, self._client.get_children_and_watch, self._lists)
             try:
-                lists = await self._read_lists(znodes, known_lists)
+                lists = await self._read_lists(znodes or [], known_lists)
                 if lists and (new := assign(lists, old)) != old:
                     try:
                         await self._write(place, new, version)

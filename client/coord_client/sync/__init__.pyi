@@ -262,7 +262,7 @@ class Client(_BaseClient):
         self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"", grace_period: float = 0.0
     ) -> AbstractContextManager[Lease]:
         """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see
-        `coord_client._operations.leases`.
+        `coord_client.recipes.lease`.
 
         `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
         list of leases. Raises `NoAuth` unless the client may create children of the root, a child of the root, or the

@@ -10,7 +10,6 @@ import trio
 
 from coord_client._grants.grant import Grant
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.leases import Lease
 from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.transaction import Committed
 from coord_client._session.lifetime import SessionLifetime
@@ -19,6 +18,7 @@ from coord_client.recipes import counter
 from coord_client.recipes._common import contender
 from coord_client.recipes._common.contender import OwnContender
 from coord_client.recipes.config import ConfigCache
+from coord_client.recipes.lease import Lease
 from coord_client.recipes.replicated import _mapping
 from coord_client.sync._portal import Call
 from coord_protocol.errors import CoordError

@@ -38,7 +38,7 @@ from typing import Final, Literal, overload
 
 import anyio
 
-from coord_client._grants.blocks import block_of, cleaning_up
+from coord_client._grants.blocks import block_of
 from coord_client._grants.grant import Grant, least_margin, require_grace_period
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.lease_key import LeaseKey
@@ -48,7 +48,7 @@ from coord_client._runtime.event_loop import new_event
 from coord_client._runtime.misuse import checked_scope
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
-from coord_client._session.session_state import SessionState
+from coord_client.recipes._common.recovery import clean_up
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import (
     ClientClosed,
@@ -225,7 +225,11 @@ class LeaseKeeper:
             lost = lease._loss
         finally:
             self._session.grants.remove(lease)
-            await self._release(lease)
+            if lease in self._held:
+                self._held.remove(lease)
+            if not lease._is_detached:
+                ends_at = lease._confirmed_at + lease.ttl  # after that, the lease has ended by itself
+                await clean_up(self._client, partial(revoke, self._session, lease.key), until=ends_at)
         if lost is not None:
             raise lease._error(lost)
 
@@ -277,16 +281,16 @@ class LeaseKeeper:
     async def _keep_all_alive(self) -> None:
         """Send keep-alives while there are leases. When the client is closed, report all leases as lost."""
         try:
-            while self._held:
+            while self._held and not self._session.is_closed:
                 due_at = min(lease._keep_alive_at() for lease in self._held)
                 if anyio.current_time() < due_at:
                     self._lease_added = new_event()
                     with anyio.CancelScope(deadline=due_at):
                         await self._lease_added.wait()
-                elif await self._is_connected():
-                    await self._keep_alive()
+                elif self._session.transport is None:
+                    await self._session.states.wait_changed()
                 else:
-                    break
+                    await self._keep_alive()
         finally:
             self._is_running = False
             for lease in self._held:
@@ -321,45 +325,6 @@ class LeaseKeeper:
             return
         for lease, each_remaining_ms in zip(due, remaining_ms, strict=True):
             lease._on_keep_alive(sent_at, each_remaining_ms)
-
-    async def _is_connected(self) -> bool:
-        """Wait for a connection without a timeout. Return False if the client was closed."""
-        with self._session.states.observe() as states:
-            async for state in states:
-                if self._session.is_closed or state is SessionState.CONNECTED:
-                    break
-        return not self._session.is_closed
-
-    # Revoke.
-
-    async def _release(self, lease: Lease) -> None:
-        """Stop keeping the lease alive, and revoke it: now if possible, else in the background."""
-        if lease in self._held:
-            self._held.remove(lease)
-        if lease._is_detached:
-            return
-        is_revoked = False
-        try:
-            with cleaning_up():
-                is_revoked = self._client.state is SessionState.CONNECTED and await self._try_revoke(lease)
-        finally:
-            if not is_revoked:
-                self._client.session.start_soon(self._revoke_later, lease)
-
-    async def _revoke_later(self, lease: Lease) -> None:
-        with anyio.CancelScope(deadline=lease._confirmed_at + lease.ttl):  # after that, the lease has ended by itself
-            while await self._is_connected() and not await self._try_revoke(lease):
-                pass
-
-    async def _try_revoke(self, lease: Lease) -> bool:
-        """Try once to revoke the lease. Return False if the attempt should be repeated."""
-        try:
-            await revoke(self._session, lease.key)
-        except (ConnectionLost, SessionExpired):
-            return False
-        except CoordError:
-            return True  # the lease has ended, or the client is closed and the lease ends after its ttl
-        return True
 
 
 class Leases:
