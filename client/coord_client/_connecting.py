@@ -169,7 +169,10 @@ async def open_client(
         tls=target.tls,
         renewable_auth=target.renewable_auth,
     )
-    _check_options(options)
+    require_type("name", name, str, optional=True)
+    require_type("max_request_bytes", max_request_bytes, int)
+    if target.tls is not None and dial is not dial_tcp:
+        raise ValueError("`dial` replaces the TCP connection, and cannot be used with TLS")
     check_event_loop()
     session = Session(
         host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
@@ -236,13 +239,6 @@ def _context_of(tls: object, from_files: TlsContext | None) -> TlsContext | None
     if not isinstance(tls, bool):
         raise wrong_type("tls", tls, "True or an SSLContext, such as ssl.create_default_context(cafile=…)")
     return (from_files or ssl.create_default_context()) if tls else None
-
-
-def _check_options(options: SessionOptions) -> None:
-    require_type("name", options.name, str, optional=True)
-    require_type("max_request_bytes", options.max_request_bytes, int)
-    if options.tls is not None and options.dial is not dial_tcp:
-        raise ValueError("`dial` replaces the TCP connection, and cannot be used with TLS")
 
 
 def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:

@@ -350,7 +350,7 @@ def test_policy_is_relative_to_the_chroot(coord_address: str) -> None:
 @pytest.mark.needs("zookeeper")
 async def test_zookeeper_has_no_policies(zookeeper_address: str) -> None:
     async with connect(zookeeper_address) as client:
-        with pytest.raises(ExtensionUnavailable, match="/totals: the server has no policies"):
+        with pytest.raises(ExtensionUnavailable, match="/totals: policies need coord's servers"):
             await Admin(client).set_policy("/totals", COUNTER)
 
         assert await client.exists("/totals") is None

@@ -186,7 +186,7 @@ class BaseClient:
             except NoNode:
                 if not make_parents:
                     raise missing_parent(path, self.session.chroot, "pass make_parents=True") from None
-                await self._ensure_path(parent_of(path), entries)
+                await self.ensure_path(parent_of(path), acl=entries)
             except BadArguments as error:
                 if sequence and not isinstance(error, RequestTooLarge):
                     raise BadArguments(path, NO_SEQUENCE_NUMBER) from error
@@ -201,10 +201,7 @@ class BaseClient:
 
         A znode that a recipe has created as a parent stays temporary: the servers delete it after its last child.
         """
-        await self._ensure_path(path, self._acl(acl))
-
-    async def _ensure_path(self, path: str, acl: tuple[ACL, ...]) -> None:
-        """Create `path`, which is relative to the client's chroot, and its missing parents."""
+        acl = self._acl(acl)
         try:
             await self.create(path, acl=acl)
         except NodeExists:
@@ -216,8 +213,8 @@ class BaseClient:
                 # The chroot itself is missing. Its ancestors have no path in this client's view.
                 await self._make_chroot(acl)
                 return
-            await self._ensure_path(parent_of(path), acl)
-            await self._ensure_path(path, acl)
+            await self.ensure_path(parent_of(path), acl=acl)
+            await self.ensure_path(path, acl=acl)
 
     async def _make_chroot(self, acl: tuple[ACL, ...]) -> None:
         parts = self.session.chroot.path.split("/")

@@ -52,11 +52,7 @@ async def crdt_type(client: BaseClient, path: str) -> DataType | None:
 
 async def require_policies(session: Session, full: str) -> None:
     """Raise `ExtensionUnavailable` if the server is a ZooKeeper."""
-    await session.wait_connected()
-    if not session.has_extensions:
-        raise ExtensionUnavailable(
-            f"{session.chroot.to_client(full)}: the server has no policies; it is a plain ZooKeeper"
-        )
+    await session.require_extensions(f"{session.chroot.to_client(full)}: policies need coord's servers")
 
 
 async def read_policy(session: Session, full: str) -> _Stored:

@@ -32,19 +32,10 @@ class SessionLifetime:
         """Latest time at which the session is known to be alive."""
         return self.confirmed_at + self.timeout * (1 - self._drift)
 
-    @property
-    def is_relied_on(self) -> bool:
-        """Whether any write of the application may rely on something that ends with this session."""
-        return self.has_ephemerals or self._grants.needs_session
-
     def next_deadline(self, now: float) -> float:
         """Return the first deadline of the session or of a lease after `now`, or inf if all have passed."""
         deadlines = (self.deadline, *self._grants.lease_deadlines())
         return min((deadline for deadline in deadlines if deadline > now), default=inf)
-
-    def next_loss(self) -> float:
-        """Return the time at which the session or the first grant must be given up, unless a server confirms them."""
-        return min(self.deadline, self._grants.next_loss())
 
     def on_connected(self, handshake: Connected) -> None:
         """Record the session that a server has created or resumed."""

@@ -147,7 +147,8 @@ class Placement:
         needed = MOVE_SECONDS + MOVE_ROUND_TRIPS * max(self._distances.values())
 
         def may_move() -> bool:
-            has_time = min(session.lifetime.next_loss() - anyio.current_time(), session.options.retry_timeout) > needed
+            next_loss = min(session.deadline, session.grants.next_loss())
+            has_time = min(next_loss - anyio.current_time(), session.options.retry_timeout) > needed
             return has_time and transport is session.transport and not session.needs_leader
 
         return may_move() and await transport.drain(needed / 2) and may_move()

@@ -277,7 +277,8 @@ class Session:
         """Give a write its place in the session's order, and wait until it is answered."""
         assert not request.xid, "a write is called once"
         expiries, lineage = self.lifetime.expiries, self.lineage
-        request.is_bound |= self.lifetime.is_relied_on
+        # The write may rely on something that ends with this session.
+        request.is_bound |= self.lifetime.has_ephemerals or self.grants.needs_session
         try:
             await self._poison_requests.admit(request)
             if self.lifetime.expiries != expiries and (request.is_bound or lineage.is_lost):

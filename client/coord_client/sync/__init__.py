@@ -65,7 +65,7 @@ from typing import Any
 
 import coord_client
 from coord_client._grants.grant import ScopeEnded
-from coord_client.sync._facade import ClientFacade, mirrored
+from coord_client.sync._facade import ClientFacade, facade_of
 from coord_client.sync._portal import the_portal
 from coord_client.sync._signals import stop_on_signals as stop_on_signals
 
@@ -91,4 +91,5 @@ connect.__doc__ = (
 def __getattr__(name: str) -> Any:
     if name not in coord_client.__all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return mirrored(getattr(coord_client, name))
+    exported = getattr(coord_client, name)
+    return (facade_of(exported) or exported) if isinstance(exported, type) else exported

@@ -376,9 +376,3 @@ def _options_to_async(options: dict[str, Any]) -> dict[str, Any]:
 def unwrapped(first: Any, *others: Any) -> tuple[Portal, list[Any]]:
     """Return the portal of some facades, and the objects that they wrap."""
     return first._portal, [each._target for each in (first, *others)]
-
-
-def mirrored(exported: Any) -> Any:
-    """Return the facade of an exported name of the API, or the name's value if it needs none."""
-    facade_class = facade_of(exported) if isinstance(exported, type) else None
-    return exported if facade_class is None else facade_class
