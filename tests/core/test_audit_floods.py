@@ -1,4 +1,4 @@
-"""Hostile clients: records and turns stay short, no record is dropped, and only the flooding client waits."""
+"""Hostile clients: records and turns stay short, no record is dropped, and no session expires."""
 
 import json
 from itertools import count, pairwise
@@ -7,7 +7,8 @@ import pytest
 
 from coord.core.features.audit import audit
 from coord.core.frontend.connection import SLOT_BYTES
-from coord.core.replica.reporting.events import Audited
+from coord.core.frontend.flow.backlog import RETRY_PAUSE
+from coord.core.replica.reporting.events import Audited, Event
 from coord.core.state.znodes.acl import MAX_ID_LENGTH, OPEN
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember, LeaseGrantRequest, NameSessionRequest
 from coord_protocol.frames import PING_XID, REQUEST_HEADER, frame
@@ -19,6 +20,7 @@ from coord_protocol.requests import (
     CreateMode,
     CreateRequest,
     DeleteRequest,
+    ExistsRequest,
     OpCode,
     ReconfigRequest,
     SetACLRequest,
@@ -35,6 +37,15 @@ LONG_ACL = tuple(ACL(31, "sasl", f"{number:03}" + "\1" * (MAX_ID_LENGTH - 3)) fo
 SEQUENTIAL = OpCode.CREATE, CreateRequest("/s", b"", OPEN, CreateMode.PERSISTENT_SEQUENTIAL)
 LONG_MULTI = encode_multi_request([SEQUENTIAL] * 1000)
 REFUSED = frame(REQUEST_HEADER.pack(1, OpCode.DELETE) + DeleteRequest("/flood", -1).encode())
+MALFORMED = frame(REQUEST_HEADER.pack(1, OpCode.DELETE))
+
+
+class SlowDiskWorld(World):
+    """Each record adds to `unwritten_audit_bytes`."""
+
+    def _on_event(self, event: Event) -> None:
+        super()._on_event(event)
+        self.unwritten_audit_bytes += 250 * isinstance(event, Audited)
 
 
 def slow_world() -> World:
@@ -113,20 +124,17 @@ def test_refused_long_multi_has_the_record_with_its_refused_operation(position: 
     assert record["operations"][position - record["first"]]["path"] == "/missing"
 
 
-def test_only_long_multis_wait_for_the_records_of_a_long_multi() -> None:
+def test_requests_do_not_wait_for_the_records_of_a_long_multi() -> None:
     world = slow_world()
-    first, second, other = (joined(world, 1) for _ in range(3))
+    first, other = joined(world, 1), joined(world, 1)
     first.request(OpCode.MULTI, LONG_MULTI)
     take_turns_until_answered(first)
 
-    second.request(OpCode.MULTI, encode_multi_request([SEQUENTIAL] * 300))
     other.request(OpCode.DELETE, DeleteRequest("/lock", -1))
     world.take_turns(8)
-    assert (len(second.frames), len(other.frames)) == (0, 1)
 
-    world.settle()
-    assert len(second.frames) == 1
-    assert sum(len(one.get("operations", ())) for one in take_records(world)) == 1300
+    assert len(other.frames) == 1
+    assert sum(len(one.get("operations", ())) for one in take_records(world)) < 1000
 
 
 def test_records_of_long_requests_that_are_decided_together_take_several_turns() -> None:
@@ -147,70 +155,86 @@ def test_records_of_long_requests_that_are_decided_together_take_several_turns()
     assert early + len(take_records(world)) == 100
 
 
-@pytest.mark.ci
-def test_slow_disk_slows_down_only_the_flooding_connections() -> None:
-    world = World(audit=True)
-    holder, *floods = (joined(world, 1) for _ in range(5))
-    world.unwritten_audit_bytes = audit.BEHIND_BYTES + 1
-
+@pytest.mark.parametrize("request_", [REFUSED, MALFORMED], ids=["refused by the log", "refused at once"])
+def test_flood_on_a_slow_disk_has_limited_memory_and_loses_no_record(
+    monkeypatch: pytest.MonkeyPatch, request_: bytes
+) -> None:
+    """Each record has 250 bytes, and the disk takes 100 kB/s."""
+    monkeypatch.setattr(audit, "FULL_BYTES", 20_000)
+    world = SlowDiskWorld(audit=True)
+    floods = [joined(world, 1) for _ in range(4)]
     for flood in floods:
-        flood.send(REFUSED * 1500)
-    world.settle()
-    assert all(0 < len(flood.frames) < 1500 for flood in floods)
-    for _ in range(20):
-        holder.ask(OpCode.CREATE, CreateRequest("/lock", b"", OPEN, CreateMode.EPHEMERAL))
-        holder.ask(OpCode.DELETE, DeleteRequest("/lock", -1))
+        flood.send(request_ * 200)
 
-    world.unwritten_audit_bytes = 0
-    world.pass_time(audit.DISK_POLL)
-    assert [len(flood.frames) for flood in floods] == [1500] * 4
-    assert len(take_records(world)) == 4 * 1500 + 40
-
-
-def test_new_connections_cannot_add_requests_without_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(audit, "MAX_HELD_BYTES", 50_000)
-    world = World(audit=True)
-    world.unwritten_audit_bytes = audit.FULL_BYTES + 1
-    answered = 0
-
+    records = 0
     for _ in range(100):
-        client = joined(world, 1)
-        client.send(REFUSED)
-        world.settle()
-        answered += len(client.frames)
-        client.leave()
+        world.pass_time(0.05, step=0.05)
+        records += len(take_records(world))
+        assert sum(len(flood.frames) for flood in floods) - records <= 20_000 / SLOT_BYTES
+        assert world.unwritten_audit_bytes <= 20_000 + 250
+        world.unwritten_audit_bytes = max(0, world.unwritten_audit_bytes - 5000)
 
-    assert 0 < answered < 50
-    assert take_records(world) == []
+    assert [len(flood.frames) for flood in floods] == [200] * 4
+    assert records == 800
+
+
+def test_new_requests_do_not_take_the_room_from_waiting_requests() -> None:
+    world = World(audit=True)
+    early, late = joined(world, 1), joined(world, 1)
+    world.unwritten_audit_bytes = audit.FULL_BYTES + 1
+    early.request(OpCode.DELETE, DeleteRequest("/early", -1))
     world.settle()
+
+    world.unwritten_audit_bytes = 0
+    late.request(OpCode.DELETE, DeleteRequest("/late", -1))
+    world.settle()
+    assert world.leader.frontend.next_deadline(may_serve=True) <= world.now + RETRY_PAUSE
+    world.pass_time(RETRY_PAUSE)
+
+    assert take_lines(world) == ["delete /early no_node", "delete /late no_node"]
+
+
+def test_records_of_served_requests_wait_while_the_disk_is_behind() -> None:
+    world = World(audit=True)
+    client = joined(world, 1)
+    client.send(REFUSED * 10)
+    world.take_turns(1)
+
+    world.unwritten_audit_bytes = audit.FULL_BYTES + 1
+    world.settle()
+    assert (len(client.frames), take_records(world)) == (10, [])
     world.unwritten_audit_bytes = 0
     world.pass_time(audit.DISK_POLL)
-    assert len(take_records(world)) == answered
+
+    assert len(take_records(world)) == 10
 
 
-def test_waiting_clients_keep_their_sessions_only_with_signs_of_life() -> None:
+def test_full_audit_log_delays_only_writes_and_ends_no_session() -> None:
+    """The server does not read the flooding client's socket, so it would not see that client's pings."""
     world = World(audit=True)
-    silent, pinging, pipelining = (joined(world, 1) for _ in range(3))
-    world.unwritten_audit_bytes = audit.BEHIND_BYTES + 1
-    silent.request(OpCode.MULTI, LONG_MULTI)
-    pinging.request(OpCode.MULTI, LONG_MULTI)
-    pipelining.send(REFUSED * 1500)
+    flooding, pinging = joined(world, 1), joined(world, 1)
+    world.unwritten_audit_bytes = audit.FULL_BYTES + 1
+    pinging.request(OpCode.DELETE, DeleteRequest("/lock", -1))
+    for _ in range(2):
+        flooding.request(OpCode.SET_DATA, SetDataRequest("/", bytes(200_000), -1))
     world.settle()
-    pipelining.frames.clear()
+    assert flooding.is_stopped
 
     for _ in range(6):
         pinging.request(OpCode.PING, xid=PING_XID)
         world.pass_time(TIMEOUT_MS / 3000, step=0.1)
+        assert pinging.take()[0] == PING_XID
+    assert joined(world, 1).ask(OpCode.EXISTS, ExistsRequest("/", False))[0] == 0
+    assert (flooding.frames, pinging.frames) == ([], [])
 
-    assert (silent.is_closed, pinging.is_closed, pipelining.is_closed) == (True, False, False)
-    assert not silent.frames
-    assert [pinging.take()[0]] == [PING_XID]
-    assert 5 < len(pipelining.frames) < 15
+    world.unwritten_audit_bytes = 0  # the disk has caught up, or has failed
+    world.pass_time(RETRY_PAUSE)
+    assert take_lines(world) == ["delete /lock no_node", "set_data / ok", "set_data / ok"]
 
 
 def test_requests_that_a_closed_connection_has_discarded_delay_no_client(monkeypatch: pytest.MonkeyPatch) -> None:
     """One request waits behind a sync, and one is partly decoded. Neither can get a reply."""
-    monkeypatch.setattr(audit, "MAX_HELD_BYTES", 10_000)
+    monkeypatch.setattr(audit, "FULL_BYTES", 10_000)
     world = slow_world()
     decoded, held, other = (joined(world, 1) for _ in range(3))
     decoded.request(OpCode.MULTI, encode_multi_request([SEQUENTIAL] * 20_000))

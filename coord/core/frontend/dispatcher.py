@@ -10,6 +10,7 @@
 A read or write in a subtree with a policy goes to `MountedRequests` instead.
 
 No request is served while the pending requests of its connection weigh more than `MAX_QUEUED_BYTES`, except a ping.
+No audited request is served while the `RequestListener` is full.
 
 The reply to a request whose body cannot be decoded is MarshallingError. An unknown opcode is answered with
 Unimplemented, and the connection is closed, as ZooKeeper does it.
@@ -41,7 +42,7 @@ from coord.core.frontend.flow.reply_queue import REFUSALS
 from coord.core.frontend.handlers.control import ConnectionHandler
 from coord.core.frontend.handlers.writes import WriteHandler
 from coord.core.frontend.operations import OPERATIONS, Kind, Operation
-from coord.core.frontend.reply import Handler, Reply, ReplyContext
+from coord.core.frontend.reply import Handler, Reply, ReplyContext, RequestListener
 from coord.core.frontend.request import Caller, Request
 from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.frontend.subtrees.backend import Backend, ReadPlan
@@ -129,6 +130,7 @@ class Dispatcher:
     def __init__(self, handlers: Handlers, context: DispatchContext) -> None:
         self._handlers = handlers
         self._context = context
+        self._listener = context.reply.listener
         self._backends = context.router.mounts.by_opcode
         self._reads: dict[int, ReadDispatcher] = {}
         self._writes: dict[int, WriteDispatcher] = {}
@@ -153,6 +155,9 @@ class Dispatcher:
         except struct_error:
             self._context.reply.connections.close(connection)
             return FAST
+        if self._listener is not None and self._must_wait_for(self._listener, opcode):
+            self._context.touch(connection)  # each retry is a sign of life, because the client's pings may not be read
+            return self._context.backlog.postpone(connection, self._context.clock.now)
         connection.inbox.received += 1
         if connection.queue.weight > MAX_QUEUED_BYTES and not (opcode in OPERATIONS and OPERATIONS[opcode].overtakes):
             self._context.touch(connection)
@@ -169,6 +174,12 @@ class Dispatcher:
         if opcode in self._backends:
             return self._context.write_to_backend(self._backends[opcode], operation, connection, xid, frame)
         return self._serve_control(operation, connection, xid, frame)
+
+    def _must_wait_for(self, listener: RequestListener, opcode: int) -> bool:
+        """Return whether a request must wait for room in the listener. A new request also waits behind postponed
+        requests, which could otherwise wait for ever."""
+        is_audited = opcode in OPERATIONS and OPERATIONS[opcode].is_audited
+        return is_audited and (bool(self._context.backlog.postponed) or listener.is_full())
 
     def _serve_read_only(self, connection: Connection, opcode: int, xid: int, frame: bytes) -> Served | None:
         """Refuse a request that needs a quorum, unless a backend serves it. Return None for a request that is served

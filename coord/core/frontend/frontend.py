@@ -23,7 +23,6 @@ from coord.core.frontend.events import ClientEvent
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.fair_queue import FairQueue
 from coord.core.frontend.flow.intake import Intake
-from coord.core.frontend.flow.listener_pauses import ListenerPauses
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.flow.reply_queue import ReplyQueue
@@ -161,8 +160,6 @@ class Frontend:
             handshake=self._on_handshake,
         )
         serve = Dispatcher(handlers, DispatchContext(clock, reply_context, backlog, keep_alives, router, mounted)).serve
-        if features.listener is not None:
-            serve = ListenerPauses(serve, features.listener, backlog).serve
         self._intake = Intake(
             self._logins.guarded(serve),
             connections,
@@ -238,6 +235,8 @@ class Frontend:
             self.read_only.tick()
         self._deadlines.close_overdue(may_serve=may_serve)
         if may_serve:
+            if self._backlog.postponed:
+                self._backlog.retry_postponed(self.now)
             if self._backlog.has_work:
                 self._intake.serve_scheduled()
             self._fair_queue.admit()
@@ -261,6 +260,8 @@ class Frontend:
         if has_requests or self._output.has_more() or self.watches.dropped:
             return self._context.clock.now
         deadline = min(self._keep_alives.next_deadline(), self._deadlines.next_deadline())
+        if may_serve and self._backlog.postponed:
+            deadline = min(deadline, self._backlog.retry_at)
         if may_serve and self._consumers.checks:
             deadline = min(deadline, self._consumers.next_deadline())
         if connections.without_handshake:

@@ -30,12 +30,8 @@ __all__ = ["Encode", "Handler", "Observer", "Reply", "ReplyContext", "RequestLis
 class RequestListener(Protocol):
     """Learns about the requests that can change something, and about their replies."""
 
-    def admits(self, caller: Caller, operation: Operation, frame: bytes) -> bool:
-        """Return whether a request may be served now. If not, the frontend pauses the request's connection, and calls
-        `call_when_ready`."""
-
-    def call_when_ready(self, caller: Caller, resume: Callable[[], None]) -> None:
-        """Call `resume` when the frontend should ask again."""
+    def is_full(self) -> bool:
+        """Return whether the listener has no room for another request. Audited requests then wait in the `Backlog`."""
 
     def on_request(self, caller: Caller, operation: Operation, frame: bytes) -> Observer | None:
         """Return the function that gets the reply to a request, or None if the request is of no interest.

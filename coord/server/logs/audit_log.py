@@ -3,7 +3,7 @@
 The main loop encodes the records, and a thread writes them, so the main loop never waits for this file. The thread does
 not encode: while a thread computes, each system call of the main loop waits 5 ms for the interpreter's lock.
 
-While the disk is slow, `coord.core.features.audit.audit` slows down the clients that cause the records. No client waits
+While the disk is slow, `coord.core.features.audit.audit` makes further audited requests wait. No client waits
 for a disk that has failed or stalled. Records are then dropped above `MAX_UNWRITTEN_BYTES`, and a later record has
 their number.
 

@@ -120,6 +120,7 @@ async def test_flood_loses_no_record_on_a_slow_disk(
 ) -> None:
     """The disk is a pipe that takes 3 MB/s. The client's paths would fill the queue many times."""
     monkeypatch.setattr(audit_log, "MAX_UNWRITTEN_BYTES", 100_000)
+    monkeypatch.setattr("coord.core.features.audit.audit.FULL_BYTES", 500_000)
     os.mkfifo(file)
     paths = [f"/{number}{'é' * 4000}" for number in range(300)]
     written = bytearray()
@@ -142,6 +143,26 @@ async def test_flood_loses_no_record_on_a_slow_disk(
         reader.join(10)
 
     assert sorted(json.loads(line).get("path", "") for line in written.splitlines()) == sorted(paths)
+
+
+@pytest.mark.ci
+async def test_stalled_disk_does_not_stop_the_server(
+    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The disk is a pipe that is never read. The writes wait only until the disk counts as failed."""
+    monkeypatch.setattr(audit_log, "STALL_TIMEOUT", 0.5)
+    monkeypatch.setattr("coord.core.features.audit.audit.FULL_BYTES", 50_000)
+    os.mkfifo(file)
+
+    async def write(server: RunningServer) -> None:
+        with trio.fail_after(20):
+            async with connect(str(server.address)) as client:
+                for number in range(100):
+                    await client.create(f"/{number}{'é' * 4000}")
+                assert client.session.connections == 1
+
+    with open(os.open(file, os.O_RDONLY | os.O_NONBLOCK), "rb"):
+        await serve(Settings(data=tmp_path / "data", client=Address("127.0.0.1", 0), audit_log=file), write)
 
 
 @pytest.mark.ci

@@ -23,7 +23,7 @@ import msgspec
 from coord.core.assembly import ServerParts
 from coord.core.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
 from coord.core.features.archive.archive import FILE_BYTES, Archive
-from coord.core.features.audit.audit import MAX_HELD_BYTES
+from coord.core.features.audit.audit import FULL_BYTES
 from coord.core.features.crdt.backend import CrdtBackend
 from coord.core.frontend.connection import MAX_UNSENT_BYTES
 from coord.core.frontend.flow.output import MAX_CHUNKS
@@ -182,7 +182,7 @@ def check_memory(process: ServerParts, servers: int) -> None:
     command = 2 * config.limits.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
     answers = len(replica.frontend.connections.table) * (MAX_UNSENT_BYTES + config.limits.max_frame_bytes)
     deltas = len(process.deltas.unmerged) * (delta.MAX_DELTA_BYTES + config.limits.max_frame_bytes)
-    audit = 2 * MAX_HELD_BYTES + command if config.audit else 0
+    audit = 2 * FULL_BYTES + command if config.audit else 0
     queued = config.max_outstanding_bytes + command
     requests = [replica.frontend.connections.table, replica.context.command_queue]
     archives = [replica.machine.history, *(one for one in replica._subsystems._all if isinstance(one, Archive))]

@@ -1,5 +1,5 @@
 """The audit log, without its file (`coord.server.logs.audit_log`).
 
-audit     pairs requests with their replies, and slows down clients that flood the audit log
+audit     pairs requests with their replies, and limits the memory of the records that are not written yet
 records   the content of the audit log
 """

@@ -3,16 +3,12 @@
 The table of operations says which requests are audited. A request is reported when its reply is decided, not when the
 reply is sent, so a client cannot hide a change by disconnecting.
 
-No record is dropped here. Instead, a request waits before it is served, under two rules:
-
-* The records of a long multi are made in steps. Further long multis wait until these records are complete.
-* While the audit log is *behind*, the connections share `MAX_HELD_BYTES` for further requests. Each connection may use
-  a fraction of the unused rest, so connections that flood the log leave room for the other connections (Choudhury and
-  Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998).
+No record is dropped here. Instead, the auditor is *full* while its requests and the unwritten records take too much
+memory. Further audited requests then wait in the frontend's `Backlog`.
 """
 
-from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterator
+from collections import OrderedDict, deque
+from collections.abc import Iterator
 from functools import partial
 from itertools import count
 from math import inf
@@ -21,7 +17,6 @@ from typing import Annotated, Final, NamedTuple
 from coord.core.features.audit.records import AuditedRequest, records_of_request
 from coord.core.frontend.connection import SLOT_BYTES
 from coord.core.frontend.events import RequestFailed
-from coord.core.frontend.inputs import ConnectionId
 from coord.core.frontend.operations import Operation
 from coord.core.frontend.reply import Observer, RequestListener
 from coord.core.frontend.request import Caller
@@ -31,18 +26,9 @@ from coord.core.replica.reporting.events import Audited
 from coord.core.replica.subsystem import Subsystem
 from coord_protocol.requests import OpCode
 
-MAX_HELD_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 32 * 1024 * 1024
-"""Memory of the requests without a record above which the audit log is behind. The same amount is admitted until the
-log has caught up."""
-
-BEHIND_BYTES: Final = 2 * 1024 * 1024
-"""Bytes of unwritten records above which the audit log is behind: about 8,000 small records."""
-
-FULL_BYTES: Final = 16 * 1024 * 1024
-"""Bytes of unwritten records above which no more records are made. A record can be longer than its request."""
-
-SHARES: Final = 64
-"""Divisor for the share of one connection. The first connection gets 512 KiB, which is 900 small requests."""
+FULL_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 16 * 1024 * 1024
+"""Memory of the requests without a record, and of the unwritten records, above which the auditor is full. A record can
+be longer than its request, so no record is made while the unwritten records alone exceed this limit."""
 
 STEPWISE_BYTES: Final = 8192
 """Length in bytes above which the records of a multi are made in steps. A shorter multi takes up to 3 ms."""
@@ -54,10 +40,6 @@ requests so keep their order."""
 UNDECIDED_TIMEOUT: Final = 30.0
 """Seconds after which a request without a reply is recorded with an unknown result. A request gets no reply if the
 server installs a snapshot that contains its command. A later reply gets a second record."""
-
-RETRY_PAUSE: Final = 1.0
-"""Seconds after which the waiting requests are tried again. Each waiting connection may then exceed its share by one
-request, so that its client gets a reply and stays connected."""
 
 DISK_POLL: Final = 0.01
 """Seconds between two checks whether the disk has caught up."""
@@ -71,7 +53,7 @@ class _Undecided(NamedTuple):
 
 
 class Auditor(RequestListener, Subsystem):
-    """Emits the `Audited` events for each audited request, and slows down the clients that cause too many."""
+    """Emits the `Audited` events for each audited request."""
 
     is_urgent = True
 
@@ -88,65 +70,18 @@ class Auditor(RequestListener, Subsystem):
         """For each decided request whose records are not complete, the steps that make them."""
         self._held_bytes = 0
         """Memory of the requests in `_undecided` and `_postponed`."""
-        self._admitted: Counter[ConnectionId] = Counter()
-        """Memory of the requests that each connection has added since the audit log fell behind."""
-        self._admitted_bytes = 0
-        """Sum of `_admitted`."""
-        self._waiting: dict[ConnectionId, Callable[[], None]] = {}
-        """The function that resumes each waiting connection, in the order in which the connections began to wait."""
-        self._overdue: set[ConnectionId] = set()
-        """Connections that may exceed their share by one request."""
-        self._retry_at = inf
 
-    # Admission
-
-    def admits(self, caller: Caller, operation: Operation, frame: bytes) -> bool:
-        if not operation.is_audited:
-            return True
-        if _is_long_multi(operation.opcode, frame):
-            return self._has_caught_up()
-        if not self._is_behind():
-            return True
-        size, rest = _memory_of(frame), MAX_HELD_BYTES - self._admitted_bytes
-        earlier = 0 if caller.connection in self._overdue else self._admitted[caller.connection]
-        return earlier + size <= rest // SHARES
-
-    def call_when_ready(self, caller: Caller, resume: Callable[[], None]) -> None:
-        self._waiting[caller.connection] = resume
-        self._retry_at = min(self._retry_at, self._clock.now + RETRY_PAUSE)
-        self.is_idle = False
-
-    def _is_behind(self) -> bool:
-        return self._held_bytes > MAX_HELD_BYTES or self._unwritten_bytes() > BEHIND_BYTES
-
-    def _has_caught_up(self) -> bool:
-        return not self._postponed and not self._is_behind()
-
-    def _resume_waiting(self, now: float) -> None:
-        """Let the waiting connections try again if the audit log has made room, or if they have waited long."""
-        has_new_shares = bool(self._admitted) and not self._is_behind()
-        if has_new_shares:
-            self._admitted.clear()
-            self._admitted_bytes = 0
-        if self._waiting and (has_new_shares or now >= self._retry_at or self._has_caught_up()):
-            waiting, self._waiting, self._retry_at = self._waiting, {}, inf
-            self._overdue = set(waiting)
-            for resume in waiting.values():
-                resume()
+    def is_full(self) -> bool:
+        return self._held_bytes + self._unwritten_bytes() > FULL_BYTES
 
     # Records
 
     def on_request(self, caller: Caller, operation: Operation, frame: bytes) -> Observer | None:
         if not operation.is_audited:
             return None
-        size = _memory_of(frame)
-        if self._is_behind():
-            self._admitted[caller.connection] += size
-            self._admitted_bytes += size
-            self._overdue.discard(caller.connection)
         number = next(self._numbers)
         request = self._undecided[number] = _Undecided(caller, operation.opcode, frame, self._clock.now)
-        self._held_bytes += size
+        self._held_bytes += _memory_of(frame)
         self.is_idle = False
         return partial(self._on_reply, number, request)
 
@@ -214,8 +149,7 @@ class Auditor(RequestListener, Subsystem):
             while now >= self._next_timeout() and not self._budget.is_spent:
                 self._report_oldest()
             self._continue_postponed()
-        self._resume_waiting(now)
-        self.is_idle = not (self._undecided or self._postponed or self._waiting or self._admitted)
+        self.is_idle = not (self._undecided or self._postponed)
 
     def _continue_postponed(self) -> None:
         while self._postponed and self._unwritten_bytes() <= FULL_BYTES:
@@ -231,7 +165,7 @@ class Auditor(RequestListener, Subsystem):
         now = self._clock.now
         if self._postponed and self._unwritten_bytes() <= FULL_BYTES:
             return now
-        return now + DISK_POLL if self._postponed or self._waiting else self._next_timeout()
+        return now + DISK_POLL if self._postponed else self._next_timeout()
 
 
 def _memory_of(frame: bytes) -> int:

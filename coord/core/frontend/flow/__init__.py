@@ -1,7 +1,6 @@
 """The way of a request from the client's bytes to the reply's bytes, with the limits for time and memory.
 
 intake           splits the bytes of a client into frames, and serves them within the time budget of a turn
-listener_pauses  pauses a connection while the request listener has no room for its next request
 backlog          orders and limits the requests that wait for a later turn
 fair_queue       admits the commands of all connections to the log in a fair order
 read_scheduler   decides at which moment a read is answered

@@ -10,13 +10,16 @@ If the waiting or incomplete requests of all connections, together with the held
 from collections import deque
 from typing import Annotated, Final
 
-from coord.core.frontend.connection import SMALL_BYTES, Connection, Pause, Phase, Steps
+from coord.core.frontend.connection import BLOCKED, SMALL_BYTES, Connection, Pause, Phase, Served, Steps
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.limits import Limit
 
 SLICE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2048
 """Bytes of requests after which the time budget is checked. It is also checked after each expensive request."""
+
+RETRY_PAUSE: Final = 0.05
+"""Seconds after which postponed requests are tried again."""
 
 _DECODED_FACTOR: Final = 7
 """Memory of a decoded request with many short strings, as a multiple of the length of its frame (measured)."""
@@ -33,6 +36,10 @@ class Backlog:
         """Connections with at most one slice of requests. They are served in this order when a turn has time."""
         self.long: deque[Connection] = deque()
         """Connections with more requests, or with a request that is served in steps. They are served in rotation."""
+        self.postponed: list[Connection] = []
+        """Connections whose next request waits until the `RequestListener` has room. They are scheduled again at
+        `retry_at`, in this order."""
+        self.retry_at = 0.0
         self._new_bytes = 0
         """Bytes that have begun to wait since the memory of all connections was last added up. That sum visits each
         connection, so it is repeated only after a quarter of the limit has arrived."""
@@ -53,6 +60,21 @@ class Backlog:
         if inbox.unread and not inbox.is_scheduled and not connection.pauses:
             inbox.is_scheduled = True
             (self.short if len(inbox.unread) <= SLICE_BYTES else self.long).append(connection)
+
+    def postpone(self, connection: Connection, now: float) -> Served:
+        """Leave the current request of a connection and all its later requests unserved until `retry_at`."""
+        if not self.postponed:
+            self.retry_at = now + RETRY_PAUSE
+        self.postponed.append(connection)
+        connection.pause(Pause.LISTENER_FULL)
+        return BLOCKED
+
+    def retry_postponed(self, now: float) -> None:
+        """Schedule the postponed connections again, if their pause is over."""
+        if now >= self.retry_at:
+            for connection in self.postponed:
+                self.resume(connection, Pause.LISTENER_FULL)
+            self.postponed.clear()
 
     def serve_in_steps(self, connection: Connection, steps: Steps, size: int) -> None:
         """Serve a request of `size` bytes over as many turns as it needs. The connection's next request waits."""
