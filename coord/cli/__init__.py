@@ -63,7 +63,7 @@ SECTIONS = {
     "Operate": {
         "status": ("servers.status:status", "Show the members of a cluster: roles, indexes, sessions, leases."),
         "top": ("servers.top:top", "Watch a cluster: locks, their holders, waiting clients, events."),
-        "doctor": ("servers.doctor.command:doctor", "Check servers, configuration and machine; suggest remedies."),
+        "doctor": ("servers.doctor.command:doctor", "Check the servers and this machine; suggest remedies."),
         "session": ("znodes.leases:session", "List, show and revoke sessions."),
         "lease": ("znodes.leases:lease", "List, show and revoke leases."),
         "member": ("servers.member:member", "List, add, remove, replace members; transfer leadership."),

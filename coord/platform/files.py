@@ -97,6 +97,14 @@ def reserve(file: int, size: int) -> None:
         written += os.pwrite(file, zeros[: size - written], written)
 
 
+def check_writable(path: str | Path) -> None:
+    """Raise the `OSError` with which a change of an existing file or directory would fail. Changes nothing."""
+    is_read_only = os.statvfs(path).f_flag & os.ST_RDONLY
+    if not os.access(path, os.W_OK | os.X_OK if os.path.isdir(path) else os.W_OK):
+        code = errno.EROFS if is_read_only else errno.EACCES
+        raise OSError(code, os.strerror(code), str(path))
+
+
 def birth_of(path: str) -> int:
     """Return a number that a directory entry keeps for its whole life, and that its copies lack. Raises `OSError`.
 

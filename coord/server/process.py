@@ -7,7 +7,6 @@ import socket
 
 import trio
 
-from coord.platform.descriptors import raise_limit_of_files
 from coord.server.configuration.settings import Settings
 from coord.server.server import RunningServer, serve
 from coord.server.tuning import tune_process
@@ -19,7 +18,6 @@ log = logging.getLogger("coord.server")
 
 async def serve_until_signal(settings: Settings) -> None:
     """Run one member until SIGTERM or SIGINT. Must run in the main thread. Raises the same exceptions as `serve`."""
-    raise_limit_of_files()  # the usual soft limit of 1,024 is far below `limits.max_connections`
     with trio.open_signal_receiver(signal.SIGHUP) as hangups:
         await serve(settings, _until_signal, hangups=hangups)
 

@@ -71,5 +71,21 @@ def test_default_in_milliseconds_gets_one_warning_that_names_the_unit(name: str)
     assert f"write {mistyped:g}ms" in warning.remedy
 
 
+@pytest.mark.parametrize(
+    ("name", "value", "words"),
+    [
+        ("timing.election", 0.2, "busy machine"),
+        ("timing.election", 2.0, "in every election"),
+        ("timing.tick", 1.0, "come late"),
+        ("limits.max_state_bytes", 512, "implausibly small"),
+    ],
+)
+def test_value_that_does_not_fit_gets_one_warning(name: str, value: float, words: str) -> None:
+    (warning,) = implausible_settings(load_settings(None, {"members": {1: "a:1", 2: "b:1", 3: "c:1"}, name: value}))
+
+    assert words in warning.text
+    assert name in warning.text
+
+
 def test_defaults_are_plausible() -> None:
     assert not implausible_settings(Settings())

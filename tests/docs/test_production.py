@@ -47,6 +47,7 @@ releases/old/bin/python "$WRITER" >> acknowledged &
 writer=$!
 writes_go_on
 """,
+    "Check before a restart": "",
     "Monitor": f"""
 prometheus_shows 'count(coord_info{{version="{__version__}"}}) == 3 and sum(coord_ready) == 3'
 prometheus_shows 'synced_followers == 2'

@@ -67,10 +67,8 @@ def test_server_waits_for_its_name_and_reports_a_loopback_address(tmp_path: Path
         (tmp_path / "hosts").write_text("127.0.1.1 node1\n")
 
         server.until_logged("became leader")
-        doctor = finished([*inside, *COORD, "doctor", "--config", str(config)], {})
 
-    for text in server.log.read_text(), doctor.stdout:
-        assert "node1 resolves to the loopback address 127.0.1.1" in text
+    assert "node1 resolves to the loopback address 127.0.1.1" in server.log.read_text()
 
 
 @pytest.mark.slow

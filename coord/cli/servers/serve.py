@@ -15,6 +15,7 @@ from coord.cli.common.parameters import Duration, Size
 from coord.core.config import Bytes, Seconds
 from coord.core.state.log.commands import CannotApply, UnreadableLog
 from coord.core.state.snapshots import DamagedState
+from coord.platform.descriptors import raise_limit_of_files
 from coord.server.configuration.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.configuration.keys import FORMS, KEYS
 from coord.server.configuration.loading import load_settings
@@ -26,6 +27,7 @@ from coord.server.logs.log_lines import log_to_stderr
 from coord.server.network.listeners import CannotListen
 from coord.server.process import serve_until_signal
 from coord.server.security.unsafe_settings import exposed_files
+from coord.server.server import check_start
 from coord.server.storage.errors import StorageError
 
 log = logging.getLogger("coord.server")
@@ -73,8 +75,9 @@ class ServeCommand(click.Command):
     type=click.Path(path_type=Path),
     help="TOML file with any of these settings; options take precedence.",
 )
+@click.option("--check", is_flag=True, help="Run the checks of a start and exit, without changing anything.")
 @setting_flags
-def serve(config: Path | None, **flags: Any) -> None:
+def serve(config: Path | None, *, check: bool, **flags: Any) -> None:
     """Run one member until SIGTERM. On SIGTERM a leader first transfers leadership.
 
     Without options, the server is a cluster of one on 127.0.0.1:2181, with its data in ./coord-data. With --join, it
@@ -87,6 +90,10 @@ def serve(config: Path | None, **flags: Any) -> None:
     Secrets have no options. Use a file, or COORD_SUPER_DIGEST and COORD_SASL_PASSWORDS.
 
     SIGHUP reloads certificates and secrets.
+
+    With --check, the command logs the warnings of a start. It exits with the error of that start, or with 0 and a list
+    of what it could not check. Run it as the server's user, with the server's options and variables. The server may be
+    running.
     """
     with reporting_errors(flags["log_format"]), errors_as_exit_codes(*EXPECTED_ERRORS, OSError):
         refuse_zookeeper_variables(os.environ)
@@ -97,7 +104,15 @@ def serve(config: Path | None, **flags: Any) -> None:
         warn_of_misspelled(os.environ)
         for warning in (*exposed_files(settings, config), *implausible_settings(settings)):
             log.warning("%s; %s", warning.text, warning.remedy)
-        trio.run(serve_until_signal, settings)
+        raise_limit_of_files()  # the usual soft limit of 1,024 is far below `limits.max_connections`
+        if not check:
+            trio.run(serve_until_signal, settings)
+            return
+        with errors_as_exit_codes(OSError):
+            unchecked = trio.run(check_start, settings)
+        click.echo(f"member {settings.id} has passed the checks of a start; nothing was changed")
+        for each in unchecked:
+            click.echo(f"not checked: {each}")
 
 
 def settings_of(config: Path | None, flags: Mapping[str, Any]) -> Settings:

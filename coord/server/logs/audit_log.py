@@ -25,6 +25,7 @@ from typing import Final
 from coord.core.features.audit.records import Fields, record_of_end
 from coord.core.replica.reporting.events import Audited
 from coord.core.state.sessions.leases import EndedLease
+from coord.platform.files import check_writable
 from coord.server.configuration.settings import ConfigError
 from coord.server.logs.log_lines import timestamp
 
@@ -52,7 +53,7 @@ class AuditLog:
         try:
             self._file = _open(path)
         except OSError as error:
-            raise ConfigError(f"audit_log = {str(path)!r}: {error.strerror}; give a writable file") from error
+            raise _unusable(path, error) from error
         self._queue: deque[bytes] = deque()
         """Lines that wait for the thread."""
         self._closing = threading.Event()
@@ -164,6 +165,24 @@ class AuditLog:
     def _line(self, at: float, fields: Fields) -> bytes:
         # `json` escapes everything but printable ASCII, so a client's text cannot begin a line or control a terminal.
         return json.dumps({"time": _timestamp(at), "member": self._member, **fields}).encode() + b"\n"
+
+
+def check_audit_log(path: Path) -> None:
+    """Raise the `ConfigError` of `AuditLog`, without creating the file."""
+    try:
+        if path.is_fifo():
+            check_writable(path)  # closing the pipe would end its reader
+            return
+        try:
+            os.close(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK))
+        except FileNotFoundError:
+            check_writable(path.parent)
+    except OSError as error:
+        raise _unusable(path, error) from error
+
+
+def _unusable(path: Path, error: OSError) -> ConfigError:
+    return ConfigError(f"audit_log = {str(path)!r}: {error.strerror}; give a writable file")
 
 
 def _open(path: Path) -> int:

@@ -34,9 +34,8 @@ class CannotListen(PicklableError):
     """An address cannot be used for listening. The message names the address and says what to do."""
 
     def __init__(self, what: str, address: Address, error: OSError) -> None:
-        remedy = (
-            "stop the process that listens there" if error.errno == errno.EADDRINUSE else "check the host and the port"
-        )
+        self.is_in_use = error.errno == errno.EADDRINUSE
+        remedy = "stop the process that listens there" if self.is_in_use else "check the host and the port"
         super().__init__(
             f"cannot listen for {what} on {address}: {describe(error)}; {remedy}, or choose another address with"
             f" --{_FLAGS[what]}"
@@ -77,14 +76,11 @@ class ReservingListener(trio.abc.Listener[trio.SocketStream]):
 
 async def listen(settings: Settings, resources: ExitStack) -> Listeners:
     """Open the listening sockets, which `resources` closes. Raises `CannotListen`."""
-
-    async def on(what: str, address: Address | None) -> socket.socket | None:
-        return None if address is None else resources.enter_context(await _listen(what, address))
-
-    clients = resources.enter_context(await _listen("clients", settings.client))
-    tls_clients = await on("TLS clients", settings.tls.client)
-    members = await on("members", settings.listens_to_members)
-    http = await on("HTTP", settings.http)
+    clients, tls_clients, members, http = [
+        None if address is None else resources.enter_context(await _listen(what, address))
+        for what, address in _addresses(settings).items()
+    ]
+    assert clients is not None, "each server has a client port"
     return Listeners(
         clients,
         tls_clients,
@@ -92,6 +88,35 @@ async def listen(settings: Settings, resources: ExitStack) -> Listeners:
         http,
         open_operator_socket([address_of(port) for port in (clients, tls_clients) if port is not None], resources),
     )
+
+
+async def try_to_listen(settings: Settings, *, skips_used: bool) -> list[Address]:
+    """Open the TCP sockets of `listen`, and close them again. Raises `CannotListen`.
+
+    With `skips_used`, an address at which another socket listens is no error. Returns these addresses.
+    """
+    used = []
+    with ExitStack() as resources:
+        for what, address in _addresses(settings).items():
+            if address is None:
+                continue
+            try:
+                resources.enter_context(await _listen(what, address))
+            except CannotListen as error:
+                if not (skips_used and error.is_in_use):
+                    raise
+                used.append(address)
+    return used
+
+
+def _addresses(settings: Settings) -> dict[str, Address | None]:
+    """Return the address for each kind of connection, in the order of the fields of `Listeners`."""
+    return {
+        "clients": settings.client,
+        "TLS clients": settings.tls.client,
+        "members": settings.listens_to_members,
+        "HTTP": settings.http,
+    }
 
 
 def address_of(listener: socket.socket) -> Address:

@@ -1,6 +1,7 @@
 """TLS contexts from the PEM files in the settings."""
 
 import ssl
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -77,6 +78,27 @@ def shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> ssl.SSLObject
         with suppress(ssl.SSLWantReadError):
             end.do_handshake()
     return server_end
+
+
+def refused_certificates(tls: TlsSettings, peer_tls: PeerTls) -> Iterator[str]:
+    """Yield a warning for each certificate of the server that fails in a handshake in memory. Raises `ConfigError`."""
+    if tls.cert is not None:
+        try:
+            shake_hands(trusting("tls.cert", tls.cert), context_of(tls))
+        except ssl.SSLError as error:
+            yield (
+                f"clients refuse tls.cert = {str(tls.cert)!r}: {error}; use a valid certificate, with serverAuth if it"
+                " has an extendedKeyUsage"
+            )
+    if peer_tls.cert is not None:
+        dialler = context_of(peer_tls, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)
+        try:
+            shake_hands(dialler, context_of(peer_tls, "peer_tls")).do_handshake()
+        except ssl.SSLError as error:
+            yield (
+                f"members refuse peer_tls.cert = {str(peer_tls.cert)!r}: {error}; use a valid certificate of the CA in"
+                " peer_tls.ca, with both serverAuth and clientAuth if it has an extendedKeyUsage"
+            )
 
 
 def _trust(context: ssl.SSLContext, name: str, path: Path) -> None:

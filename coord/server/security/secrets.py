@@ -85,7 +85,7 @@ class Secrets:
         """
         async with trio.open_nursery() as nursery:
             while True:
-                self._warn_of_expiry()
+                self.warn_of_expiry()
                 with trio.move_on_after(CHECK_INTERVAL) as pause:
                     await (trio.sleep_forever() if hangups is None else anext(hangups))
                     log.info("SIGHUP: reloading certificates and secrets; other settings need a restart")
@@ -108,7 +108,8 @@ class Secrets:
             if warning not in logged:
                 log.warning("%s; %s", warning.text, warning.remedy)
 
-    def _warn_of_expiry(self) -> None:
+    def warn_of_expiry(self) -> None:
+        """Log each certificate that is invalid or expires soon, at most once in `REMINDER_INTERVAL`."""
         now = time.time()
         problems = [(each, is_valid(each, now)) for each in self.validities() if needs_attention(each, now)]
         self._remind_at = {problem: self._remind_at.get(problem, -math.inf) for problem in problems}

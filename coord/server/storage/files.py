@@ -1,8 +1,10 @@
 """File system interface of the storage: one flat directory, and only the POSIX operations that a write-ahead log needs.
 
-There are three implementations: `RealFiles` in this module, `memory.MemoryFiles` for servers without durable data, and
-the simulator's disk, which loses and tears data within the limits below. `StoppedFiles` reads a directory that must not
-be changed. The interface defines what a crash (of the machine, not only of the process) may do:
+There are four implementations: `RealFiles` in this module, `memory.MemoryFiles` for servers without durable data,
+`trial.TrialFiles` for the check of a start, and the simulator's disk, which loses and tears data within the limits
+below. `StoppedFiles` reads a directory that must not be changed.
+
+The interface defines what a crash (of the machine, not only of the process) may do:
 
     contents   `read` returns written bytes at once. They are durable when the next `sync` of that file has returned.
                Until then a crash may keep any part of the bytes written since the last `sync`: any subset of 512-byte
@@ -224,11 +226,10 @@ class RealFiles:
 
     def birth_of(self, name: str) -> int:
         path = self._path(name)
-        if not os.path.isdir(path):
-            return birth_of(path)
-        # The target does not matter. It exists, because some tools delete or refuse broken links.
-        ensure_symbolic_link(mark := os.path.join(path, BIRTHMARK_NAME), f"../{LOCK_NAME}")
-        return birth_of(os.path.realpath(path)) + (birth_of(mark) if os.path.lexists(mark) else 0)
+        if os.path.isdir(path):
+            # The target does not matter. It exists, because some tools delete or refuse broken links.
+            ensure_symbolic_link(os.path.join(path, BIRTHMARK_NAME), f"../{LOCK_NAME}")
+        return birth_of_entry(path)
 
     def _wait_for_room(self, error: OSError) -> None:
         """If the disk is full and `waits_for_room` is set, pause so that the caller can try again. Otherwise raise
@@ -309,6 +310,14 @@ def list_directory(path: str) -> list[str]:
     So a new volume counts as empty. Those entries are never opened or changed: they may be unreadable, or mount points.
     """
     return sorted(name for name in os.listdir(path) if not name.startswith(".") and name not in VOLUME_ENTRIES)
+
+
+def birth_of_entry(path: str) -> int:
+    """Return the result of `Files.birth_of` for a real file or directory. Changes nothing."""
+    if not os.path.isdir(path):
+        return birth_of(path)
+    mark = os.path.join(path, BIRTHMARK_NAME)
+    return birth_of(os.path.realpath(path)) + (birth_of(mark) if os.path.lexists(mark) else 0)
 
 
 def replace_file(files: Files, name: str, data: bytes) -> None:

@@ -41,12 +41,11 @@ from coord.server.storage.errors import (
     DiskFailed,
     ForeignDirectory,
     UnfinishedImport,
-    foreign_member,
 )
 from coord.server.storage.files import Files
 from coord.server.storage.hash_chain import HashChain, LogSummary
 from coord.server.storage.history_files import HistoryFiles
-from coord.server.storage.identity import IDENTITY_NAME, Identity, is_copy, read_identity, write_identity
+from coord.server.storage.identity import IDENTITY_NAME, Identity, is_copy, read_own_identity, write_identity
 from coord.server.storage.records import segment_name
 from coord.server.storage.recovery import Recovered, TornBatch, recover
 from coord.server.storage.repair import remove_damaged, repair, undo_repair
@@ -148,9 +147,7 @@ class Store:
         draw_id: Callable[[], int],
         clock: Callable[[], int],
     ) -> "Store":
-        identity = read_identity(files)
-        if identity is not None and identity.member != member:
-            raise foreign_member(files.directory, identity.member, member)
+        identity = read_own_identity(files, member)
         if identity is not None:
             undo_repair(files, identity.incarnation)
         cluster = 0 if identity is None else identity.cluster

@@ -1,7 +1,6 @@
-"""`coord doctor`: its findings for healthy and unhealthy servers, configurations and machines."""
+"""`coord doctor`: its findings for healthy and unhealthy servers and machines."""
 
 import shlex
-import subprocess
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -13,7 +12,6 @@ import trio
 import coord
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.servers.doctor import acls, machine
-from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad
 from coord.cli.servers.doctor.machine import check_data, evaluate_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
@@ -28,22 +26,8 @@ from coord_protocol.address import Address
 from coord_protocol.errors import NoAuth
 from coord_protocol.policies import POLICY_PATH
 from tests import statuses
-from tests.certificates import Authority
 from tests.cli.commands import Shell
 from tests.e2e.clusters import paused
-
-GOOD = """
-id = 1
-data = "{data}"
-client = "127.0.0.1:2181"
-peer = "127.0.0.1:2281"
-[members]
-1 = "127.0.0.1:2281"
-2 = "127.0.0.1:2282"
-3 = "127.0.0.1:2283"
-[limits]
-max_connections = 100
-"""
 
 
 def verdicts(findings: list[Finding]) -> dict[str, Verdict]:
@@ -52,107 +36,6 @@ def verdicts(findings: list[Finding]) -> dict[str, Verdict]:
     for finding in findings:
         found[finding.check] = max(finding.verdict, found.get(finding.check, Verdict.OK))
     return found
-
-
-def configuration(directory: Path, text: str) -> list[Finding]:
-    file = directory / "coord.toml"
-    file.write_text(text)
-    return check_configuration(file)[0]
-
-
-def test_good_configuration_is_warned_only_of_plain_text(tmp_path: Path) -> None:
-    found = verdicts(configuration(tmp_path, GOOD.format(data=tmp_path)))
-
-    assert found == {"configuration": Verdict.OK, "voters": Verdict.OK, "timing": Verdict.OK, "security": Verdict.WARN}
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "check", "verdict", "words"),
-    [
-        ("id = 1", "id = 4", "configuration", Verdict.BAD, "not among the members"),
-        ("id = 1", "id = 1\ncolour = 1", "configuration", Verdict.BAD, "colour: no such key"),
-        ("id = 1", "id = ", "configuration", Verdict.BAD, "not TOML"),
-        ('3 = "127.0.0.1:2283"', "", "voters", Verdict.WARN, "tolerate the loss of 0"),
-        ("127.0.0.1:2283", "127.0.0.1:2282", "addresses", Verdict.BAD, "several members"),
-        ("127.0.0.1:2283", "no.such.host.invalid:2283", "addresses", Verdict.BAD, "cannot resolve no.such.host"),
-        ('peer = "127.0.0.1:2281"', 'peer = "127.0.0.1:2299"', "addresses", Verdict.WARN, "listens on 127.0.0.1:2299"),
-        ("[limits]", "[timing]\nelection = 0.2\n[limits]", "timing", Verdict.WARN, "busy machine"),
-        ("[limits]", "[timing]\nelection = 2.0\n[limits]", "timing", Verdict.WARN, "in every election"),
-        ("[limits]", "[timing]\ntick = 1.0\n[limits]", "timing", Verdict.WARN, "come late"),
-        ("[limits]", "[timing]\nelection = 500\n[limits]", "timing", Verdict.WARN, "500 s is implausibly long"),
-        ("[limits]", "[limits]\nmax_state_bytes = 512", "limits", Verdict.WARN, "implausibly small"),
-        ("id = 1", "sasl_users = '/missing'", "sasl_users", Verdict.BAD, "No such file"),
-        ("[limits]", "[kerberos]\nkeytab = '/missing'\n[limits]", "kerberos.keytab", Verdict.BAD, "/missing"),
-        ("100", "99_999_999", "limits", Verdict.WARN, "may open"),
-    ],
-)
-def test_bad_configuration_is_reported_with_remedy(
-    tmp_path: Path, old: str, new: str, check: str, verdict: Verdict, words: str
-) -> None:
-    findings = configuration(tmp_path, GOOD.format(data=tmp_path).replace(old, new))
-
-    (finding,) = [each for each in findings if each.verdict > Verdict.OK and each.check != "security"]
-    assert (finding.check, finding.verdict) == (check, verdict)
-    assert words in finding.message
-    assert finding.remedy
-
-
-@pytest.mark.parametrize(
-    ("days", "verdict", "words"),
-    [(100, Verdict.OK, "valid for 100 days"), (5, Verdict.WARN, "expires in 5 days"), (-1, Verdict.BAD, "expired at")],
-)
-def test_certificate_for_clients_is_checked(tmp_path: Path, days: int, verdict: Verdict, words: str) -> None:
-    papers = Authority(tmp_path).issue("127.0.0.1", days=days)
-
-    *_, found = configuration(tmp_path, f"[tls]\ncert = '{papers.cert}'\nkey = '{papers.key}'")
-
-    assert (found.check, found.verdict) == ("tls.cert", verdict)
-    assert words in found.message
-
-
-def test_certificate_for_members_is_checked(tmp_path: Path) -> None:
-    authority = Authority(tmp_path)
-    papers = authority.issue("127.0.0.1", days=-1)
-
-    *_, found, of_ca = configuration(
-        tmp_path, f"[peer_tls]\nca = '{authority.pem}'\ncert = '{papers.cert}'\nkey = '{papers.key}'"
-    )
-
-    assert (found.check, found.verdict) == ("peer_tls.cert", Verdict.BAD)
-    assert (of_ca.check, of_ca.verdict) == ("peer_tls.ca", Verdict.OK)
-    assert "expired at" in found.message
-
-
-@pytest.mark.needs("openssl")
-@pytest.mark.parametrize(
-    ("usage", "is_trusted", "verdict", "words"),
-    [
-        ("serverAuth,clientAuth", True, Verdict.OK, "valid for"),
-        ("serverAuth", True, Verdict.BAD, "certificate purpose"),
-        ("serverAuth,clientAuth", False, Verdict.BAD, "verify failed"),
-    ],
-)
-def test_certificate_for_members_must_work_in_both_directions(
-    tmp_path: Path, usage: str, is_trusted: bool, verdict: Verdict, words: str
-) -> None:
-    cert, key = tmp_path / "cert", tmp_path / "key"
-    request = f"openssl req -x509 -days 30 -newkey ed25519 -nodes -subj /CN=member -addext extendedKeyUsage={usage}"
-    subprocess.run([*request.split(), "-out", cert, "-keyout", key], check=True)
-    ca = cert if is_trusted else Authority(tmp_path).pem
-
-    *_, found = configuration(tmp_path, f"[peer_tls]\nca = '{ca}'\ncert = '{cert}'\nkey = '{key}'")
-
-    assert (found.check.partition(".")[0], found.verdict) == ("peer_tls", verdict)
-    assert words in found.message
-
-
-def test_invalid_private_key_is_reported(tmp_path: Path) -> None:
-    papers = Authority(tmp_path).issue("127.0.0.1")
-
-    *_, found = configuration(tmp_path, f"[tls]\ncert = '{papers.cert}'\nkey = '{papers.cert}'")
-
-    assert found.verdict is Verdict.BAD
-    assert "expected a private key in PEM" in found.message
 
 
 def test_data_directory_is_measured_and_left_unchanged(tmp_path: Path) -> None:
@@ -254,6 +137,12 @@ def test_server_of_another_cluster_is_bad(coord_address: str) -> None:
 
     found = verdicts(list(check_servers(probes)))
     assert (found[f"server {other.address}"], found["quorum"]) == (Verdict.BAD, Verdict.OK)
+
+
+def test_even_number_of_voters_is_a_warning() -> None:
+    members = {number: statuses.LEADER.members[number] for number in (1, 2)}
+
+    assert verdicts(list(check_servers([probe(each, members=members) for each in members])))["voters"] is Verdict.WARN
 
 
 def test_cluster_without_leader_is_bad() -> None:
@@ -429,15 +318,15 @@ def test_doctor_names_checks_impossible_with_zookeeper(zookeeper_address: str) -
 
 
 @pytest.mark.e2e
-def test_doctor_exits_with_1_for_unreachable_server_or_bad_file(tmp_path: Path) -> None:
+def test_doctor_exits_with_1_for_unreachable_server_or_bad_directory(tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    file = tmp_path / "coord.toml"
-    file.write_text("id = 2147483648")
+    file = tmp_path / "file"
+    file.touch()
 
     assert Shell(address).ask("doctor").code == 1
-    ended = Shell(address).ask("doctor", "--config", str(file), COORD_SERVERS="")
+    ended = Shell(address).ask("doctor", "--data", str(file), COORD_SERVERS="")
     assert ended.code == 1
-    assert "id = 2147483648: expected a number from 1" in ended.text
+    assert "is not a directory" in ended.text
     assert address not in ended.text, "no server was to be asked"
 
 

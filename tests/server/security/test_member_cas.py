@@ -5,8 +5,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.cli.servers.doctor.configuration import check_configuration
-from coord.cli.servers.doctor.findings import Verdict
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.settings import ConfigError
 from coord.server.security import secrets as secrets_module
@@ -55,7 +53,6 @@ def test_shared_ca_is_refused(tls: str, peer_tls: str, cas: Authorities, tmp_pat
 
     with pytest.raises(ConfigError, match=r"peer_tls\.ca = .* and tls\.ca = .* both trust the CA"):
         Secrets(load_settings(config, {}))
-    assert [each.check for each in check_configuration(config)[0] if each.verdict is Verdict.BAD] == ["security"]
 
 
 @pytest.mark.ci

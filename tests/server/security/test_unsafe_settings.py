@@ -170,7 +170,7 @@ def test_cluster_of_init_gets_no_warning_about_security(tmp_path: Path) -> None:
     with clusters.serving(folder):
         (profile,) = clusters.coord("app", "add", "shop", "--folder", folder, "--timeout=90").lines
         with connect(profile=Path(profile)) as client, client.lease():
-            options = "--profile", folder / "operator/profile.toml", "--config", folder / "member-1/coord.toml"
+            options = "--profile", folder / "operator/profile.toml"
             findings = clusters.coord("doctor", "--json", *options).document["findings"]
 
     found = [(each["check"], each["verdict"]) for each in findings if each["check"].startswith(("security", "ACL"))]

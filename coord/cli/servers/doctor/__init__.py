@@ -1,1 +1,1 @@
-"""`coord doctor`: checks of the machine, the configuration, certificates and running servers."""
+"""`coord doctor`: checks of the machine, certificates and running servers."""

@@ -1,4 +1,4 @@
-"""`coord doctor`: check a cluster, a configuration or a machine, and suggest remedies."""
+"""`coord doctor`: check a cluster or a machine, and suggest remedies."""
 
 import json
 from collections.abc import Iterable
@@ -13,7 +13,6 @@ from coord.cli.common.cluster import ClusterOptions, connection_options, json_op
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
 from coord.cli.servers.doctor.acls import check_acls, check_chroot
 from coord.cli.servers.doctor.certificates import check_own_certificates
-from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict
 from coord.cli.servers.doctor.machine import check_data, check_machine
 from coord.cli.servers.doctor.security import is_trial
@@ -27,16 +26,11 @@ COLOURS: Final = {Verdict.OK: "green", Verdict.UNKNOWN: "white", Verdict.WARN: "
 
 @click.command()
 @click.option(
-    "--config",
-    type=click.Path(path_type=Path),
-    help="Check this configuration file of a server, and its data directory.",
-)
-@click.option(
     "--data", type=click.Path(path_type=Path), help="Check this existing or future data directory of a server."
 )
 @json_option
 @connection_options
-def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, as_json: bool) -> None:
+def doctor(cluster: ClusterOptions, *, data: Path | None, as_json: bool) -> None:
     """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
 
     Checks of the servers: reachability, TLS, the quorum and the failures that it tolerates, versions, settings, lag,
@@ -46,25 +40,21 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
     Plain text, an open root, other unsafe settings, and settings for security that differ between the members get a
     warning. A single server on loopback needs no protection.
 
-    Checks of this machine: Python and its limits; with --config, the configuration file and the secrets in it;
-    with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. If
-    --config or --data is given, servers are checked only if --servers or --profile names them.
+    Checks of this machine: its cores, and the limit of open files. With --data, also the directory, in which 400 writes
+    of 4 KiB are synced and then removed. Servers are then checked only if --servers or --profile names them.
+
+    To check the settings and files of a server before its start, run `coord serve --check`.
 
     Exits with 1 if any finding is BAD; a warning does not change the exit code.
     """
-    if config is not None or data is not None:
+    if data is not None:
         with errors_as_exit_codes(NotImplementedError):
             require_unix("the check of a server's machine")
     findings = list(check_machine()) if IS_UNIX else []
-    if config is not None:
-        found, settings = check_configuration(config)
-        findings += found
-        if data is None and settings is not None:
-            data = settings.data
     if data is not None:
         findings += check_data(data)
     given = click.get_current_context().params
-    if given["servers"] or given["profile"] or (config is None and data is None):
+    if given["servers"] or given["profile"] or data is None:
         with errors_as_exit_codes():
             findings += check_own_certificates(cluster.environment)
             probes = trio.run(probe_cluster, cluster)

@@ -1,7 +1,6 @@
-"""Checks of the local machine by `coord doctor`: Python, limits, and the directory for a server's data."""
+"""Checks of the local machine by `coord doctor`: cores, limits, and the directory for a server's data."""
 
 import os
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -29,12 +28,7 @@ NETWORK_FILE_SYSTEMS: Final = {"nfs", "nfs4", "cifs", "smb3", "9p", "fuse.sshfs"
 
 
 def check_machine() -> Iterator[Finding]:
-    """Check the Python interpreter, the number of cores and the limit of open files."""
-    version = ".".join(map(str, sys.version_info[:3]))
-    if not __debug__:
-        yield bad("python", f"{version} with -O, which removes checks that keep data safe", "start it without -O")
-    else:
-        yield ok("python", f"{version}, assertions are enabled")
+    """Check the number of cores and the limit of open files."""
     cores = usable_cores()
     if cores < 2:
         yield warn(

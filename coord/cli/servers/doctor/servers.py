@@ -24,7 +24,6 @@ from coord.cli.common.survey import (
     member_addresses,
 )
 from coord.cli.servers.doctor.certificates import check_served_certificates
-from coord.cli.servers.doctor.configuration import check_voters
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown, warn
 from coord.cli.servers.doctor.handshake import diagnose_connection
 from coord.cli.servers.doctor.machine import evaluate_median_sync
@@ -275,12 +274,27 @@ def _check_quorum(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
         if diagnosis.leader in avoiding and len(avoiding) < len(voters):
             remedy = "it hands over when another voter has caught up; `coord status` shows which members lag"
             yield warn("leader", f"member {diagnosis.leader} leads, although it avoids the leadership", remedy)
-    yield check_voters(sum(known.part is Part.VOTER for known in newest.members.values()))
+    yield _check_voters(sum(known.part is Part.VOTER for known in newest.members.values()))
     if (leader := leader_status(statuses)) is not None:
         yield from _check_members(leader, statuses)
         yield from _check_round_trips(leader)
     yield _check_lag(led)
     yield _check_state(newest)
+
+
+def _check_voters(count: int) -> Finding:
+    """Judge the number of voters: a single voter survives no failure, and an even number gains nothing."""
+    survived = (count - 1) // 2
+    if count == 1:
+        return warn("voters", "only one voter: its failure stops the cluster", "run three, on three machines")
+    if count % 2 == 0:
+        return warn(
+            "voters",
+            f"{count} voters tolerate the loss of {survived}, as do {count - 1}, but each write waits for one more "
+            "voter",
+            f"run {count - 1} or {count + 1}",
+        )
+    return ok("voters", f"{count}, of which {count - survived} must run")
 
 
 def _check_members(leader: ServerStatus, statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
