@@ -202,8 +202,8 @@ CHANGES_WITH_DROPPED_VALUES = CHANGES.but(
         "core.state.history.change_history.MAX_BACKLOG_BYTES": 20_000,
         "core.state.history.large_parts.MAX_SMALL_BYTES": 1,
         "core.config.MAX_HISTORY_BYTES": 10_000,
-        "core.replica.archive.LARGE_SHARE": 0,
-        "core.replica.archive.FILE_BYTES": 200,
+        "core.features.archive.archive.LARGE_SHARE": 0,
+        "core.features.archive.archive.FILE_BYTES": 200,
     }
 )
 CHANGES_DURING_RESTARTS = recipe("changes", *[kill(at, 1, 0.05) for at in times(1.0, 0.8, 4)]).but(

@@ -124,6 +124,19 @@ def test_files_of_different_ages_are_not_joined() -> None:
     assert (oldest.start, oldest.large_bytes, oldest.end_ms) == ((0, 0), 0, old_ms)
 
 
+def test_joined_file_does_not_grow_beyond_the_precision_of_the_age_limit() -> None:
+    """Each file is about as old as the previous file, but the first and the last file are not."""
+    world = small_world(max_bytes=MAX_BYTES, max_age=100.0)
+    user = User(world)
+    for number in range(30):
+        write_large(user, f"/{number}", 3)
+        world.pass_time(0.3, step=0.1)
+
+    spans_ms = [head.end_ms - head.start_ms for head in world.leader.machine.history.files if not head.large_bytes]
+
+    assert 500 < max(spans_ms[1:]) <= 1000
+
+
 def test_watch_ends_at_a_dropped_value() -> None:
     world = small_world(max_bytes=MAX_BYTES)
     user = User(world)

@@ -7,8 +7,12 @@ complete only up to that snapshot, and the snapshot writer waits for them.
 The disk gets one write and one read at a time. It executes them between the pieces of snapshots, and not in the log's
 thread. A write that fails is repeated, and the changes wait in memory meanwhile.
 
-When the files reach their size limit, the oldest large parts (`coord.core.state.history.large_parts`) are dropped
-first. The disk *thins* consecutive files: it joins the rest of them in one file, so the number of files stays small.
+When the files exceed their size limit, the oldest large parts (`coord.core.state.history.large_parts`) are dropped
+first. To *thin* a file is to write it again without these parts. The rule is: thin one file at a time, always the
+oldest file whose large parts are worth a write. The oldest file is removed only if no file is worth thinning, or if the
+large parts are down to their share of the limit.
+
+Thinning can leave a tiny file, and each file costs memory. So thinned files are joined until they have a useful size.
 """
 
 from dataclasses import dataclass, field, replace
@@ -37,8 +41,9 @@ FILE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 1024 * 1024
 LARGE_SHARE: Final = 0.25
 """Fraction of the size limit that stays for the newest large parts. Watches that resume need their values."""
 
-THINNED_SHARE: Final = 1 / 32
-"""Fraction of the size limit that is freed at once by thinning."""
+USEFUL_SHARE: Final = 1 / 8
+"""Fraction of a full file that is worth a write. Fewer large parts stay, so the files of quiet times keep their
+values."""
 
 RESERVED_DISK_BYTES: Final = 256 * 1024 * 1024
 """Free space that the history leaves to the log: four of its segments. It also leaves room for a snapshot."""
@@ -105,7 +110,7 @@ class Archive(Subsystem):
         self._writing: WriteHistory | None = None
         self._reading: FileRead | None = None
         self._to_thin: list[FileHead] = []
-        """The files that the next write thins."""
+        """The files that the next write replaces with one thinned file."""
         self._shortage: _Shortage | None = None
         self._is_disk_tight = False
         """Whether the disk has had a shortage, and has had little spare room since."""
@@ -244,7 +249,8 @@ class Archive(Subsystem):
             self._flushed_at = self._context.clock.now
             history.flush(machine.applied_index, machine.time_ms)
         time = self._context.sender.cluster_time
-        # The cluster's time may continue the time of a wrong clock, until the next leader jumps.
+        # A leader with a wrong clock can leave the cluster's time far in the future, where all changes would look too
+        # old. So a change is removed only if this member's wall clock also says that it is too old.
         until_ms = min(time.now_ms, self._context.clock.wall_ms) - round(self._settings.max_age * 1000)
         # A clock may be wrong after a start. The age of the changes before a jump is counted from that jump.
         if not time.has_lasted(self._settings.max_age) or until_ms <= machine.jump_ms:
@@ -262,7 +268,7 @@ class Archive(Subsystem):
         size = sum(head.size for head in history.files)
         limit = min(self._settings.max_bytes, self._room_on_disk(size, free_bytes + history.obsolete_bytes))
         if size > limit and sum(head.large_bytes for head in history.files) > limit * LARGE_SHARE:
-            self._to_thin = self._files_to_thin(limit)
+            self._to_thin = self._files_to_thin()
         while size > limit and not self._to_thin:
             size -= history.files[0].size
             self._forget_oldest_file()
@@ -288,24 +294,22 @@ class Archive(Subsystem):
             return self._shortage.size + MIN_DISK_BYTES
         return max(size + spare, MIN_DISK_BYTES)
 
-    def _files_to_thin(self, limit: int) -> list[FileHead]:
-        """Return the oldest consecutive files that are worth thinning. The files of quiet times keep their values."""
-        files, least = [*self._history.files], self._file_bytes // 8
-        first = next((index for index, head in enumerate(files) if head.large_bytes > least), None)
-        if first is None:
-            return []
-        span_ms, end = self._settings.max_age * AGE_PRECISION * 1000, first + 1
-        freed, kept = files[first].large_bytes, files[first].size - files[first].large_bytes
-        before = files[max(first - 1, 0)]  # the file from the previous thinning grows until it has a useful size
-        if before.size < least and not before.large_bytes and files[first].end_ms - before.end_ms <= span_ms:
-            first -= 1
-        for head in files[end:]:
-            kept += head.size - head.large_bytes
-            if freed >= limit * THINNED_SHARE or kept > self._file_bytes or head.end_ms - files[first].end_ms > span_ms:
-                break
-            freed += head.large_bytes
-            end += 1
-        return files[first:end]
+    def _files_to_thin(self) -> list[FileHead]:
+        """Return the oldest file that is worth thinning, with the previous file if the two files are to be joined."""
+        previous = None
+        for head in self._history.files:
+            if head.large_bytes > self._file_bytes * USEFUL_SHARE:
+                return [previous, head] if previous is not None and self._may_join(previous, head) else [head]
+            previous = head
+        return []
+
+    def _may_join(self, previous: FileHead, head: FileHead) -> bool:
+        """Return whether `previous` is too small to stay alone, and would lose no value by taking up `head`.
+
+        A file expires with its newest change, so the joined file must not cover more time than a new file does.
+        """
+        is_tiny = previous.size < self._file_bytes * USEFUL_SHARE and not previous.large_bytes
+        return is_tiny and head.end_ms - previous.start_ms <= self._settings.max_age * AGE_PRECISION * 1000
 
     def _forget_oldest_file(self) -> None:
         self._history.forget_files(self._history.files[0].end)
