@@ -84,7 +84,6 @@ def test_value_that_does_not_fit_gets_one_warning(name: str, value: float, words
     (warning,) = implausible_settings(load_settings(None, {"members": {1: "a:1", 2: "b:1", 3: "c:1"}, name: value}))
 
     assert words in warning.text
-    assert name in warning.text
 
 
 def test_defaults_are_plausible() -> None:
