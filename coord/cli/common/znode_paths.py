@@ -50,9 +50,8 @@ def path_variable(path: str) -> str:
 
 def _complete(context: click.Context, incomplete: str) -> list[CompletionItem]:
     try:
-        paths = replace(cluster_of(context), timeout=COMPLETION_TIMEOUT).read(
-            partial(paths_like, incomplete=incomplete)
-        )
+        cluster = replace(cluster_of(context), timeout=COMPLETION_TIMEOUT)
+        paths = cluster.read(partial(paths_like, incomplete=incomplete))
     except Failure:
         return []
     return [CompletionItem(path) for path in paths]

@@ -179,11 +179,12 @@ def test_versions_have_time_author_and_diff(shell: Shell, client: Client) -> Non
 
 def test_author_of_a_command_is_its_user(shell: Shell) -> None:
     shell.ask("put", "/config", "1")
+    shell.ask("import", "-", stdin=b'{"path": "/config", "znodes": {"/": {"data": "2"}}}')
     shell.ask("rm", "/config")
 
     changes = shell.ask("history", "/config", "--json").document["changes"]
 
-    assert [each["author"]["name"] for each in changes] == [f"{getpass.getuser()}@{socket.gethostname()}"] * 2
+    assert [each["author"]["name"] for each in changes] == [f"{getpass.getuser()}@{socket.gethostname()}"] * 3
 
 
 def test_hostile_binary_and_huge_values_are_safe_to_print(shell: Shell) -> None:
