@@ -317,7 +317,7 @@ def test_names_survive_a_locale_without_utf8(shell: Shell) -> None:
     echo = ("--", "sh", "-c", "echo $COORD_EVENT_PATH$COORD_LOCK_PATH")
 
     for arguments in (
-        ("put", "/é一", ""),
+        ("put", "--parents", "--sequence", "/é一/"),
         ("ls", "-l", "/"),
         ("watch", "/é一", "--initial", "-n1", *echo),
         ("lock", "/é一", *echo),

@@ -89,7 +89,7 @@ def _migration(settings: Settings, directories: list[Path]) -> str:
     """Return the command that migrates ZooKeeper's `dataDir` and `dataLogDir`, which are among `directories`."""
     source, *logs = sorted(directories, key=lambda directory: not glob("version-2/snapshot.*", root_dir=directory))
     target = "NEW_DIRECTORY" if glob("*", root_dir=settings.data) else str(settings.data)
-    command = ["coord", "migrate", str(source), "--data", target, "--id", str(settings.id)]
+    command = ["coord", "admin", "migrate", str(source), "--data", target, "--id", str(settings.id)]
     if logs:
         command += ["--log-dir", str(logs[0])]
     if settings.members:
