@@ -11,7 +11,8 @@ import trio
 from hypothesis import HealthCheck, settings
 
 import coord
-from coord.core.state.log.commands import CONTAINER, CommandKind
+from coord.core.state.cluster.members import MembersChange
+from coord.core.state.log.commands import CONTAINER, KINDS
 from coord.core.state.log.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
 from coord.platform import IS_UNIX
 from coord.platform.descriptors import raise_limit_of_files
@@ -66,10 +67,10 @@ def coord_address(coord_server: coord.EmbeddedServer) -> str:
 @pytest.fixture
 def next_level(monkeypatch: pytest.MonkeyPatch) -> int:
     """Define a level after the newest one, as the next release would. Changes of members and containers need it."""
-    kinds, modes = frozenset({CommandKind.CHANGE_MEMBERS}), frozenset({CONTAINER})
+    tags, modes = frozenset({tag for tag, kind in KINDS.items() if kind is MembersChange}), frozenset({CONTAINER})
     for number, level in list(FEATURE_LEVELS.items()):
-        monkeypatch.setitem(FEATURE_LEVELS, number, FeatureLevel(level.text, level.kinds - kinds, level.modes - modes))
-    monkeypatch.setitem(FEATURE_LEVELS, LATEST_FEATURE_LEVEL + 1, FeatureLevel("for tests", kinds, modes))
+        monkeypatch.setitem(FEATURE_LEVELS, number, FeatureLevel(level.text, level.tags - tags, level.modes - modes))
+    monkeypatch.setitem(FEATURE_LEVELS, LATEST_FEATURE_LEVEL + 1, FeatureLevel("for tests", tags, modes))
     return LATEST_FEATURE_LEVEL + 1
 
 

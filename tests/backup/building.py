@@ -9,7 +9,6 @@ from coord.core.raft.membership import Configuration, MemberInfo, encode_configu
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
 from coord.core.replica.disk_requests import BeginSnapshot, EndSnapshot, SnapshotSaved, WritePiece
-from coord.core.state.log import commands
 from coord.core.state.machine import Machine, OnOutcome, Origin
 from coord.core.state.snapshots import freeze
 from coord.server.storage.files import RealFiles
@@ -17,6 +16,7 @@ from coord.server.storage.hash_chain import LogSummary
 from coord.server.storage.records import EMPTY_LOG_HASH, encode_batch
 from coord.server.storage.snapshot_format import END, END_DATA, HEAD, STATE, Head, encode_head, encode_piece
 from coord.server.storage.store import Store
+from tests.core.state import make
 from tests.core.state.world import SEQUENTIAL, MachineWorld
 
 CLUSTER = 0xC0FFEE
@@ -40,7 +40,7 @@ class OldCluster:
             apply(batch, origin, on_outcome)
 
         self.world.machine.apply = recorded  # type: ignore[method-assign]
-        self.world.do(commands.init_cluster(CLUSTER, SECRET))
+        self.world.do(make.init_cluster(CLUSTER, SECRET))
         infos = tuple([MemberInfo(member, address) for member, address in MEMBERS.items()])
         self.append(encode_configuration(Configuration(tuple(MEMBERS), infos=infos)), is_configuration=True)
         self.client = self.world.session(name="client")

@@ -16,8 +16,6 @@ from coord.backup.errors import BootstrapError
 from coord.backup.validation import validate
 from coord.backup.verification import verify
 from coord.cli.recovery.restore import restore
-from coord.core.state.log import commands
-from coord.core.state.log.commands import CommandKind
 from coord.core.state.machine import Created
 from coord.core.state.snapshots import HEAD, LEASES, ZNODES
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
@@ -26,6 +24,7 @@ from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord.server.storage.files import RealFiles
 from coord_protocol.policies import POLICY_PATH
 from tests.backup.building import OldCluster, new_member
+from tests.core.state import make
 from tests.core.state.invariants import check_invariants
 from tests.core.state.world import CONTAINER, EPHEMERAL
 
@@ -68,7 +67,7 @@ def old_cluster() -> OldCluster:
         "/register": Text(1, "1.1", {1: "text"}, {}),
         "/set/element": Element(1),
     }
-    world.do(commands.plain(CommandKind.MERGE, Delta(DeltaId(1, 1, 1), entries).encode()))
+    world.do(make.merge(Delta(DeltaId(1, 1, 1), entries)))
     client.set_data(f"{POLICY_PATH}/set", b"kind=crdt type=set writes=off")
     client.set_acl("/zookeeper/ext", [(1, "ip", "10.0.0.0/8")])
     return old_cluster
@@ -140,7 +139,7 @@ def test_no_requests_lead_to_an_invalid_state(seed: int) -> None:
             case 4 | 5:
                 client.delete(path)
             case _:
-                world.do(commands.plain(CommandKind.MERGE, merge.encode()))
+                world.do(make.merge(merge))
         digest = world.machine.digest()
 
         assert validate(world.machine) == []

@@ -1,35 +1,34 @@
 """Hostile values in every field of every command.
 
 Each seed creates a machine with some znodes, quotas, items, sessions and leases, and applies 40 commands. Some are made
-by the functions of `coord.core.state.log.commands` with values that a client may choose; others are valid commands with
-damaged bytes or with a changed msgpack structure, as a member may forward them. Every command that the leader admits
-must be applied without an error and within MAX_SECONDS. A second machine, which restarts from a snapshot, must reach
-the same state.
+as a server makes them, with values that a client may choose; others are valid commands with damaged bytes or with a
+changed msgpack structure, as a member may forward them. Every block that the leader accepts must be applied without an
+error and within MAX_SECONDS. A second machine, which restarts from a snapshot, must reach the same state.
 """
 
 from collections.abc import Callable, Iterator, Sequence
 from random import Random
-from struct import pack_into
 from time import thread_time
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import msgspec
 
+from coord.core.raft import MalformedMessage
 from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
 from coord.core.state.cluster.members import Joining, MembersChange
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.log.admission import InvalidCommand, admit
-from coord.core.state.log.command_bodies import Add, CheckChildren, Claim, Settle
-from coord.core.state.log.commands import BODIES, HEAD, LIKE_CREATE, ONLY_IN_MULTI, OPCODE, CommandKind
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.log.origins import CLUSTER_SENDER
 from coord.core.state.machine import Machine, Origin
+from coord.core.state.outcomes import UNKNOWN_COMMAND, MultiFailed, Outcome
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.subtrees.chain import LeaseRequest
 from coord.core.state.znodes.watches import Watches
 from coord_protocol.errors import MarshallingError
 from coord_protocol.queues import Settlement
+from tests.core.state import make
 from tests.core.state.invariants import check_invariants
 from tests.core.state.world import ANYONE, batch_of
 
@@ -39,9 +38,11 @@ MAX_SECONDS: Final = 0.5
 """Processor time allowed for one command, in seconds. Most take milliseconds; quadratic behaviour would take
 minutes."""
 
-OF_NO_CLIENT: Final = *ONLY_IN_MULTI, CommandKind.ANNOUNCE, CommandKind.RAISE_FEATURE_LEVEL
+ONLY_IN_MULTI: Final = frozenset(get_args(commands.InMulti)) - frozenset(get_args(commands.InSession))
+
+OF_NO_CLIENT: Final = ONLY_IN_MULTI | {bodies.Announce, bodies.RaiseFeatureLevel}
 """Commands that do not result from a client's request, except within a multi. Any other command that a server makes
-must be admitted: a refused block would make all clients of its member wait for ever."""
+must be admitted."""
 
 MAX_BYTES: Final = 2_000_000
 """Size limit in bytes; a client cannot send more."""
@@ -148,43 +149,46 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         return pick([0, 1000, number()])  # type: ignore[no-any-return]
 
     def like_create() -> bytes:
-        kind, mode = pick(sorted(LIKE_CREATE)), pick([*range(8), commands.AUTOMATIC])
-        return commands.create(*issuer, path(), data(), acl(), mode, ttl_ms=delay(), kind=kind)
+        znode, mode = (path(), data(), bodies.logged_acl(acl())), pick([*range(-1, 8), commands.AUTOMATIC])
+        options = bodies.Create(*znode, mode, pick([0, lease]), delay()), bodies.EnsurePath(*znode, mode, delay())
+        return make.command(pick([*options, bodies.CreateDelayed(*znode, delay())]), *issuer)
 
     def numbered() -> bytes:
-        return commands.numbered(pick([many, many, claim, set_acl, grant, revoke])(), number(), number())
+        return make.numbered(pick([many, many, claim, set_acl, grant, revoke])(), number(), number())
 
     def claim() -> bytes:
-        return commands.claim(*issuer, pick(["/a", path()]), Claim(word(), delay()))
+        return make.claim(*issuer, pick(["/a", path()]), word(), delay())
 
     def set_acl() -> bytes:
-        return commands.set_acl(*issuer, path(), acl(), version())
+        return make.set_acl(*issuer, path(), acl(), version())
 
     def grant() -> bytes:
-        return commands.lease_grant(*issuer, number(), text(), data())
+        return make.lease_grant(*issuer, number(), text(), data() or b"")
 
     def revoke() -> bytes:
-        return commands.lease_revoke(*issuer, number())
+        return make.command(bodies.LeaseRevoke(number()), *issuer)
 
     def operation() -> bytes:
         return pick(  # type: ignore[no-any-return]
             [
-                lambda: commands.create(*issuer, path(), data(), acl(), pick(range(8)), pick([0, session, number()])),
-                lambda: commands.delete(*issuer, path(), version()),
-                lambda: commands.set_data(*issuer, path(), data(), version()),
-                lambda: commands.check(*issuer, path(), version()),
-                lambda: commands.check_children(*issuer, path(), CheckChildren(pick([-1, 0]), {word(): number()})),
-                lambda: commands.check_lease(*issuer, pick([session, number()])),
-                lambda: commands.raise_sequence(*issuer, path(), number()),
-                lambda: commands.add(*issuer, path(), Add(word(), word(), pick([False, True]))),
-                lambda: commands.settle(*issuer, pick([CLAIM, path()]), Settle(pick([*Settlement]), delay(), word())),
+                lambda: make.create(*issuer, path(), data(), acl(), pick(range(8)), pick([0, session, number()])),
+                lambda: make.delete(*issuer, path(), version()),
+                lambda: make.set_data(*issuer, path(), data(), version()),
+                lambda: make.command(bodies.Check(path(), version()), *issuer),
+                lambda: make.command(bodies.CheckChildren(path(), pick([-1, 0]), {word(): number()}), *issuer),
+                lambda: make.command(bodies.CheckLease(pick([session, number()])), *issuer),
+                lambda: make.command(bodies.RaiseSequence(path(), number()), *issuer),
+                lambda: make.command(bodies.Add(path(), word(), word(), pick([False, True])), *issuer),
+                lambda: make.command(
+                    bodies.Settle(pick([CLAIM, path()]), pick([*Settlement]), delay(), word()), *issuer
+                ),
                 like_create,
             ]
         )()
 
     def many() -> bytes:
         one = 0, operation()
-        return commands.multi(*issuer, [one] * pick([1, 2, 1000]) if len(one[1]) < 1000 else [one, (0, operation())])
+        return make.multi(*issuer, [one] * pick([1, 2, 1000]) if len(one[1]) < 1000 else [one, (0, operation())])
 
     kinds: Sequence[Callable[[], bytes]] = [
         operation,
@@ -192,69 +196,69 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         *[many, numbered] * 3,
         claim,
         set_acl,
-        lambda: commands.recall(*issuer, number()),
-        lambda: commands.add_auth(*issuer, pick(SCHEMES), text()),
-        lambda: commands.name_session(*issuer, text()),
+        lambda: make.command(bodies.Recall(number()), *issuer),
+        lambda: make.add_auth(*issuer, pick(SCHEMES), text()),
+        lambda: make.command(bodies.NameSession(text()), *issuer),
         grant,
-        lambda: commands.lease_keep_alive(*issuer, [number()] * pick([0, 1, 50_000])),
+        lambda: make.command(bodies.LeaseKeepAlive([number()] * pick([0, 1, 50_000])), *issuer),
         revoke,
-        lambda: commands.end_lease(*issuer, number()),
-        lambda: commands.erase_history(*issuer),
-        lambda: commands.create_session(number(), text()),
-        lambda: commands.attach_session(pick([session, number()]), number(), text()),
-        lambda: commands.keep_alive([(number(), number())] * pick([0, 1, 10_000])),
-        lambda: commands.announce(MEMBER, text(), text(), 5, pick([1, LATEST_FEATURE_LEVEL, 2**32 - 1])),
-        lambda: commands.give_up_change(number(), text()),
-        lambda: commands.raise_feature_level(pick([0, 1, LATEST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL + 1]), [1]),
-        lambda: commands.limit_state(number()),
-        lambda: commands.hand_over(MEMBER, number(), number()),
-        lambda: commands.renew_read_lease(LeaseRequest(MEMBER, number(), number(), number())),
-        lambda: commands.prune([path()] * pick([0, 1, 50])),
-        lambda: commands.change_members(
-            *issuer,
+        lambda: make.command(bodies.EndLease(number()), *issuer),
+        lambda: make.command(bodies.EraseHistory(), *issuer),
+        lambda: make.create_session(number(), text()),
+        lambda: make.attach_session(pick([session, number()]), number(), text()),
+        lambda: make.keep_alive([(number(), number())] * pick([0, 1, 10_000])),
+        lambda: make.announce(MEMBER, text(), text(), 5, pick([1, LATEST_FEATURE_LEVEL, 2**32 - 1])),
+        lambda: make.command(bodies.GiveUpChange(number(), text())),
+        lambda: make.raise_feature_level(pick([0, 1, LATEST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL + 1]), [1]),
+        lambda: make.command(bodies.LimitState(number())),
+        lambda: make.command(bodies.WritesHandedOver(MEMBER, number(), number())),
+        lambda: make.command(LeaseRequest(MEMBER, number(), number(), number())),
+        lambda: make.prune([path()] * pick([0, 1, 50])),
+        lambda: make.command(
             MembersChange(
                 (Joining(MemberId(pick([2, number()])), pick(["b:1", text()])),) * pick([0, 1, 1, 2, 600]),
                 pick([(), (MemberId(number()),)]),
             ),
+            *issuer,
         ),
     ]
     return pick(kinds)()  # type: ignore[no-any-return]
 
 
 def damaged(random: Random, command: bytes) -> bytes:
-    """Return the command with one byte, one length or one number changed. Usually its own length stays correct."""
-    data = bytearray(command[:5000])
-    if random.randrange(8):
-        pack_into("<I", data, 1, len(data))
+    """Return the command with a few bytes changed. Usually they are in its body."""
+    is_in_body = random.randrange(8)
+    data = bytearray(make.decoded(command).body if is_in_body else command)
     for _ in range(random.choice([1, 1, 3])):
-        place = random.randrange(5, len(data)) if random.randrange(8) else random.randrange(len(data))
+        place = random.randrange(min(len(data), 5000)) * random.choice([1, -1])
         data[place] = random.choice([0, 1, 0x7F, 0x80, 0xFF, random.randrange(256)])
-    return bytes(data)
+    return make.with_body(command, bytes(data)) if is_in_body else bytes(data)
 
 
-def with_body(command: bytes, body: bytes) -> bytes:
-    """Return the command with another body after its path, and with the correct length."""
-    kind, _, *rest, path_length = HEAD.unpack_from(command)
-    path = command[HEAD.size : HEAD.size + path_length]
-    return HEAD.pack(kind, HEAD.size + len(path + body), *rest, path_length) + path + body
+def fields_of(command: bytes) -> Any:
+    """Return the tag and the fields of a command's body, as a list."""
+    return msgspec.msgpack.decode(make.decoded(command).body)
 
 
-def body_of(command: bytes) -> Any:
-    """Return the decoded body of a rare command."""
-    return msgspec.msgpack.decode(command[HEAD.size + HEAD.unpack_from(command)[-1] :])
+def kind_of(command: bytes) -> type[bodies.Body]:
+    return commands.KINDS[fields_of(command)[0]]
 
 
-def as_sent(command: bytes) -> bytes:
-    """Return a multi with the command if the command is only an operation of a multi; otherwise the command."""
-    kind, length, session, epoch, _, _ = HEAD.unpack_from(command)
-    head = HEAD.pack(CommandKind.MULTI, HEAD.size + OPCODE.size + length, session, epoch, 0, 0)
-    return head + OPCODE.pack(0) + command if kind in ONLY_IN_MULTI else command
+def as_sent(kind: type[bodies.Body], command: bytes) -> bytes:
+    """Return a multi with the command if `kind` is only an operation of a multi; otherwise the command."""
+    decoded = make.decoded(command)
+    return make.multi(decoded.session, decoded.epoch, [(0, command)]) if kind in ONLY_IN_MULTI else command
 
 
 def mutations(command: bytes) -> Iterator[bytes]:
-    """Yield copies of a rare command in which one part of the body is replaced, removed or added."""
-    for body in _variants(body_of(command)):
-        yield with_body(command, msgspec.msgpack.encode(body))
+    """Yield copies of a command in which one part of the body is replaced, removed or added. In a multi, that may also
+    be a part of the first operation."""
+    fields = fields_of(command)
+    variants = [*_variants(fields)]
+    if kind_of(command) is bodies.Multi:
+        tag, (first, *rest) = fields
+        variants += [[tag, [msgspec.msgpack.encode(one), *rest]] for one in _variants(msgspec.msgpack.decode(first))]
+    return (make.with_body(command, msgspec.msgpack.encode(body)) for body in variants)
 
 
 def _variants(value: object) -> Iterator[object]:
@@ -279,26 +283,31 @@ class TwoMachines:
         self._sequence = 1
         configuration = encode_configuration(Configuration((MEMBER,)))
         self._apply(EntryBatch(Index(1), 1, Term(1), configuration, is_configuration=True))
-        identity = commands.block(CLUSTER_SENDER, 1, 1, [commands.init_cluster(1, b"secret")])
+        identity = commands.block(CLUSTER_SENDER, 1, 1, [make.init_cluster(1, b"secret")])
         self._apply(batch_of(2, 1, 1000, 1_700_000_000_000, [identity]))
-        self.forward(commands.create_session(10_000, "10.0.0.1"))
+        self.forward(make.create_session(10_000, "10.0.0.1"))
         self.session = session = self.machine.applied_index
-        self.forward(commands.lease_grant(session, session, 10_000, "", b""))
+        self.forward(make.lease_grant(session, session, 10_000, "", b""))
         self.lease = self.machine.applied_index
         for path in ("/a", "/a/b", *ITEMS, CLAIM, "/zookeeper/quota/a/zookeeper_limits"):
             mode = commands.EPHEMERAL if path == CLAIM else commands.PERSISTENT
-            self.forward(commands.create(session, session, path, b"count=10,bytes=10", ANYONE, mode))
+            self.forward(make.create(session, session, path, b"count=10,bytes=10", ANYONE, mode))
 
     def forward(self, command: bytes) -> str:
-        """Check a command as the leader does, and apply the result. Return why it was not admitted, or ""."""
-        block, reason = admit_at_once(commands.block(MEMBER, 1, self._sequence, [command]), MEMBER)
+        """Check a command as the leader does, and apply the result. Return why the leader or the members have not
+        admitted it, or "". Raises `MalformedMessage`."""
+        forwarded = commands.block(MEMBER, 1, self._sequence, [command])
+        block, reason = commands.check_forwarded(forwarded, MEMBER, LATEST_FEATURE_LEVEL)
         self._sequence += 1
-        self._apply(batch_of(self.machine.applied_index + 1, 1, 1000, 1_700_000_000_000, [block]))
-        return reason
+        outcome, _ = self._apply(batch_of(self.machine.applied_index + 1, 1, 1000, 1_700_000_000_000, [block]))
+        code = outcome.code if isinstance(outcome, MultiFailed) else outcome
+        return reason or ("the members cannot decode it" if code is UNKNOWN_COMMAND else "")
 
-    def _apply(self, batch: EntryBatch) -> None:
+    def _apply(self, batch: EntryBatch) -> list[Outcome]:
+        outcomes: list[Outcome] = []
         for machine in (self.machine, self._other):
-            machine.apply(batch, Origin(MEMBER, 1), _ignore)
+            machine.apply(batch, Origin(MEMBER, 1), lambda zxid, outcome: outcomes.append(outcome))
+        return outcomes
 
     def check(self) -> None:
         """Restart the second member from its snapshot, and check that both members have the same, valid state."""
@@ -320,43 +329,28 @@ def apply_hostile_commands(seed: int) -> int:
     admitted = 0
     for _ in range(ROUNDS):
         try:
-            command = made(hostile, session, machines.lease)
+            command = original = made(hostile, session, machines.lease)
             is_damaged = bool(random.randrange(2))
             if is_damaged:
-                is_structured = command[0] in BODIES and len(command) < 5000 and random.randrange(4)
+                is_structured = len(command) < 5000 and random.randrange(4)
                 command = random.choice(list(mutations(command))) if is_structured else damaged(random, command)
             if len(command) > MAX_BYTES:
                 continue
             began = thread_time()
             reason = machines.forward(command)
-        except (MarshallingError, InvalidCommand):  # values that no server accepts, or a damaged length
+        except (MarshallingError, MalformedMessage):  # values that no server accepts, or a damaged block
             continue
+        seconds, what = thread_time() - began, commands.describe(make.decoded(command))
+        assert seconds < MAX_SECONDS, f"{what} took {seconds:.2f} s"
         if reason:
-            assert is_damaged or command[0] in OF_NO_CLIENT, f"{commands.describe(command)}: {reason}"
+            assert is_damaged or kind_of(original) in OF_NO_CLIENT, f"{what}: {reason}"
             continue
         admitted += 1
-        seconds = thread_time() - began
-        assert seconds < MAX_SECONDS, f"{commands.describe(command)} took {seconds:.2f} s"
         if machine.members.target is not None and random.randrange(2):
-            machines.forward(commands.give_up_change(machine.members.target.index, hostile.text()))
+            machines.forward(make.command(bodies.GiveUpChange(machine.members.target.index, hostile.text())))
         if not random.randrange(10):
             machines.check()
         if machine.leases.session(session) is None:
             break
     machines.check()
     return admitted
-
-
-def _ignore(zxid: int, outcome: object) -> None:
-    """Ignore the result: there is no client."""
-
-
-def admit_at_once(block: bytes, sender: int) -> tuple[bytes, str]:
-    """Take all steps of `admit`, and return its result."""
-    steps = admit(block, sender, LATEST_FEATURE_LEVEL)
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            result: tuple[bytes, str] = end.value
-            return result

@@ -1,44 +1,47 @@
 """Any command from clients and members is either refused, or can be applied by all members."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from random import Random
 
 import msgspec
+import msgspec.inspect
 import pytest
 
+from coord.core.raft import MalformedMessage
 from coord.core.raft.types import MemberId
 from coord.core.state.cluster.members import Joining, MembersChange
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.log.admission import InvalidCommand
 from coord.core.state.log.command_bodies import (
     MAX_LEASE_TTL_MS,
     MAX_META_BYTES,
     MAX_NAME_LENGTH,
-    Add,
-    CheckChildren,
-    Claim,
-    Settle,
 )
-from coord.core.state.log.commands import BODIES, HEAD, CommandKind
+from coord.core.state.log.commands import KINDS
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.outcomes import UNKNOWN_COMMAND, Created, MultiFailed
 from coord.core.state.subtrees.chain import MAX_DURATION_MS, LeaseRequest
+from coord.core.state.subtrees.crdt.delta import Addition, Additions, Delta, DeltaId
+from coord.core.state.subtrees.crdt.entries import Sum
 from coord.core.state.znodes.acl import MAX_ID_LENGTH
 from coord.core.state.znodes.znode import MAX_ZNODE_TTL_MS
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
 from coord_protocol.queues import MAX_TEXT_LENGTH, Settlement
+from coord_protocol.records import MAX_ACL_ENTRIES
+from tests.core.state import make
 from tests.core.state.model import Model
 from tests.core.state.random_commands import RandomCommands, encoded
-from tests.core.state.world import adding, ensuring, settling
+from tests.core.state.world import ANYONE, MachineWorld, adding, creating, ensuring, settling
 from tests.fuzz.commands import (
     CLAIM,
     MEMBER,
     TwoMachines,
-    admit_at_once,
     apply_hostile_commands,
     as_sent,
-    body_of,
+    fields_of,
+    kind_of,
     mutations,
-    with_body,
 )
 from tests.fuzz.requests import serve_hostile_requests
 
@@ -55,6 +58,10 @@ def test_hostile_requests_do_not_disturb_other_clients() -> None:
     assert sum(serve_hostile_requests(seed) for seed in range(1, 21)) > 500
 
 
+def check_forwarded(block: bytes) -> tuple[bytes, str]:
+    return commands.check_forwarded(block, 3, LATEST_FEATURE_LEVEL)
+
+
 def test_leader_admits_all_commands_that_servers_make() -> None:
     """A refused block would block all clients of the member that forwards it."""
     model = Model()
@@ -64,132 +71,194 @@ def test_leader_admits_all_commands_that_servers_make() -> None:
         model.do(zxid, command)
 
         block = commands.block(3, 1, 1, [encoded(command), numbered(CLAIM_ITEM), numbered(DELETE)])
-        assert admit_at_once(block, 3) == (block, "")
+        assert check_forwarded(block) == (block, "")
+
+
+# The session of a new `MachineWorld` has the id 1 and the epoch 1.
+DELETE = make.delete(1, 1, "/a", -1)
+CLAIM_ITEM = make.claim(1, 1, "/a")
+PRUNE = make.prune([])
+
+
+def numbered(command: bytes) -> bytes:
+    return make.numbered(command, 2, 1)
+
+
+def in_session(command: bytes) -> bytes:
+    return make.with_body(DELETE, make.decoded(command).body)
 
 
 @pytest.mark.parametrize(
     "block",
     [
         pytest.param(b"", id="nothing"),
-        pytest.param(commands.block(2, 1, 1, [commands.close_session(1, 1)]), id="in the name of another member"),
-        pytest.param(commands.block(3, 1, 1, [HEAD.pack(2, 0, 0, 0, 0, 0)]), id="no length, read for ever"),
-        pytest.param(commands.block(3, 1, 1, [commands.close_session(1, 1)])[:-1], id="cut off"),
-        pytest.param(commands.block(3, 1, 1, [commands.keep_alive([])] * 10_000), id="too many commands"),
-        pytest.param(commands.block(3, 1, 1, [commands.set_data(1, 1, "/a", bytes(300_000), 0)] * 2), id="too long"),
+        pytest.param(commands.block(2, 1, 1, [DELETE]), id="in the name of another member"),
+        pytest.param(commands.block(3, 1, 1, [DELETE])[:-1], id="cut off"),
+        pytest.param(commands.block(3, 1, 1, [DELETE]) + b"\0", id="bytes after the end"),
+        pytest.param(commands.block(3, 2**63, 1, [DELETE]), id="incarnation beyond its range"),
+        pytest.param(commands.block(3, 1, 2**63 - 1, [DELETE] * 2), id="sequence number beyond its range"),
+        pytest.param(msgspec.msgpack.encode([3, 1, 1, []]), id="no command"),
+        pytest.param(commands.block(3, 1, 1, [b"\x95\xc4\0\0\0\xc0" + b"\x91" * 100_000]), id="nested field"),
+        pytest.param(commands.block(3, 1, 1, [make.numbered(DELETE, 2**63, 0)]), id="number beyond its range"),
+        pytest.param(commands.block(3, 1, 1, [PRUNE] * 10_000), id="too many commands"),
+        pytest.param(commands.block(3, 1, 1, [make.set_data(1, 1, "/a", bytes(300_000), 0)] * 2), id="too long"),
     ],
 )
-def test_leader_refuses_invalid_blocks(block: bytes) -> None:
-    with pytest.raises(InvalidCommand, match="member 3"):
-        admit_at_once(block, 3)
+def test_leader_refuses_invalid_blocks(monkeypatch: pytest.MonkeyPatch, block: bytes) -> None:
+    monkeypatch.setattr(commands, "MAX_FORWARDED_BYTES", 500_000)
 
-
-DELETE = commands.delete(9, 9, "/a", -1)
-CLAIM_ITEM = commands.claim(9, 9, "/a", Claim("holder", 0))
-
-
-def numbered(command: bytes) -> bytes:
-    return commands.numbered(command, 2, 1)
-
-
-def with_path_length(command: bytes, length: int) -> bytes:
-    return HEAD.pack(*HEAD.unpack_from(command)[:-1], length) + command[HEAD.size :]
+    with pytest.raises(MalformedMessage, match="from member 3"):
+        check_forwarded(block)
 
 
 @pytest.mark.parametrize(
     "command",
     [
-        pytest.param(HEAD.pack(77, HEAD.size, 9, 9, 0, 0), id="unknown kind"),
-        pytest.param(commands.raise_feature_level(99, [1, 2, 3]), id="level of no release"),
-        pytest.param(commands.init_cluster(1, b"secret"), id="secret of the cluster"),
-        pytest.param(commands.announce(2, "a:1"), id="announcement of another member"),
-        pytest.param(HEAD.pack(2, HEAD.size + 1, 9, 9, -1, 1) + b"\xff", id="path that is no text"),
-        pytest.param(with_path_length(commands.keep_alive([(255, 255)]), 8), id="path length without a path"),
-        pytest.param(with_path_length(commands.multi(9, 9, []), 8), id="multi with a path length"),
-        pytest.param(commands.renew_read_lease(LeaseRequest(2, 0, 0, 1)), id="read lease of another member"),
-        pytest.param(commands.hand_over(2, 0, 0), id="hand-over of another member"),
-        pytest.param(with_path_length(commands.limit_state(1), 1), id="rare command with a path length"),
-        pytest.param(with_path_length(commands.delete(9, 9, "/a", -1), -3), id="delete with null data"),
-        pytest.param(with_body(commands.prune([]), b"\x81\xa5paths\x90\x00"), id="bytes after the body"),
-        pytest.param(with_body(commands.prune([]), b"\x82" + b"\xa5paths\x90" * 2), id="repeated field"),
-        pytest.param(with_body(commands.prune([]), b"\x81\xa1x" + b"\x91" * 100_000), id="deeply nested field"),
-        pytest.param(with_body(commands.prune([]), b"\x81\xa5paths\xdd\xff\xff\xff\xff"), id="wrong length of a list"),
-        pytest.param(
-            with_body(commands.change_members(9, 9, MembersChange()), b"\x81\xa7leaving\xdd\xff\xff\xff\xff"),
-            id="wrong length of a list without a limit",
-        ),
-        pytest.param(commands.prune(["/x"]).replace(b"/x", b"/\xff"), id="text that is not UTF-8"),
-        pytest.param(numbered(numbered(DELETE)), id="numbered twice"),
-        pytest.param(numbered(commands.recall(9, 9, 0)), id="numbered recall"),
-        pytest.param(numbered(commands.close_session(9, 9)), id="numbered end of a session"),
-        pytest.param(numbered(commands.change_members(9, 9, MembersChange())), id="numbered change of members"),
-        pytest.param(numbered(commands.limit_state(1)), id="numbered command without a session"),
-        pytest.param(numbered(with_path_length(DELETE, 3)), id="numbered invalid command"),
-        pytest.param(with_path_length(numbered(DELETE), 1), id="number with a path length"),
-        pytest.param(with_body(numbered(DELETE), bytes(16)), id="number without a command"),
-        pytest.param(with_body(numbered(DELETE), bytes(16) + DELETE * 2), id="number with two commands"),
-        pytest.param(with_body(numbered(DELETE), bytes(16) + DELETE[:-1]), id="number with a part of a command"),
-        pytest.param(with_body(commands.multi(9, 9, []), bytes(4) + numbered(DELETE)), id="number in a multi"),
-        pytest.param(with_body(commands.multi(9, 9, []), bytes(4) + CLAIM_ITEM), id="claim in a multi"),
-        pytest.param(numbered(settling("/a")), id="settlement outside a multi"),
-        pytest.param(adding("/a"), id="addition outside a multi"),
-        pytest.param(ensuring("/a"), id="ensurePath outside a multi"),
-        pytest.param(with_path_length(CLAIM_ITEM, -3), id="claim with null data"),
-        pytest.param(with_path_length(CLAIM_ITEM, 100), id="claim with a path beyond its end"),
-        pytest.param(CLAIM_ITEM.replace(b"/a", b"/\xff"), id="claim with a path that is no text"),
+        pytest.param(make.with_body(PRUNE, b"\x91\x4d"), id="unknown kind"),
+        pytest.param(make.raise_feature_level(99, [1, 2, 3]), id="level of no release"),
+        pytest.param(make.init_cluster(1, b"secret"), id="secret of the cluster"),
+        pytest.param(make.announce(2, "a:1"), id="announcement of another member"),
+        pytest.param(make.command(LeaseRequest(2, 0, 0, 1)), id="read lease of another member"),
+        pytest.param(make.command(bodies.WritesHandedOver(2, 0, 0)), id="hand-over of another member"),
+        pytest.param(make.merge(Delta(DeltaId(2, 1, 1))), id="delta of another member"),
+        pytest.param(numbered(make.init_cluster(1, b"secret")), id="numbered secret of the cluster"),
+        pytest.param(creating("/a"), id="write without a session"),
+        pytest.param(make.with_body(PRUNE, b"\x92\x27\x90\x00"), id="bytes after the body"),
+        pytest.param(make.with_body(PRUNE, b"\x93\x27\x90" + b"\x91" * 100_000), id="deeply nested field"),
+        pytest.param(make.with_body(PRUNE, b"\x92\x27\xdd\xff\xff\xff\xff"), id="wrong length of a list"),
+        pytest.param(make.prune(["/x"]).replace(b"/x", b"/\xff"), id="text that is not UTF-8"),
     ],
 )
-def test_invalid_command_is_replaced_and_rest_of_block_is_served(command: bytes) -> None:
-    """Otherwise members with another release, and so with other limits, could not serve their clients."""
-    before, after = commands.close_session(1, 1), commands.set_data(2, 2, "/a", b"1", -1)
-    _, _, session, epoch, _, _ = HEAD.unpack_from(command)
-
-    block, reason = admit_at_once(commands.block(3, 1, 7, [before, command, after]), 3)
+def test_leader_replaces_a_command_that_the_member_may_not_send(command: bytes) -> None:
+    """The rest of the block is served. Otherwise a member with another release could not serve its clients."""
+    block, reason = check_forwarded(commands.block(3, 1, 7, [DELETE, command, PRUNE]))
 
     assert reason
-    assert block == commands.block(3, 1, 7, [before, commands.refused(session, epoch), after])
+    assert block == commands.block(3, 1, 7, [DELETE, make.with_body(PRUNE, b""), PRUNE])
 
 
-def example_of(kind: int) -> bytes:
-    """Return a valid command of a rare kind for new `TwoMachines`."""
+@pytest.mark.parametrize(
+    "command",
+    [
+        pytest.param(make.with_body(DELETE, b""), id="no body"),
+        pytest.param(make.with_body(DELETE, b"\x91\x4d"), id="unknown kind"),
+        pytest.param(DELETE.replace(b"/a", b"/\xff"), id="path that is no text"),
+        pytest.param(numbered(DELETE.replace(b"/a", b"/\xff")), id="numbered invalid command"),
+        pytest.param(make.with_body(DELETE, make.decoded(DELETE).body * 2), id="two bodies"),
+        pytest.param(make.with_body(DELETE, make.decoded(DELETE).body[:-1]), id="part of a body"),
+        pytest.param(make.with_body(DELETE, b"\x94\x01\xa1/\0" + b"\x91" * 100_000), id="deeply nested field"),
+        pytest.param(make.with_body(DELETE, b"\x92\x0d\xdd\xff\xff\xff\xff"), id="wrong length of a list"),
+        pytest.param(in_session(make.init_cluster(1, b"secret")), id="secret of the cluster"),
+        pytest.param(in_session(make.raise_feature_level(99, [1])), id="level of no release"),
+        pytest.param(numbered(in_session(make.announce(2, "a:1"))), id="numbered announcement"),
+        pytest.param(numbered(make.command(bodies.Recall(0), 1, 1)), id="numbered recall"),
+        pytest.param(numbered(make.close_session(1, 1)), id="numbered end of a session"),
+        pytest.param(numbered(make.command(MembersChange(), 1, 1)), id="numbered change of members"),
+        pytest.param(numbered(make.command(bodies.LeaseKeepAlive([]), 1, 1)), id="numbered keep-alive"),
+        pytest.param(numbered(in_session(settling("/a"))), id="settlement outside a multi"),
+        pytest.param(in_session(adding("/a")), id="addition outside a multi"),
+        pytest.param(in_session(ensuring("/a")), id="ensurePath outside a multi"),
+    ],
+)
+def test_members_refuse_an_invalid_body_and_apply_the_next_command(command: bytes) -> None:
+    world = MachineWorld()
+    world.session()
+
+    refused, created = world.apply(command, make.create(1, 1, "/a", b"", ANYONE, 0))
+
+    assert refused is UNKNOWN_COMMAND
+    assert isinstance(created, Created)
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [CLAIM_ITEM, make.multi(1, 1, []), make.init_cluster(1, b"secret"), make.with_body(DELETE, b"\x91" * 100_000)],
+    ids=["claim", "multi", "secret of the cluster", "deeply nested"],
+)
+def test_invalid_operation_fails_its_multi(operation: bytes) -> None:
+    world = MachineWorld()
+
+    assert world.session().multi(creating("/a"), operation, DELETE) == MultiFailed(1, UNKNOWN_COMMAND, 3)
+    assert not world.exists("/a")
+
+
+def parts_of(value: object) -> Iterator[msgspec.inspect.Type]:
+    """Yield all types in a description by `msgspec.inspect`."""
+    if isinstance(value, msgspec.inspect.Type):
+        yield value
+    if isinstance(value, msgspec.Struct | tuple):
+        for part in value if isinstance(value, tuple) else msgspec.structs.astuple(value):
+            yield from parts_of(part)
+
+
+def test_no_decoder_skips_a_value() -> None:
+    """Whether msgspec can skip a nested value depends on the depth of the stack, which differs between members."""
+    for part in parts_of(msgspec.inspect.multi_type_info([commands.Batch, *KINDS.values()])):
+        assert not isinstance(part, msgspec.inspect.AnyType | msgspec.inspect.RawType)
+        assert not isinstance(part, msgspec.inspect.StructType) or part.forbid_unknown_fields, part
+
+
+def example_of(kind: type[bodies.Body]) -> bytes:
+    """Return a valid command for new `TwoMachines`."""
     machines = TwoMachines()
-    issuer = machines.session, machines.session
-    examples = [
-        commands.add_auth(*issuer, "digest", "bob:hash"),
-        commands.name_session(*issuer, "name"),
-        commands.lease_grant(*issuer, 1000, "name", b"meta"),
-        commands.lease_revoke(*issuer, machines.lease),
-        commands.end_lease(*issuer, machines.lease),
-        commands.erase_history(*issuer),
-        commands.recall(*issuer, 1),
-        commands.add(*issuer, CLAIM, Add("1", "0", is_float=False)),
-        commands.check_children(*issuer, "/a", CheckChildren(-1, {"missing": 0})),
-        commands.check_lease(*issuer, machines.lease),
-        commands.claim(*issuer, "/a", Claim("holder", 1000)),
-        commands.settle(*issuer, CLAIM, Settle(Settlement.RETRY, 1000, "error")),
-        commands.change_members(*issuer, MembersChange((Joining(MemberId(2), "b:1"),), (MEMBER,))),
-        commands.create_session(1000, "10.0.0.1"),
-        commands.attach_session(machines.session, 1000, "10.0.0.1"),
-        commands.announce(MEMBER, "a:1", "a:2"),
-        commands.give_up_change(1, "reason"),
-        commands.raise_feature_level(1, [MEMBER]),
-        commands.prune(["/a"]),
-        commands.renew_read_lease(LeaseRequest(MEMBER, 1, 1000, 1000)),
-        commands.limit_state(1000),
-        commands.hand_over(MEMBER, 1, 0),
+    session, lease, acl = machines.session, machines.lease, ((31, "digest", "bob:hash"),)
+    in_session = [
+        bodies.Create("/new", b"data", acl, commands.EPHEMERAL, lease),
+        bodies.Delete("/a/b", -1),
+        bodies.SetData("/a", b"data", -1),
+        bodies.SetAcl("/a", acl, -1),
+        bodies.Multi([commands.encode_operation(0, bodies.SetData("/a", b"", -1))]),
+        bodies.Claim("/a", "holder", 1000),
+        bodies.NoSpace(),
+        bodies.EraseHistory(),
+        bodies.Check("/a", -1),
+        bodies.CheckChildren("/a", -1, {"missing": 0}),
+        bodies.CheckLease(lease),
+        bodies.RaiseSequence("/a", 7),
+        bodies.EnsurePath("/new/new", b"data", acl, commands.TTL_MODES[0], 1000),
+        bodies.CreateDelayed("/item-100-", b"data", None, 1000),
+        bodies.Add(CLAIM, "1", "0", is_float=False),
+        bodies.Settle(CLAIM, Settlement.RETRY, 1000, "error"),
+        bodies.AddAuth("digest", "bob:hash"),
+        bodies.NameSession("name"),
+        bodies.Recall(1),
+        bodies.CloseSession(),
+        bodies.LeaseGrant(1000, "name", b"meta"),
+        bodies.LeaseKeepAlive([lease]),
+        bodies.LeaseRevoke(lease),
+        bodies.EndLease(lease),
+        MembersChange((Joining(MemberId(2), "b:1"),), (MEMBER,)),
     ]
-    return {command[0]: command for command in examples}[kind]
+    additions = {b"client": Additions(1, {1: Addition("/a/b", 1, 1, 1)})}
+    examples = [
+        *(make.command(body, session, session) for body in in_session),
+        make.create_session(1000, "10.0.0.1"),
+        make.attach_session(session, 1000, "10.0.0.1"),
+        make.keep_alive([(session, session)]),
+        make.announce(MEMBER, "a:1", "a:2"),
+        make.command(bodies.GiveUpChange(1, "reason")),
+        make.raise_feature_level(1, [MEMBER]),
+        make.prune(["/a"]),
+        make.command(LeaseRequest(MEMBER, 1, 1000, 1000)),
+        make.command(bodies.LimitState(1000)),
+        make.merge(Delta(DeltaId(MEMBER, 1, 1), {"/a/b": Sum(1, 1, 0)}, additions)),
+        make.command(bodies.WritesHandedOver(MEMBER, 1, 0)),
+    ]
+    return {kind_of(command): command for command in examples}[kind]
 
 
-@pytest.mark.parametrize("kind", sorted(BODIES.keys() - {CommandKind.INIT_CLUSTER}))
-def test_each_mutation_of_a_body_is_refused_or_applied_equally(kind: int) -> None:
-    reasons = []
-    for command in mutations(example_of(kind)):
+@pytest.mark.parametrize("kind", [kind for kind in KINDS.values() if kind is not bodies.InitCluster])
+def test_each_mutation_of_a_body_is_refused_or_applied_equally(kind: type[bodies.Body]) -> None:
+    example, reasons = example_of(kind), []
+    assert not TwoMachines().forward(as_sent(kind, example))
+
+    for command in mutations(example):
         machines = TwoMachines()
-        reasons.append(machines.forward(as_sent(command)))
+        reasons.append(machines.forward(as_sent(kind, command)))
         machines.check()
 
     assert any(reasons)
-    assert not all(reasons)
+    assert not all(reasons) or not kind.__struct_fields__
 
 
 # Pairs of a valid value and a similar invalid value.
@@ -201,45 +270,57 @@ PROVEN = {"scheme": IDENTITY, "subject": IDENTITY}
 DELAY = [(0, -1), (MAX_ZNODE_TTL_MS, MAX_ZNODE_TTL_MS + 1)]
 TEXT = [("é" * MAX_TEXT_LENGTH, "a" * (MAX_TEXT_LENGTH + 1))]
 NUMBER = [("9" * MAX_NUMBER_LENGTH, "9" * (MAX_NUMBER_LENGTH + 1))]
-BOUNDS: dict[CommandKind, dict[str, Sequence[tuple[object, object]]]] = {
-    CommandKind.ADD_AUTH: {"scheme": IDENTITY, "name": IDENTITY},
-    CommandKind.NAME_SESSION: {"name": NAME},
-    CommandKind.LEASE_GRANT: {
+INT32 = [(2**31 - 1, 2**31), (-(2**31), -(2**31) - 1)]
+ENTRY = 31, "digest", "a:b"
+ACLS = [
+    ([ENTRY] * MAX_ACL_ENTRIES, [ENTRY] * (MAX_ACL_ENTRIES + 1)),
+    *[([(valid, "ip", "::")], [(invalid, "ip", "::")]) for valid, invalid in INT32],
+    *[([(31, valid, "")], [(31, invalid, "")]) for valid, invalid in IDENTITY],
+    *[([(31, "sasl", valid)], [(31, "sasl", invalid)]) for valid, invalid in IDENTITY],
+]
+BOUNDS: dict[type[bodies.Body], dict[str, Sequence[tuple[object, object]]]] = {
+    bodies.Create: {"acl": ACLS, "mode": INT32, "lease": INT64, "ttl_ms": INT64},
+    bodies.SetAcl: {"acl": ACLS, "version": INT32},
+    bodies.RaiseSequence: {"creates": INT64},
+    bodies.LeaseKeepAlive: {"leases": [([0] * 2000, [0] * 100_000)]},
+    bodies.AddAuth: {"scheme": IDENTITY, "name": IDENTITY},
+    bodies.NameSession: {"name": NAME},
+    bodies.LeaseGrant: {
         "ttl_ms": TTL,
         "name": NAME,
         "meta": [(bytes(MAX_META_BYTES), bytes(MAX_META_BYTES + 1))],
     },
-    CommandKind.LEASE_REVOKE: {"lease": INT64},
-    CommandKind.END_LEASE: {"lease": INT64},
-    CommandKind.CHANGE_MEMBERS: {"version": INT64},
-    CommandKind.RECALL: {"acknowledged": INT64},
-    CommandKind.ADD: {"amount": NUMBER, "default": NUMBER},
-    CommandKind.CLAIM: {"holder": TEXT, "retry_delay_ms": DELAY},
-    CommandKind.SETTLE: {"how": [(0, -1), (4, 5)], "delay_ms": DELAY, "error": TEXT},
-    CommandKind.CREATE_SESSION: {"timeout_ms": TTL, "address": NAME, "name": NAME, **PROVEN},
-    CommandKind.ATTACH_SESSION: {"session": INT64, "timeout_ms": TTL, "address": NAME, **PROVEN},
-    CommandKind.ANNOUNCE: {"directory": [(2**64 - 1, -1)], "level": [(0, -1), (2**32 - 1, 2**32)]},
-    CommandKind.GIVE_UP_CHANGE: {"index": INT64},
-    CommandKind.RAISE_FEATURE_LEVEL: {"level": [(0, -1)], "members": [([0], [-1]), ([2**32 - 1], [2**32])]},
-    CommandKind.PRUNE: {"paths": [([""] * 1000, [""] * 100_000)]},
-    CommandKind.RENEW_READ_LEASE: {
+    bodies.LeaseRevoke: {"lease": INT64},
+    bodies.EndLease: {"lease": INT64},
+    MembersChange: {"version": INT64},
+    bodies.Recall: {"acknowledged": INT64},
+    bodies.Add: {"amount": NUMBER, "default": NUMBER},
+    bodies.Claim: {"holder": TEXT, "retry_delay_ms": DELAY},
+    bodies.Settle: {"how": [(0, -1), (4, 5)], "delay_ms": DELAY, "error": TEXT},
+    bodies.CreateSession: {"timeout_ms": TTL, "address": NAME, "name": NAME, **PROVEN},
+    bodies.AttachSession: {"session": INT64, "timeout_ms": TTL, "address": NAME, **PROVEN},
+    bodies.Announce: {"directory": [(2**64 - 1, -1)], "level": [(0, -1), (2**32 - 1, 2**32)]},
+    bodies.GiveUpChange: {"index": INT64},
+    bodies.RaiseFeatureLevel: {"level": [(0, -1)], "members": [([0], [-1]), ([2**32 - 1], [2**32])]},
+    bodies.Prune: {"paths": [([""] * 1000, [""] * 100_000)]},
+    LeaseRequest: {
         "last_index": INT64,
         "previous_ms": INT64,
         "duration_ms": [(0, -1), (MAX_DURATION_MS, MAX_DURATION_MS + 1)],
     },
-    CommandKind.LIMIT_STATE: {"max_bytes": INT64},
-    CommandKind.HAND_OVER: {"applied_index": INT64, "leaves_at": INT64},
+    bodies.LimitState: {"max_bytes": INT64},
+    bodies.WritesHandedOver: {"applied_index": INT64, "leaves_at": INT64},
 }
 
 
 @pytest.mark.parametrize(("kind", "field"), [(kind, field) for kind, fields in BOUNDS.items() for field in fields])
-def test_leader_admits_only_values_within_their_range(kind: CommandKind, field: str) -> None:
+def test_only_values_within_their_range_are_admitted(kind: type[bodies.Body], field: str) -> None:
     example = example_of(kind)
 
     def is_admitted(value: object) -> bool:
-        body = body_of(example)
-        body[field if isinstance(body, dict) else BODIES[kind].__struct_fields__.index(field)] = value
-        return not TwoMachines().forward(as_sent(with_body(example, msgspec.msgpack.encode(body))))
+        fields = fields_of(example)
+        fields[1 + kind.__struct_fields__.index(field)] = value
+        return not TwoMachines().forward(as_sent(kind, make.with_body(example, msgspec.msgpack.encode(fields))))
 
     for valid, invalid in BOUNDS[kind][field]:
         assert is_admitted(valid)
@@ -248,6 +329,6 @@ def test_leader_admits_only_values_within_their_range(kind: CommandKind, field: 
 
 @pytest.mark.parametrize("ttl_ms", [-1, MAX_LEASE_TTL_MS + 1, 2**64])
 def test_server_creates_no_command_with_an_invalid_value(ttl_ms: int) -> None:
-    """The leader's own commands enter the log without another check."""
+    """The client gets the reason, which the refusal by the members would not have."""
     with pytest.raises(MarshallingError):
-        commands.lease_grant(1, 1, ttl_ms, "", b"")
+        make.lease_grant(1, 1, ttl_ms, "", b"")

@@ -1,6 +1,6 @@
 """The cost of a command does not depend on what other clients have stored (`tests.fuzz.costs`)."""
 
-from collections.abc import Callable, Iterator, Sized
+from collections.abc import Callable, Sized
 from typing import Any, NamedTuple
 
 import pytest
@@ -10,12 +10,12 @@ from coord.core.frontend.events import LimitReached
 from coord.core.frontend.subtrees.view import TreeView
 from coord.core.raft.types import Index
 from coord.core.state.log import commands
-from coord.core.state.log.commands import CommandKind
 from coord.core.state.sessions.leases import Leases
 from coord.core.state.subtrees.policies import Policies
 from coord.core.state.znodes.tree import Tree
 from coord_protocol.policies import SubtreeConsistency
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode
+from tests.core.state import make
 from tests.fuzz.costs.growth import EXEMPTIONS, check_random_costs, find_growth, probes_for
 from tests.fuzz.costs.probes import PROBES
 from tests.fuzz.costs.scene import OWN, Scene
@@ -25,21 +25,12 @@ HUGE = 80_000
 """Size of a state in the slow tier, where a scan is also found if it is a small part of a command's work."""
 
 
-def kinds_in(command: bytes) -> Iterator[int]:
-    """Yield the kind of a command, and the kinds of its operations if it is a multi."""
-    yield command[0]
-    offset = commands.HEAD.size + commands.OPCODE.size
-    while command[0] == CommandKind.MULTI and offset < len(command):
-        kind, length, *_ = commands.HEAD.unpack_from(command, offset)
-        yield kind
-        offset += length + commands.OPCODE.size
-
-
 @pytest.mark.ci
 def test_every_opcode_and_kind_of_command_is_measured() -> None:
     """A new request or command needs a probe in `tests/fuzz/costs/probes.py`."""
     scene = Scene()
-    kinds: set[int] = set()
+    kinds: set[type] = set()
+    has_numbered = False
 
     for probe in PROBES.values():
         before = Index(scene.machine.applied_index)
@@ -47,12 +38,14 @@ def test_every_opcode_and_kind_of_command_is_measured() -> None:
         if scene.machine.applied_index == before:
             continue
         for batch in scene.replica.raft.log.following(before, 1 << 30):
-            if len(batch.data) > commands.BATCH_HEAD.size:
-                for position in range(batch.count):
-                    kinds.update(kinds_in(commands.command_at(batch.data, position)))
+            for command in commands.commands_of(batch):
+                body = commands.body_of(command)
+                kinds.update(map(type, (body, *commands.operations_of(body))))
+                has_numbered |= command.numbers is not None
 
     assert scene.opcodes == set(OpCode)
-    assert kinds == set(CommandKind)
+    assert kinds == set(commands.KINDS.values())
+    assert has_numbered
 
 
 def test_exemptions_name_probes_and_states() -> None:
@@ -148,10 +141,10 @@ def test_watchers_cannot_multiply_the_cost_of_a_multi(monkeypatch: pytest.Monkey
         client.ask(OpCode.ADD_WATCH, AddWatchRequest(OWN, AddWatchMode.PERSISTENT))
     write = OpCode.SET_DATA, scene.own.set_data(OWN, b"")
 
-    scene.apply([commands.multi(*scene.own.ids, [write] * 50)])
-    scene.apply([commands.multi(*scene.own.ids, [write] * 50)])
+    scene.apply([make.multi(*scene.own.ids, [write] * 50)])
+    scene.apply([make.multi(*scene.own.ids, [write] * 50)])
     assert not any(client.is_closed for client in watchers)
-    scene.apply([commands.multi(*scene.own.ids, [write] * 1000)])
+    scene.apply([make.multi(*scene.own.ids, [write] * 1000)])
 
     assert all(client.is_closed and len(client.frames) <= 150 for client in watchers)
     assert not idle.is_closed
@@ -161,17 +154,17 @@ def test_watchers_without_permission_cannot_multiply_the_cost_of_a_multi(monkeyp
     """They get no events, so no limit on their output would end them."""
     monkeypatch.setattr(connections, "MAX_WITHHELD", 100)
     scene = Scene()
-    scene.apply([commands.set_acl(*scene.own.ids, OWN, [(31, "ip", "10.1.2.3")], -1)])
+    scene.apply([make.set_acl(*scene.own.ids, OWN, [(31, "ip", "10.1.2.3")], -1)])
     reader, stranger = scene.connect(), scene.world.client(address="10.6.6.6")
     stranger.connect()
     for client in reader, stranger:
         client.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))
     write = OpCode.SET_DATA, scene.own.set_data(OWN, b"")
 
-    scene.apply([commands.multi(*scene.own.ids, [write] * 100)])
-    scene.apply([commands.multi(*scene.own.ids, [write] * 100)])
+    scene.apply([make.multi(*scene.own.ids, [write] * 100)])
+    scene.apply([make.multi(*scene.own.ids, [write] * 100)])
     assert not stranger.is_closed
-    scene.apply([commands.multi(*scene.own.ids, [write] * 101)])
+    scene.apply([make.multi(*scene.own.ids, [write] * 101)])
 
     assert stranger.is_closed
     assert not stranger.frames

@@ -19,7 +19,6 @@ from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow import output
 from coord.core.frontend.handlers.listings import MAX_ENCODED, Listings
 from coord.core.frontend.inputs import ConnectionId
-from coord.core.state.log import commands
 from coord.core.state.sessions import leases
 from coord.core.state.snapshots import freeze
 from coord.core.state.znodes.watches import Watches
@@ -28,6 +27,7 @@ from coord.server.network.clients import ClientSockets
 from coord.server.network.hub import InputQueue, SocketHub
 from coord.server.network.sockets import ClientSocket
 from tests.core.listings import children_of, listed, parent
+from tests.core.state import make
 from tests.core.state.world import MachineWorld
 from tests.core.world import World
 from tests.line_count import lines_of
@@ -37,7 +37,7 @@ from tests.server.stage import answer_word
 def test_sessions_expire_one_after_another_with_linear_work() -> None:
     def work(sessions: int) -> int:
         world = MachineWorld()
-        world.apply(*(commands.create_session(10_000 + number, "10.0.0.1") for number in range(sessions)))
+        world.apply(*(make.create_session(10_000 + number, "10.0.0.1") for number in range(sessions)))
         world.clock_ms += 10_000 + leases.MAX_GRACE_MS
 
         def expire() -> None:
@@ -60,8 +60,8 @@ def test_heap_of_deadlines_is_bounded_and_ends_sessions_on_time(monkeypatch: pyt
     for _ in range(500):
         one = random.choice(list(table.values())) if table else table[world.session().session]
         ttl_ms = random.choice([1000, 2000, 10**9])
-        keep, close = commands.keep_alive([(one.id, one.epoch)]), commands.close_session(one.id, one.epoch)
-        world.apply(random.choice([keep, close, close, commands.attach_session(one.id, ttl_ms, "10.0.0.1")]))
+        keep, close = make.keep_alive([(one.id, one.epoch)]), make.close_session(one.id, one.epoch)
+        world.apply(random.choice([keep, close, close, make.attach_session(one.id, ttl_ms, "10.0.0.1")]))
         world.session(ttl_ms)
         before = sorted((lease.deadline_ms, lease.id) for lease in table.values())
 
@@ -74,11 +74,11 @@ def test_heap_of_deadlines_is_bounded_and_ends_sessions_on_time(monkeypatch: pyt
 def test_reconnects_with_shorter_timeouts_leave_no_lasting_deadlines() -> None:
     world = MachineWorld()
     id_ = world.session(3000).session
-    world.apply(*(commands.attach_session(id_, ttl_ms, "10.0.0.1") for ttl_ms in range(2900, 2000, -1)))
+    world.apply(*(make.attach_session(id_, ttl_ms, "10.0.0.1") for ttl_ms in range(2900, 2000, -1)))
 
     for _ in range(4):
         world.pass_time(1000)
-        world.apply(commands.keep_alive([(id_, world.machine.leases.table[id_].epoch)]))
+        world.apply(make.keep_alive([(id_, world.machine.leases.table[id_].epoch)]))
 
     assert len(world.machine.leases._deadlines) == 1
 

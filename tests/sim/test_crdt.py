@@ -46,7 +46,7 @@ def test_policy_ends_and_is_set_again() -> None:
 def test_only_additions_of_forgotten_clients_may_count_twice() -> None:
     merges, remembered = Merges(), MergedAdditions()
 
-    with applied({"core.crdt.delta.MAX_CLIENTS": 2}):
+    with applied({"core.state.subtrees.crdt.delta.MAX_CLIENTS": 2}):
         for number, client in enumerate((b"a", b"b", b"c"), 1):
             assert not merges.forgotten
             additions = {client: Additions(7, {7: Addition("/t", 1, 1, 1)})}

@@ -9,7 +9,7 @@ from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
-from coord.core.state.log.commands import describe
+from coord.core.state.log.commands import UnreadableLog, describe
 from coord.server.storage.files import RealFiles
 from coord.server.storage.identity import read_identity
 from coord.server.storage.recovery import LogRecovery
@@ -35,15 +35,15 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
     changed.
     """
     require_terminal_or_yes(yes)
-    with errors_as_exit_codes(*DATA_ERRORS), ExitStack() as stack:
+    with errors_as_exit_codes(*DATA_ERRORS, UnreadableLog), ExitStack() as stack:
         opened = []
         for directory in directories:
             files = RealFiles(str(directory))
             files.lock()
             stack.callback(files.close)
             identity = read_identity(files)
-            command = b"" if identity is None else command_of(LogRecovery(files, identity.member).run().batches, index)
-            if identity is None or not command:
+            command = None if identity is None else command_of(LogRecovery(files, identity.member).run().batches, index)
+            if identity is None or command is None:
                 raise Failure(f"{directory}: its log has no command at index {index}", ExitCode.NO)
             print_lines([f"{directory}: member {identity.member}, entry {index}: {describe(command)}"])
             opened.append(files)

@@ -308,12 +308,11 @@ class WriteDispatcher:
             queue.longest_write = max(queue.longest_write, len(frame))
         observer = None if self._listener is None else self._listener.on_request(caller, operation, frame)
         try:
-            command, operations = self._command_of(caller, frame)
+            body, operations = self._command_of(caller, frame)
+            command = commands.encode(body, caller.session, caller.epoch, number)
         except REFUSALS as error:
             self._refuse(connection, xid, observer, error)
             return FAST
-        if number is not None:
-            command = commands.numbered(command, number.number, number.acknowledged)
         encode = self._encode if self._encoder_for is None else self._encoder_for(caller, frame)
         slot = Slot(connection, xid, context.clock.now, encode, observer)
         queue.pending.append(slot)
@@ -326,12 +325,11 @@ class WriteDispatcher:
         assert self._command_in_steps is not None, "a write is decoded in steps only if its handler can do that"
         caller, queue = connection.caller, connection.queue
         try:
-            command, operations = yield from self._command_in_steps(caller, frame)
+            body, operations = yield from self._command_in_steps(caller, frame)
+            command = commands.encode(body, caller.session, caller.epoch, number)
         except REFUSALS as error:
             self._refuse(connection, xid, self._observer_for(caller, frame), error)
             return
-        if number is not None:
-            command = commands.numbered(command, number.number, number.acknowledged)
         assert not queue.pending, "later requests wait until this request is decoded"
         queue.longest_write = len(frame)
         slot = Slot(connection, xid, self._context.clock.now, self._encode, self._observer_for(caller, frame))

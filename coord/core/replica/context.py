@@ -66,10 +66,7 @@ class ReplicaContext:
         self.installation = SnapshotInstaller(config, raft, on_event)
         self.outbox = Outbox()
         self.schedule = Schedule(clock)
-        check_budget = Budget(environment.stopwatch, config.turn_budget)
-        self.sender = CommandSender(
-            config, clock, raft, machine, queue, self.read_index, self.schedule, check_budget, environment
-        )
+        self.sender = CommandSender(config, clock, raft, machine, queue, self.read_index, self.schedule, environment)
         self.reporter = Reporter(clock, raft, machine, on_event, environment.on_ended)
         self.write_latency = Durations()
         """Seconds from the arrival of a write to the turn that answers it; about one sample for each entry batch."""

@@ -2,7 +2,7 @@
 
     for each entry batch:  advance the lease clock; end the sessions, leases and delays whose time has passed
       each block:          skip commands that are already applied, so a member may safely send commands again
-        each command:      check that its session is alive and that this is its current connection, then apply it
+        each command:      check its session and its connection, decode its body, and apply the body
 
 Every command takes one log index, even if it fails. That index is the zxid of the command's changes. Changes caused by
 the batch itself (expired sessions and leases) get the zxid of the batch's first entry.
@@ -16,16 +16,13 @@ and its clients are disconnected.
 *In steps.* Heartbeats must not wait for a long batch, for a session that ends with 100,000 ephemeral znodes, or for a
 multi with as many operations. Therefore `steps` pauses about every millisecond, also in the middle of such a command:
 its handler is a generator that yields at each pause and returns the outcome.
-
-This is the server's hot path, so the loop in `_apply_blocks` is flat: for each command it unpacks the head, looks up
-the session, and calls a handler from a table. Measured: 2.6 µs for a set_data, 5.3 µs for a create, and 3 µs for each
-batch.
 """
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
 from types import GeneratorType
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -37,31 +34,17 @@ from coord.core.state.digest import StateDigest
 from coord.core.state.history.change_history import MEMORY_BYTES, ChangeHistory
 from coord.core.state.history.recorder import Recorder
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.log.commands import (
-    BATCH_HEAD,
-    BLOCK_HEAD,
-    FIRST_WITHOUT_SESSION,
-    HEAD,
-    LENGTH_OF_COMMAND,
-    NUMBERS,
-    VERSION,
-    CannotApply,
-    CommandKind,
-    UnreadableLog,
-    decode_create,
-    decode_numbers,
-    decode_pairs,
-    decode_path,
-    decode_set_acl,
-    decode_set_data,
-)
+from coord.core.state.log.command_bodies import requested_acl
+from coord.core.state.log.commands import UNDECODABLE, Batch, Block, CannotApply, Command, decode_batch
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
 from coord.core.state.log.origins import LastApplied, Origin
 from coord.core.state.outcomes import (
+    COMMAND_BYTES,
     MAX_EVENTS_PER_STEP,
     READ_LEASE_REFUSED,
     STEP,
     STEP_BYTES,
+    UNKNOWN_COMMAND,
     Created,
     MultiDone,
     MultiFailed,
@@ -75,7 +58,6 @@ from coord.core.state.sessions.leases import NEVER_MS, ZNODES_NAMED, EndedLease,
 from coord.core.state.sessions.remembered import Remembered
 from coord.core.state.sessions.reply_bodies import body_fits, body_of
 from coord.core.state.subtrees.chain import Chain, LeaseRequest
-from coord.core.state.subtrees.crdt.delta import decode_delta
 from coord.core.state.subtrees.merging import HandOver, Merging
 from coord.core.state.znodes.acl import SUPER, Identity
 from coord.core.state.znodes.multi import apply_multi
@@ -104,26 +86,11 @@ __all__ = [
 OnOutcome = Callable[[int, Outcome], None]
 """Callback that gets the zxid and the outcome of a command, right after the command is applied."""
 
-Handler = Callable[[bytes, int, int, Session, int, int, int], Outcome | Steps]
-"""Applies a command of a session. Arguments: data of the entry batch, start and end of the command's body in that data,
-session, zxid, and the fields `number` and `path_length` of the command's head (`coord.core.state.log.commands`)."""
+Handler = Callable[[Any, Session, int], Outcome | Steps]
+"""Applies a command of a session: (body, session, zxid) → outcome."""
 
-HandlerWithoutSession = Callable[[bytes, int, int, int], Outcome | Steps]
-"""Applies a command without a session. Arguments: data of the entry batch, start and end of the command's body in that
-data, zxid."""
-
-_unpack_batch_head = BATCH_HEAD.unpack_from
-_BATCH_HEAD_BYTES = BATCH_HEAD.size
-_unpack_block_head = BLOCK_HEAD.unpack_from
-_BLOCK_HEAD_BYTES = BLOCK_HEAD.size
-_unpack_head = HEAD.unpack_from
-_unpack_length = LENGTH_OF_COMMAND.unpack_from
-_HEAD_BYTES = HEAD.size
-
-_FIRST_IN_STEPS = int(CommandKind.MULTI)
-"""Lowest `CommandKind` whose handler may return `Steps`. The apply loop checks the type of the outcome only from this
-kind on."""
-_KINDS = 256
+HandlerWithoutSession = Callable[[Any, int], Outcome | Steps]
+"""Applies a command without a session: (body, zxid) → outcome."""
 
 LEASES_SHARE = 1 / 4
 """Fraction of the limit of the state (`Tree.max_bytes`) that plain leases may fill."""
@@ -174,8 +141,6 @@ class Machine:
         self._removed = 0
         """Number of leases ended, and of znodes deleted with them, since the last pause."""
 
-        self._is_pause_requested = False
-
         self.time_ms = 0
         """The cluster's time in the current entry batch (`coord.core.replica.cluster_time`). Used only for ctime, mtime
         and the history."""
@@ -183,11 +148,11 @@ class Machine:
         self.jump_zxid = self.jump_ms = 0
         """Last zxid before the latest jump of the cluster's time, and the time after that jump; 0 without a jump."""
 
-        self._handlers: list[Handler] = [_refuse] * _KINDS
-        self._handlers_without_session: list[HandlerWithoutSession] = [_refuse] * _KINDS
-        """Handlers by `CommandKind`. A kind that the active feature level does not allow has the handler `_refuse`."""
+        self._step_bytes = 0
+        """Bytes of the entry batch's commands since the last pause: see `STEP_BYTES`."""
 
-        self._enable_active_features()
+        self._handlers, self._handlers_without_session = self._handlers_by_body()
+        self.tree.modes = self.feature_levels.modes
 
     def use_watches(self, watches: Watches) -> None:
         """Fire these watches from now on."""
@@ -213,38 +178,40 @@ class Machine:
 
     def request_pause(self) -> None:
         """Pause after the current command. Call this from `on_outcome` after work that the machine cannot see."""
-        self._is_pause_requested = True
+        self._step_bytes = STEP_BYTES
 
     def _steps(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
-        zxid: int = batch.first
-        assert zxid == self.applied_index + 1, "entry batches are applied once, in the order of the log"
+        assert batch.first == self.applied_index + 1, "entry batches are applied once, in the order of the log"
         self.departed = []
         self.ended = []
         self.indexes.queues.freed.clear()
-        data = batch.data
         if batch.is_configuration:
             self._configure(batch)
-            if self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
-                yield from self.watches.pause_and_deliver()
-        elif data:
-            version, clock_ms, self.time_ms, is_jump = _unpack_batch_head(data)
-            self._recorder.time_ms = self.time_ms
-            if version != VERSION:
-                raise UnreadableLog(
-                    f"entry {zxid} has log version {version}; this is version {VERSION}: use the release that wrote it"
-                )
-            if is_jump:
-                self.jump_zxid, self.jump_ms = zxid - 1, self.time_ms
-            if clock_ms > self.clock_ms:
-                self.clock_ms = self.tree.clock_ms = clock_ms
-                if clock_ms > self.leases.bound_ms or clock_ms > self.indexes.queues.next_end_ms:
-                    yield from self._expire(zxid)
-            if len(data) > _BATCH_HEAD_BYTES:
-                zxid = yield from self._apply_blocks(data, zxid, origin, on_outcome)
-                assert zxid == batch.first + batch.count, "an entry batch has an index for each command"
+        elif batch.data:
+            decoded, zxid = decode_batch(batch), int(batch.first)
+            if self._advance_clocks(decoded, zxid):
+                yield from self._expire(zxid)
+            self._step_bytes = 0
+            for block in decoded.blocks:
+                is_own = origin == (block.member, block.incarnation)
+                yield from self._apply_block(block, zxid, on_outcome if is_own else None)
+                zxid += len(block.commands)
+            assert zxid in (batch.first, batch.last + 1), "an entry batch has an index for each command"
+        if self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
+            yield from self.watches.pause_and_deliver()
         if self.indexes.contenders.removed:
             yield from self._grant_turns(batch.last)
         self.applied_index = batch.first + batch.count - 1
+
+    def _advance_clocks(self, batch: Batch, zxid: int) -> bool:
+        """Take the times of the entry batch at `zxid`. Return whether a session, a lease or a delay may have ended."""
+        self.time_ms = self._recorder.time_ms = batch.time_ms
+        if batch.is_jump:
+            self.jump_zxid, self.jump_ms = zxid - 1, self.time_ms
+        if batch.clock_ms <= self.clock_ms:
+            return False
+        self.clock_ms = self.tree.clock_ms = batch.clock_ms
+        return self.clock_ms > self.leases.bound_ms or self.clock_ms > self.indexes.queues.next_end_ms
 
     def _grant_turns(self, zxid: int) -> Iterator[None]:
         """Tell the waiting clients of this member that the entry batch has made them holders of their locks."""
@@ -279,7 +246,7 @@ class Machine:
         self.tree.clock_ms = self.clock_ms
         self.feature_levels = FeatureLevels(self.feature_levels.known)
         self.feature_levels.activate(state.level, f"the snapshot at index {state.applied_index}")
-        self._enable_active_features()
+        self.tree.modes = self.feature_levels.modes
         self.merging.restore(state.merging)
         self.chain = state.chain
         self._count_hand_overs()
@@ -347,70 +314,56 @@ class Machine:
             last.last_seq = first_seq + count - 1
         return seen
 
-    def _apply_blocks(
-        self, data: bytes, zxid: int, origin: Origin, on_outcome: OnOutcome
-    ) -> Generator[None, None, int]:
-        """Apply the commands of an entry batch. The first command has the index `zxid`. Return the index after the last
-        command."""
-        handlers = self._handlers
-        session_of = self.leases.table.get
-        clock_ms = self.clock_ms
+    def _apply_block(self, block: Block, first: int, on_outcome: OnOutcome | None) -> Iterator[None]:
+        """Apply the new commands of a block whose first command has the index `first`, with pauses."""
         indexes, watches = self.indexes, self.watches
-        size = len(data)
-        offset = body = _BATCH_HEAD_BYTES
-        pause = offset + STEP_BYTES
-        try:
-            while offset < size:
-                member, incarnation, first_seq, count, length = _unpack_block_head(data, offset)
-                offset += _BLOCK_HEAD_BYTES
-                end = offset + length
-                seen = self._take_block(member, incarnation, first_seq, count)
-                if seen:
-                    seen = min(seen, count)
-                    zxid += seen
-                    for _ in range(seen):
-                        offset += _unpack_length(data, offset + 1)[0]
-                is_own = origin == (member, incarnation)
-                while offset < end:
-                    body = offset + _HEAD_BYTES
-                    kind, length, session_id, epoch, number, path_length = _unpack_head(data, offset)
-                    offset += length
-                    outcome: Outcome | Steps
-                    session = session_of(session_id)
-                    if session is not None and session.epoch == epoch:
-                        session.deadline_ms = clock_ms + session.span_ms
-                        outcome = handlers[kind](data, body, offset, session, zxid, number, path_length)
-                    elif kind >= FIRST_WITHOUT_SESSION:
-                        outcome = self._handlers_without_session[kind](data, body, offset, zxid)
-                    elif session is None or not session.epoch:
-                        outcome = Code.SESSION_EXPIRED
-                    else:
-                        outcome = Code.SESSION_MOVED
-                    if kind >= _FIRST_IN_STEPS and isinstance(outcome, GeneratorType):
-                        outcome = yield from outcome
-                    if indexes.quotas is not None:
-                        indexes.update_stats()
-                    if is_own:
-                        if watches.events_since_pause > MAX_EVENTS_PER_STEP:
-                            # a client must get an event before a reply that reveals the change
-                            yield from watches.pause_and_deliver()
-                        self.applied_index = zxid  # reads from within `on_outcome` see the state at this index
-                        on_outcome(zxid, outcome)  # type: ignore[arg-type]  # the Steps have run
-                    if indexes.touches_chain:
-                        self._note_chain_access(zxid)
-                    zxid += 1
-                    if offset > pause or self._is_pause_requested:
-                        pause, self._is_pause_requested = offset + STEP_BYTES, False
-                        yield from watches.pause_and_deliver()
-            if watches.events_since_pause > MAX_EVENTS_PER_STEP:
+        seen = self._take_block(block.member, block.incarnation, block.first_seq, len(block.commands))
+        for zxid, command in enumerate(block.commands[seen:], first + seen):
+            try:
+                outcome = self._apply_command(command, zxid)
+                if isinstance(outcome, GeneratorType):
+                    outcome = yield from outcome
+                if indexes.quotas is not None:
+                    indexes.update_stats()
+            except CoordError:
+                raise
+            except Exception as error:
+                raise CannotApply(zxid, command, error) from error
+            if on_outcome is not None:
+                if watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                    # a client must get an event before a reply that reveals the change
+                    yield from watches.pause_and_deliver()
+                self.applied_index = zxid  # reads from within `on_outcome` see the state at this index
+                on_outcome(zxid, outcome)  # type: ignore[arg-type]  # the Steps have run
+            if indexes.touches_chain:
+                self._note_chain_access(zxid)
+            self._step_bytes += COMMAND_BYTES + len(command.body)
+            if self._step_bytes > STEP_BYTES:
+                self._step_bytes = 0
                 yield from watches.pause_and_deliver()
-        except CoordError:
-            raise
-        except Exception as error:
-            if self.applied_index == zxid:
-                raise  # the command was applied, and `on_outcome` failed
-            raise CannotApply(zxid, data[body - _HEAD_BYTES : offset], error) from error
-        return zxid
+
+    def _apply_command(self, command: Command, zxid: int) -> Outcome | Steps:
+        """Check and renew the session of a command, decode its body, and call its handler."""
+        if not command.session:
+            return self._apply_without_session(command, zxid)
+        session = self.leases.table.get(command.session)
+        if session is None or session.epoch != command.epoch:
+            return Code.SESSION_MOVED if session is not None and session.epoch else Code.SESSION_EXPIRED
+        session.deadline_ms = self.clock_ms + session.span_ms
+        if command.numbers is not None:
+            return self._apply_numbered(command.body, command.numbers, session, zxid)
+        try:
+            body = self.feature_levels.decode.in_session(command.body)
+        except UNDECODABLE:
+            return UNKNOWN_COMMAND
+        return self._handlers[type(body)](body, session, zxid)
+
+    def _apply_without_session(self, command: Command, zxid: int) -> Outcome | Steps:
+        try:
+            body = self.feature_levels.decode.without_session(command.body)
+        except UNDECODABLE:
+            return UNKNOWN_COMMAND
+        return self._handlers_without_session[type(body)](body, zxid)
 
     def _note_chain_access(self, zxid: int) -> None:
         """Update `chain_index` if the entry `zxid` has touched a chain subtree, and start or stop the chain."""
@@ -425,18 +378,15 @@ class Machine:
 
     # Operations on znodes
 
-    def _create(
-        self, data: bytes, body: int, end: int, session: Session, zxid: int, number: int, path_length: int
-    ) -> Outcome:
-        path, content, acl, mode, lease_id, ttl_ms = decode_create(data, body, end, number, path_length)
-        outcome = create(
-            self.tree, self.leases, session, path, content, acl, mode, lease_id, ttl_ms, zxid, self.time_ms
-        )
+    def _create(self, body: bodies.Create, session: Session, zxid: int) -> Outcome:
+        path, data, acl = body.path, body.data, requested_acl(body.acl)
+        mode, lease_id, ttl_ms = body.mode, body.lease, body.ttl_ms
+        outcome = create(self.tree, self.leases, session, path, data, acl, mode, lease_id, ttl_ms, zxid, self.time_ms)
         if not isinstance(outcome, Created):
             if outcome == Code.NO_NODE and is_system_path(path):
                 # The missing parents of a system znode are created with it, which needs the undo of a transaction.
                 transaction = self._begin(session, zxid)
-                return transaction.finish(transaction.create(path, content, acl, mode, lease_id, ttl_ms))
+                return transaction.finish(transaction.create(path, data, acl, mode, lease_id, ttl_ms))
             return outcome
         path = outcome.path
         self.history.record(self._recorder.written(path, zxid, outcome.znode, None, session))
@@ -445,11 +395,9 @@ class Machine:
             self.watches.fire_created(path, parent, zxid, outcome.znode.acl, self.znodes[parent].acl)
         return outcome
 
-    def _delete(
-        self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
-    ) -> Outcome:
-        path = decode_path(data, body, path_length)
-        outcome = delete(self.tree, self.leases, session, path, version, zxid)
+    def _delete(self, body: bodies.Delete, session: Session, zxid: int) -> Outcome:
+        path = body.path
+        outcome = delete(self.tree, self.leases, session, path, body.version, zxid)
         if not isinstance(outcome, Znode):
             return outcome
         self.history.record(self._recorder.deleted(path, zxid, outcome, session))
@@ -458,16 +406,10 @@ class Machine:
             self.watches.fire_deleted(path, parent, zxid, outcome.acl, self.znodes[parent].acl)
         return None
 
-    def _set_data(
-        self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
-    ) -> Outcome:
-        if path_length < 0:
-            path, content = decode_set_data(data, body, end, path_length)
-        else:  # `decode_set_data` would do the same, but would make a pipelined write 2.4 % slower
-            middle = body + path_length
-            path, content = data[body:middle].decode(), data[middle:end]
+    def _set_data(self, body: bodies.SetData, session: Session, zxid: int) -> Outcome:
+        path = body.path
         old = self.znodes.get(path)
-        outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.time_ms)
+        outcome = set_data(self.tree, self.leases, session, path, body.data, body.version, zxid, self.time_ms)
         if type(outcome) is Znode:
             if not self.history.repeat_write(path, outcome, old, session):
                 self.history.record(self._recorder.written(path, zxid, outcome, old, session))
@@ -475,12 +417,10 @@ class Machine:
                 self.watches.fire_data_changed(path, zxid, outcome.acl)
         return outcome
 
-    def _set_acl(
-        self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
-    ) -> Outcome:
-        path, acl = decode_set_acl(data, body, end, path_length)
+    def _set_acl(self, body: bodies.SetAcl, session: Session, zxid: int) -> Outcome:
+        path = body.path
         old = self.znodes.get(path)
-        outcome = set_acl(self.tree, self.leases, session, path, acl, version)
+        outcome = set_acl(self.tree, self.leases, session, path, requested_acl(body.acl), body.version)
         if self.indexes.touches_chain:
             self.acl_index = zxid
         if old is not None and isinstance(outcome, Znode):
@@ -488,20 +428,20 @@ class Machine:
             self.watches.wake_resuming(EventType.DATA_CHANGED, path, zxid)  # their next page says `is_partial`
         return outcome
 
-    def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
-        return apply_multi(self._begin(session, zxid), data, body, end)
+    def _multi(self, body: bodies.Multi, session: Session, zxid: int) -> Steps:
+        return apply_multi(self._begin(session, zxid), body, self.feature_levels.decode)
 
-    def _claim(
-        self, data: bytes, body: int, end: int, session: Session, zxid: int, number: int, path_length: int
-    ) -> Outcome:
-        directory, request = decode_path(data, body, path_length), bodies.Claim.decode(data[body + path_length : end])
+    def _claim(self, body: bodies.Claim, session: Session, zxid: int) -> Outcome:
         transaction = self._begin(session, zxid)
-        return transaction.finish(queue_operations.claim(transaction, directory, request))
+        return transaction.finish(queue_operations.claim(transaction, body))
+
+    def _no_space(self, body: bodies.NoSpace, session: Session, zxid: int) -> Outcome:
+        return Code.QUOTA_EXCEEDED
 
     def _begin(self, session: Session, zxid: int) -> Transaction:
         return Transaction(self.tree, self.leases, self.watches, self.history, self._recorder, session, zxid)
 
-    def _erase_history(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
+    def _erase_history(self, body: bodies.EraseHistory, session: Session, zxid: int) -> Outcome:
         """Erase the history. This is a command, so that it also reaches members that are down, and so that applying the
         log again after a restart does not bring the changes back."""
         if SUPER not in session.identities:
@@ -511,26 +451,37 @@ class Machine:
 
     # Numbered writes
 
-    def _numbered(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
-        """Apply the command in a numbered command, and remember its outcome."""
-        write_number, acknowledged = NUMBERS.unpack_from(data, body)
-        start, memory = body + NUMBERS.size, self.leases.outcomes
-        kind, _, _, _, number, path_length = _unpack_head(data, start)
-        outcomes = session.outcomes
+    def _apply_numbered(self, encoded: bytes, numbers: tuple[int, int], session: Session, zxid: int) -> Outcome | Steps:
+        """Decode and apply the body of a numbered command, and remember its outcome."""
+        decode, memory, outcomes = self.feature_levels.decode, self.leases.outcomes, session.outcomes
+        number, acknowledged = numbers
+        try:
+            body = decode.numbered(encoded)
+        except UNDECODABLE:
+            return UNKNOWN_COMMAND
         memory.acknowledge(outcomes, acknowledged)
-        if not (memory.has_room(outcomes) or body_fits(data, start, end, memory.scarce_room(outcomes))):
+        if not (memory.has_room(outcomes) or body_fits(body, memory.scarce_room(outcomes), decode)):
             return Code.THROTTLED_OP
-        if outcomes.is_overtaken(write_number):  # it was refused before, and the client has lost that reply
+        if outcomes.is_overtaken(number):  # it was refused before, and the client has lost that reply
             return Code.THROTTLED_OP
-        result = self._handlers[kind](data, start + _HEAD_BYTES, end, session, zxid, number, path_length)
-        outcome: Outcome = (yield from result) if isinstance(result, GeneratorType) else result
+        outcome = self._handlers[type(body)](body, session, zxid)
+        if isinstance(outcome, GeneratorType):
+            return self._remember_after(outcome, number, session, zxid)
+        return self._remember(outcome, number, session, zxid)  # type: ignore[arg-type]  # all Steps are generators
+
+    def _remember_after(self, steps: Steps, number: int, session: Session, zxid: int) -> Steps:
+        return self._remember((yield from steps), number, session, zxid)
+
+    def _remember(self, outcome: Outcome, number: int, session: Session, zxid: int) -> Outcome:
         if session.id in self.leases.table:  # an operator may have ended its own session
             code, reply = int(outcome) if type(outcome) is Code else 0, body_of(outcome, self.cluster)
-            memory.add(outcomes, Remembered(write_number, zxid, code, reply, self.indexes.touches_chain))
+            self.leases.outcomes.add(
+                session.outcomes, Remembered(number, zxid, code, reply, self.indexes.touches_chain)
+            )
         return outcome
 
-    def _recall(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        self.leases.outcomes.acknowledge(session.outcomes, bodies.Recall.decode(data[offset:end]).acknowledged)
+    def _recall(self, body: bodies.Recall, session: Session, zxid: int) -> Outcome:
+        self.leases.outcomes.acknowledge(session.outcomes, body.acknowledged)
         # The reply reveals the writes, so it waits for the chain as their own replies would have.
         if any(outcome.touches_chain for outcome in session.outcomes):
             self.indexes.note_chain_access()
@@ -538,16 +489,14 @@ class Machine:
 
     # Sessions
 
-    def _create_session(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        body = bodies.CreateSession.decode(data[offset:end])
+    def _create_session(self, body: bodies.CreateSession, zxid: int) -> Outcome:
         session = Lease(zxid, body.timeout_ms)
         session.epoch = zxid
         session.identities = _first_identities(body)
         session.name = body.name
         return session if self.leases.add(session, self.clock_ms) else Code.QUOTA_EXCEEDED
 
-    def _attach_session(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        body = bodies.AttachSession.decode(data[offset:end])
+    def _attach_session(self, body: bodies.AttachSession, zxid: int) -> Outcome:
         session = self.leases.session(body.session)
         if session is None:
             return Code.SESSION_EXPIRED
@@ -559,37 +508,33 @@ class Machine:
         self.leases.renew(session, body.timeout_ms, self.clock_ms)
         return session
 
-    def _keep_alive(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+    def _keep_alive(self, body: bodies.KeepAlive, zxid: int) -> Outcome:
         sessions = self.leases.table
         clock_ms = self.clock_ms
-        for session_id, epoch in decode_pairs(data, offset, end):
+        for session_id, epoch in body.touches:
             session = sessions.get(session_id)
             if session is not None and session.epoch == epoch:
                 session.deadline_ms = clock_ms + session.span_ms
         return None
 
-    def _add_auth(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        body = bodies.AddAuth.decode(data[offset:end])
+    def _add_auth(self, body: bodies.AddAuth, session: Session, zxid: int) -> Outcome:
         identity = (body.scheme, body.name)
         if identity in session.identities or self.leases.identify(session, (*session.identities, identity)):
             return None
         return Code.QUOTA_EXCEEDED
 
-    def _name_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        body = bodies.NameSession.decode(data[offset:end])
+    def _name_session(self, body: bodies.NameSession, session: Session, zxid: int) -> Outcome:
         return None if self.leases.rename(session, body.name) else Code.QUOTA_EXCEEDED
 
-    def _close_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
+    def _close_session(self, body: bodies.CloseSession, session: Session, zxid: int) -> Steps:
         return self._end(session, EndReason.CLOSED, zxid, session)
 
     # Leases
 
-    def _lease_grant(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        if not self.indexes.is_tenant(
-            session.identities
-        ):  # a lease can take memory for a year after its client has left
+    def _lease_grant(self, body: bodies.LeaseGrant, session: Session, zxid: int) -> Outcome:
+        # A lease can take memory for a year after its client has left.
+        if not self.indexes.is_tenant(session.identities):
             return Code.NO_AUTH
-        body = bodies.LeaseGrant.decode(data[offset:end])
         lease = Lease(zxid, body.ttl_ms, name=body.name, meta=body.meta)
         leases_bytes = self.leases.plain_bytes
         # No quota counts leases. So leases alone must not be able to fill the state.
@@ -599,25 +544,23 @@ class Machine:
             return Code.QUOTA_EXCEEDED
         return lease if self.leases.add(lease, self.clock_ms) else Code.QUOTA_EXCEEDED
 
-    def _lease_keep_alive(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
+    def _lease_keep_alive(self, body: bodies.LeaseKeepAlive, session: Session, zxid: int) -> Outcome:
         remaining = []
-        for lease_id in decode_numbers(data, offset, end):
+        for lease_id in body.leases:
             lease = self.leases.lease(lease_id)
             if lease is not None:
                 lease.deadline_ms = self.clock_ms + lease.span_ms
             remaining.append(LEASE_ENDED if lease is None else lease.ttl_ms)
         return remaining
 
-    def _lease_revoke(
-        self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int
-    ) -> Outcome | Steps:
-        lease = self.leases.lease(bodies.EndLease.decode(data[offset:end]).lease)
+    def _lease_revoke(self, body: bodies.LeaseRevoke, session: Session, zxid: int) -> Outcome | Steps:
+        lease = self.leases.lease(body.lease)
         return Code.NO_LEASE if lease is None else self._end(lease, EndReason.RELEASED, zxid, session)
 
-    def _end_lease(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome | Steps:
+    def _end_lease(self, body: bodies.EndLease, session: Session, zxid: int) -> Outcome | Steps:
         if SUPER not in session.identities:
             return Code.NOT_OPERATOR
-        lease = self.leases.table.get(bodies.EndLease.decode(data[offset:end]).lease)
+        lease = self.leases.table.get(body.lease)
         return Code.NO_LEASE if lease is None else self._end(lease, EndReason.REVOKED, zxid, session)
 
     def _end(self, lease: Lease, how: EndReason, zxid: int, author: Session | None) -> Steps:
@@ -637,10 +580,9 @@ class Machine:
             self.departed.append((lease.id, lease.epoch))
         return None
 
-    def _prune(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
+    def _prune(self, body: bodies.Prune, zxid: int) -> Steps:
         znodes, clock_ms = self.znodes, self.clock_ms
-        paths = bodies.Prune.decode(data[offset:end]).paths
-        expired = (path for path in paths if path in znodes and znodes[path].is_expired(clock_ms))
+        expired = (path for path in body.paths if path in znodes and znodes[path].is_expired(clock_ms))
         return self._remove_all(expired, zxid, None, None, EndReason.EXPIRED)
 
     def _remove_all(
@@ -665,12 +607,10 @@ class Machine:
         if self._watching:
             self.watches.fire_deleted(path, parent_path, zxid, znode.acl, parent.acl)
 
-    def _merge(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
-        delta = decode_delta(data[offset:end])
-        return self.merging.merge(self.tree, self.leases, self.watches, self.history, self._recorder, delta, zxid)
+    def _merge(self, body: bodies.Merge, zxid: int) -> Steps:
+        return self.merging.merge(self.tree, self.leases, self.watches, self.history, self._recorder, body.delta, zxid)
 
-    def _hand_over(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        body = bodies.WritesHandedOver.decode(data[offset:end])
+    def _hand_over(self, body: bodies.WritesHandedOver, zxid: int) -> Outcome:
         self.merging.hand_overs[body.member] = HandOver(min(body.applied_index, zxid), body.leaves_at)
         self._count_hand_overs()
         return None
@@ -678,13 +618,12 @@ class Machine:
     def _count_hand_overs(self) -> None:
         self.tree.handed_over = self.merging.handed_over(self.members.membership.configuration.members)
 
-    def _renew_read_lease(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        return None if self.chain.renew(LeaseRequest.decode(data[offset:end]), self.clock_ms) else READ_LEASE_REFUSED
+    def _renew_read_lease(self, body: LeaseRequest, zxid: int) -> Outcome:
+        return None if self.chain.renew(body, self.clock_ms) else READ_LEASE_REFUSED
 
     # The cluster
 
-    def _init_cluster(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        body = bodies.InitCluster.decode(data[offset:end])
+    def _init_cluster(self, body: bodies.InitCluster, zxid: int) -> Outcome:
         if self.cluster is None:
             self.cluster = ClusterIdentity(body.cluster_id, body.secret)
             if body.closed_root:
@@ -693,8 +632,7 @@ class Machine:
             self.cluster = ClusterIdentity(self.cluster.id, body.secret)
         return None
 
-    def _announce(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        body = bodies.Announce.decode(data[offset:end])
+    def _announce(self, body: bodies.Announce, zxid: int) -> Outcome:
         member = MemberId(body.member)
         self.feature_levels.announced[member] = body.level
         self.members.announced[member] = Addresses(
@@ -703,8 +641,8 @@ class Machine:
         self._show_configuration(zxid)
         return None
 
-    def _limit_state(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        self.tree.max_bytes = bodies.LimitState.decode(data[offset:end]).max_bytes
+    def _limit_state(self, body: bodies.LimitState, zxid: int) -> Outcome:
+        self.tree.max_bytes = body.max_bytes
         return None
 
     def _configure(self, batch: EntryBatch) -> None:
@@ -738,78 +676,61 @@ class Machine:
         if self._watching:
             self.watches.fire_data_changed(CONFIG_PATH, zxid, old.acl)
 
-    def _change_members(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        return self.members.request_change(MembersChange.decode(data[offset:end]), zxid)
+    def _change_members(self, body: MembersChange, session: Session, zxid: int) -> Outcome:
+        return self.members.request_change(body, zxid)
 
-    def _give_up_change(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        body = bodies.GiveUpChange.decode(data[offset:end])
+    def _give_up_change(self, body: bodies.GiveUpChange, zxid: int) -> Outcome:
         self.members.give_up(body.index, body.reason)
         return None
 
     # Feature levels
 
-    def _raise_feature_level(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+    def _raise_feature_level(self, body: bodies.RaiseFeatureLevel, zxid: int) -> Outcome:
         # The leader lists the members that know the level: a member restored from a snapshot may have missed
         # announcements.
-        body = bodies.RaiseFeatureLevel.decode(data[offset:end])
         supporters = map(MemberId, body.members)
         is_supported = may_activate(supporters, self.members.announced, self.members.membership.configuration)
         if body.level > self.feature_levels.active and is_supported:
             self.feature_levels.activate(body.level, f"the log after entry {zxid}")
-            self._enable_active_features()
+            self.tree.modes = self.feature_levels.modes
         return None
 
-    def _enable_active_features(self) -> None:
-        """Allow the commands and create modes of the active feature level.
-
-        The handler tables are changed in place, because the apply loop holds a reference to them and may be in the
-        middle of a block.
-        """
-        with_session: dict[int, Handler] = {
-            CommandKind.CREATE: self._create,
-            CommandKind.DELETE: self._delete,
-            CommandKind.SET_DATA: self._set_data,
-            CommandKind.SET_ACL: self._set_acl,
-            CommandKind.MULTI: self._multi,
-            CommandKind.CLOSE_SESSION: self._close_session,
-            CommandKind.ADD_AUTH: self._add_auth,
-            CommandKind.NAME_SESSION: self._name_session,
-            CommandKind.LEASE_GRANT: self._lease_grant,
-            CommandKind.LEASE_KEEP_ALIVE: self._lease_keep_alive,
-            CommandKind.LEASE_REVOKE: self._lease_revoke,
-            CommandKind.END_LEASE: self._end_lease,
-            CommandKind.CHANGE_MEMBERS: self._change_members,
-            CommandKind.ERASE_HISTORY: self._erase_history,
-            CommandKind.NUMBERED: self._numbered,
-            CommandKind.RECALL: self._recall,
-            CommandKind.CLAIM: self._claim,
+    def _handlers_by_body(self) -> tuple[dict[type, Handler], dict[type, HandlerWithoutSession]]:
+        """Return the handlers of the commands with a session, and of the commands without a session."""
+        with_session: dict[type, Handler] = {
+            bodies.Create: self._create,
+            bodies.Delete: self._delete,
+            bodies.SetData: self._set_data,
+            bodies.SetAcl: self._set_acl,
+            bodies.Multi: self._multi,
+            bodies.Claim: self._claim,
+            bodies.NoSpace: self._no_space,
+            bodies.EraseHistory: self._erase_history,
+            bodies.Recall: self._recall,
+            bodies.AddAuth: self._add_auth,
+            bodies.NameSession: self._name_session,
+            bodies.CloseSession: self._close_session,
+            bodies.LeaseGrant: self._lease_grant,
+            bodies.LeaseKeepAlive: self._lease_keep_alive,
+            bodies.LeaseRevoke: self._lease_revoke,
+            bodies.EndLease: self._end_lease,
+            MembersChange: self._change_members,
         }
-        without_session: dict[int, HandlerWithoutSession] = {
-            CommandKind.CREATE_SESSION: self._create_session,
-            CommandKind.ATTACH_SESSION: self._attach_session,
-            CommandKind.KEEP_ALIVE: self._keep_alive,
-            CommandKind.INIT_CLUSTER: self._init_cluster,
-            CommandKind.ANNOUNCE: self._announce,
-            CommandKind.GIVE_UP_CHANGE: self._give_up_change,
-            CommandKind.RAISE_FEATURE_LEVEL: self._raise_feature_level,
-            CommandKind.PRUNE: self._prune,
-            CommandKind.MERGE: self._merge,
-            CommandKind.HAND_OVER: self._hand_over,
-            CommandKind.RENEW_READ_LEASE: self._renew_read_lease,
-            CommandKind.LIMIT_STATE: self._limit_state,
+        without_session: dict[type, HandlerWithoutSession] = {
+            bodies.CreateSession: self._create_session,
+            bodies.AttachSession: self._attach_session,
+            bodies.KeepAlive: self._keep_alive,
+            bodies.Prune: self._prune,
+            bodies.Merge: self._merge,
+            bodies.WritesHandedOver: self._hand_over,
+            LeaseRequest: self._renew_read_lease,
+            bodies.InitCluster: self._init_cluster,
+            bodies.Announce: self._announce,
+            bodies.LimitState: self._limit_state,
+            bodies.GiveUpChange: self._give_up_change,
+            bodies.RaiseFeatureLevel: self._raise_feature_level,
         }
-        assert max(with_session) < FIRST_WITHOUT_SESSION, "a command with a session has a low kind"
-        assert min(without_session) >= FIRST_WITHOUT_SESSION, "a command without a session has a high kind"
-        kinds, self.tree.modes = self.feature_levels.kinds, self.feature_levels.modes
-        for kind, handler in with_session.items():
-            self._handlers[kind] = handler if kind in kinds else _refuse
-        for kind, handler_without in without_session.items():
-            self._handlers_without_session[kind] = handler_without if kind in kinds else _refuse
-
-
-def _refuse(*_: object) -> Outcome:
-    """Refuse a command that the active level does not allow, or that this release does not know."""
-    return Code.UNIMPLEMENTED
+        return with_session, without_session
 
 
 def _first_identities(body: bodies.CreateSession | bodies.AttachSession) -> tuple[Identity, ...]:

@@ -30,6 +30,9 @@ from coord_protocol.errors import Code
 READ_LEASE_REFUSED: Final = Code.STALE_STATE
 """Outcome of a refused request for a read lease (`coord.core.state.subtrees.chain`). No client receives it."""
 
+UNKNOWN_COMMAND: Final = Code.UNIMPLEMENTED
+"""Outcome of a command, or of an operation of a multi, whose body the active feature level cannot decode."""
+
 
 class Created(msgspec.Struct, frozen=True, gc=False):
     """Result of a create. `path` includes the number of a sequential znode. `znode` is its state right after this
@@ -54,11 +57,14 @@ class Recalled(msgspec.Struct, frozen=True, gc=False):
     outcomes: tuple[Remembered, ...]
 
 
-class MultiDone(msgspec.Struct, frozen=True, gc=False):
+class MultiDone(msgspec.Struct, gc=False):
     """Results of a multi: one (opcode, outcome) per operation, in order. A znode in an outcome has its state right
     after that operation."""
 
     results: "list[tuple[int, Outcome]]"
+
+    body: bytes | None = None
+    """Cache of `multi_body`: the state remembers the reply to a numbered multi, and the client's server sends it."""
 
 
 class MultiFailed(msgspec.Struct, frozen=True, gc=False):
@@ -99,8 +105,11 @@ STEP: Final[Annotated[int, Limit(smallest=1)]] = 32
 """Number of a multi's operations, or of deleted znodes, between two pauses: less than a millisecond of work."""
 
 STEP_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 16 * 1024
-"""Length in bytes of the commands between two pauses: at most 480 commands, which take one or two milliseconds. A
-typical turn of 64 clients has no pause, which saves 10 µs."""
+"""Bytes of commands between two pauses. Each command counts as its body plus `COMMAND_BYTES`, so a step has at most
+about 450 writes, which take one or two milliseconds. A typical turn of 64 clients has no pause, which saves 10 µs."""
+
+COMMAND_BYTES: Final = 29
+"""The work for a command with an empty body, as a number of bytes of `STEP_BYTES`."""
 
 MAX_EVENTS_PER_STEP: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of watch events between two pauses: also about a millisecond. One change may cause an event for each of 10,000

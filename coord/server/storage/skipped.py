@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from coord.core.raft.types import EntryBatch
-from coord.core.state.log.commands import BATCH_HEAD, command_at, without_command
+from coord.core.state.log.commands import Command, commands_of, without_command
 from coord.server.storage.errors import DamagedFile
 from coord.server.storage.files import Files, ReadableFiles, replace_file
 
@@ -37,20 +37,16 @@ def write_skipped(files: Files, indexes: Collection[int]) -> None:
     replace_file(files, SKIPPED_NAME, json.dumps(sorted(indexes)).encode())
 
 
-def command_of(batches: Sequence[EntryBatch], index: int) -> bytes:
-    """Return the command at this index; b"" if `batches` does not contain the index, or if the entry has no command."""
+def command_of(batches: Sequence[EntryBatch], index: int) -> Command | None:
+    """Return the command at this index; None if `batches` lacks the index, or if the entry has no command."""
     for batch in batches:
-        if batch.first <= index <= batch.last and not batch.is_configuration and len(batch.data) > BATCH_HEAD.size:
-            return command_at(batch.data, index - batch.first)
-    return b""
+        if batch.first <= index <= batch.last and (found := commands_of(batch)):
+            return found[index - batch.first]
+    return None
 
 
 def without_skipped(batches: list[EntryBatch], skipped: Collection[int]) -> list[EntryBatch]:
     """Return the entry batches, with skipped commands replaced by commands without effect."""
     for index in skipped:
-        batches = [_without(batch, index) if command_of([batch], index) else batch for batch in batches]
+        batches = [without_command(batch, index) if command_of([batch], index) else batch for batch in batches]
     return batches
-
-
-def _without(batch: EntryBatch, index: int) -> EntryBatch:
-    return EntryBatch(batch.first, batch.count, batch.term, without_command(batch.data, index - batch.first))

@@ -1,5 +1,7 @@
 """`coord admin skip`: a cluster serves again after a log entry that no member can apply."""
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -11,12 +13,21 @@ from coord.server.storage.files import RealFiles
 from coord.server.storage.store import Store
 from coord.testing.local.ports import free_ports
 from tests.cli.commands import Shell
+from tests.core.state import make
 from tests.servers import coord_command, serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
 ONE = MemberId(1)
-POISON = commands.prune(["/x"]).replace(b"/x", b"/\xff")  # not UTF-8, so no server would create it
+POISON = make.prune(["/x"])
+WITH_DEFECT = """
+import runpy
+from coord.core.state.machine import Machine
+
+Machine._prune = lambda *_: 1 / 0
+runpy.run_module("coord", run_name="__main__")
+"""
+"""A release of `coord` that fails when it applies `POISON`."""
 
 
 def add_poison(directory: str) -> int:
@@ -36,21 +47,21 @@ def test_member_starts_without_skipped_entry(tmp_path: Path) -> None:
     data = str(tmp_path / "data")
     address = f"127.0.0.1:{free_ports(1)[0]}"
     shell = Shell(address)
-    serve = coord_command(address, tmp_path)
+    serve = [sys.executable, "-c", WITH_DEFECT, *coord_command(address, tmp_path)[3:]]
     with serving(serve, address, tmp_path):
         assert shell.coord("put", "--if-absent", "/a", "kept").code == 0
     index = add_poison(data)
 
-    stopped = shell.coord(*serve[3:])
-    assert stopped.code == 1
-    assert f"cannot apply entry {index} of the log, PRUNE" in stopped.stderr
+    stopped = subprocess.run(serve, capture_output=True, text=True, timeout=60, check=False)
+    assert stopped.returncode == 1
+    assert f"cannot apply entry {index} of the log, Prune" in stopped.stderr
     assert f"run `coord admin skip {index} DIRECTORY` for the data directory of each" in stopped.stderr
     unknown = shell.ask("admin", "skip", str(index + 1), data, "--yes")
     assert unknown.code == 1
     assert f"its log has no command at index {index + 1}" in unknown.stderr
     skipped = shell.ask("admin", "skip", str(index), data, "--yes")
     assert skipped.code == 0
-    assert f"member 1, entry {index}: PRUNE" in skipped.text
+    assert f"member 1, entry {index}: Prune" in skipped.text
 
     with serving(serve, address, tmp_path):
         assert shell.coord("get", "/a").text == "kept"

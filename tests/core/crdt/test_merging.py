@@ -7,12 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.core.state.log import commands
-from coord.core.state.log.commands import CommandKind
 from coord.core.state.subtrees.crdt.delta import MAX_CLIENTS, Addition, Additions, Delta, DeltaId, MergedAdditions
 from coord.core.state.subtrees.crdt.entries import ENTRY_OF, Entry, Write
 from coord_protocol.policies import DataType
 from tests.core.crdt.building import world_of
+from tests.core.state import make
 
 pytestmark = pytest.mark.ci
 
@@ -49,7 +48,7 @@ def merge(type_: DataType, deltas: Iterable[Delta]) -> tuple[bytes | None, int]:
     """Return the data of the znode as clients see it, and its version, after merging these deltas."""
     world = world_of(type_)
     for delta in deltas:
-        world.do(commands.plain(CommandKind.MERGE, delta.encode()))
+        world.do(make.merge(delta))
     znode = world.znode("/m/a")
     return znode.data, znode.version
 

@@ -44,6 +44,7 @@ from coord_protocol.requests import (
     SetDataRequest,
     SyncRequest,
 )
+from tests.core.state import make
 from tests.core.world import Client, World
 
 ACL_OF_256 = tuple(ACL(31, "ip", f"10.0.0.{number}") for number in range(256))
@@ -228,14 +229,12 @@ def test_number_of_answered_pings_per_tick_is_limited() -> None:
     assert not client.frames
 
 
-def test_command_refused_by_the_leader_is_answered_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader of another release may not know the command (`coord.core.state.log.admission`). A refused keep-alive
-    extends no session."""
+def test_command_that_members_cannot_decode_is_answered_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The command may belong to a feature level that is not active. A refused keep-alive extends no session."""
     client = connected(World(), version=EXTENSIONS_VERSION)
-    monkeypatch.setattr(commands, "lease_grant", lambda session, epoch, *_: commands.refused(session, epoch))
-    assert granted(client) == Code.BAD_ARGUMENTS
+    monkeypatch.setattr(commands, "encode", lambda *arguments: make.with_body(make.command(*arguments[:3]), b""))
+    assert granted(client) == Code.UNIMPLEMENTED
 
-    monkeypatch.setattr(commands, "keep_alive", lambda touches: commands.refused(0, 0))
     client.request(OpCode.PING, b"", PING_XID)
     client.world.pass_time(0.3)
     assert not client.frames

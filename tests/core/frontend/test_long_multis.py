@@ -5,8 +5,6 @@ from itertools import count
 import pytest
 
 from coord.core.frontend.subtrees.router import Route, Router
-from coord.core.replica import command_sender
-from coord.core.state.log import admission
 from coord_protocol.errors import Code
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.policies import POLICY_PATH, policy_path
@@ -46,40 +44,22 @@ def test_number_of_operations_is_not_limited(opcode: OpCode, operations: list[Op
     assert (code, len(results), find_failure(results)) == (Code.OK, len(operations), None)
 
 
-def test_leader_checks_a_forwarded_multi_over_several_turns_and_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_members_apply_a_forwarded_multi_over_several_turns_and_in_order() -> None:
+    """The multi has few operations, but their ACLs take long to decode and to check."""
     world = World(2, stopwatch=count().__next__)
     follower = 3 - world.leader.member
     client, other = connected(world, follower), connected(world, follower)
-    turns: list[int] = []
-    monkeypatch.setattr(admission, "STEP_BYTES", 1000)
-    client.request(OpCode.MULTI, encode_multi_request(creates_with_long_acls(5)))
+    client.request(OpCode.MULTI, encode_multi_request(creates_with_long_acls(20)))
+    sizes: set[int] = set()
 
-    for turn in range(200):
+    for _ in range(500):
         world.take_turns(1)
-        if world.leader.context.sender.next_deadline() <= world.now:
-            turns.append(turn)
-            if len(turns) == 1:
-                other.request(OpCode.CREATE, CreateRequest("/4/later", b"", OPEN_ACL_UNSAFE, 0))
+        if len(sizes) == 1 and "/0" in world.leader.machine.znodes:
+            other.request(OpCode.CREATE, CreateRequest("/19/later", b"", OPEN_ACL_UNSAFE, 0))
+        sizes.add(len(world.leader.machine.znodes))
 
-    assert len(turns) >= 2
+    assert len(sizes) >= 5
     assert (client.take()[2], other.take()[2]) == (Code.OK, Code.OK)
-
-
-def test_blocks_that_cannot_wait_for_their_check_are_sent_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(2, stopwatch=count().__next__)
-    follower = 3 - world.leader.member
-    clients = [connected(world, follower) for _ in range(3)]
-    monkeypatch.setattr(admission, "STEP_BYTES", 1)
-    monkeypatch.setattr(command_sender, "MAX_UNCHECKED_BYTES", 1)
-
-    for client in clients:
-        client.request(OpCode.MULTI, encode_multi_request([(OpCode.CHECK, CheckVersionRequest("/", -1))] * 20))
-        world.take_turns(1)
-    world.settle()
-    assert not clients[2].frames
-    world.pass_time(2.5, step=0.05)
-
-    assert [client.take()[2] for client in clients] == [Code.OK] * 3
 
 
 def test_long_multi_read_is_routed_once_and_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,6 +14,7 @@ from coord_protocol.errors import MarshallingError
 from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetDataRequest
+from tests.core.state import make
 
 LENGTHS = st.one_of(st.none(), st.integers(-30, 30), st.integers(-(2**31), 2**31 - 1))
 
@@ -23,15 +24,15 @@ def command_of(opcode: OpCode, frame: bytes) -> bytes | None:
     try:
         if opcode is OpCode.SET_DATA:
             request = SetDataRequest.decode(frame, BODY)
-            return commands.set_data(7, 8, request.path, request.data, request.version)
+            return make.set_data(7, 8, request.path, request.data, request.version)
         if opcode is OpCode.DELETE:
             delete = DeleteRequest.decode(frame, BODY)
-            return commands.delete(7, 8, delete.path, delete.version)
+            return make.delete(7, 8, delete.path, delete.version)
         create = CreateRequest.decode(frame, BODY)
     except MarshallingError:
         return None
     mode = create.flags if create.flags < 4 else 0 if create.flags == 4 else commands.NO_SUCH_MODE
-    return commands.create(7, 8, create.path, create.data, create.acl, mode)
+    return make.create(7, 8, create.path, create.data, create.acl, mode)
 
 
 def rest_of(opcode: OpCode, number: int, is_open: bool) -> bytes:
@@ -76,7 +77,7 @@ def test_fast_path_produces_the_same_command(
     frame = REQUEST_HEADER.pack(1, opcode) + body[: len(body) - cut] + extra
     handler = write_handlers(MultiRules(lambda caller, path: None, lambda _, lease: lease, 1))[opcode]
     try:
-        command, _ = handler.command(Caller(ConnectionId(1), "", session=7, epoch=8), frame)
+        command = make.command(handler.command(Caller(ConnectionId(1), "", session=7, epoch=8), frame)[0], 7, 8)
     except MarshallingError:
         command = None
     assert command == command_of(opcode, frame)

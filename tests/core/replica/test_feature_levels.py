@@ -8,6 +8,7 @@ from coord.core.raft import Configuration, HardState, Stored
 from coord.core.raft.types import Index, LogId, MemberId
 from coord.core.replica.reporting.events import FeatureLevelRaised
 from coord.core.replica.subsystem import SHORTEST_PAUSE
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
 from coord.core.state.restore import restore_cluster
@@ -18,6 +19,7 @@ from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode, ReconfigRequest
 from tests.core.membership import address_of, failure, has_settled, operator, parts
+from tests.core.state import make
 from tests.core.world import Client, World
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
@@ -40,6 +42,16 @@ def active(world: World) -> set[int]:
 def fill(client: Client) -> None:
     for number in range(60):
         client.ask(OpCode.CREATE, CreateRequest(f"/{number}", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
+
+
+def drop_announcements(monkeypatch: pytest.MonkeyPatch, *members: int) -> None:
+    encode = commands.encode
+
+    def without_announcement(body: bodies.Body, *rest: Any) -> bytes:
+        is_dropped = isinstance(body, bodies.Announce) and body.member in members
+        return make.keep_alive([]) if is_dropped else encode(body, *rest)
+
+    monkeypatch.setattr(commands, "encode", without_announcement)
 
 
 @pytest.mark.parametrize("size", [1, 3])
@@ -132,7 +144,7 @@ def test_first_client_has_all_features(next_level: int) -> None:
 
 def test_first_configuration_does_not_wait_for_a_heartbeat(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first clients wait for that configuration, and the announcements that it needs start no background task."""
-    monkeypatch.setattr(commands, "announce", lambda *_, **__: commands.keep_alive([]))
+    drop_announcements(monkeypatch, 1, 2, 3)
 
     world = World(1)
 
@@ -152,12 +164,7 @@ def test_founders_of_mixed_releases_use_their_common_level(newer: tuple[int, ...
 
 
 def test_running_founder_is_awaited_until_it_announces_itself(next_level: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    announce = commands.announce
-
-    def announce_except_3(member: int, *facts: Any, **options: Any) -> bytes:
-        return commands.keep_alive([]) if member == THREE else announce(member, *facts, **options)
-
-    monkeypatch.setattr(commands, "announce", announce_except_3)
+    drop_announcements(monkeypatch, THREE)
     world = World(3, levels={1: next_level, 2: next_level})
 
     world.pass_time(1.0)

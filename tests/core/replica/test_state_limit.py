@@ -1,10 +1,11 @@
 """The limit of the state is the leader's setting, and all members enforce it."""
 
 from coord.core.state.alerts import WritesRefused
-from coord.core.state.log import commands
+from coord.core.state.log import command_bodies as bodies
 from coord_protocol.errors import Code
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode
+from tests.core.state import make
 from tests.core.world import World
 
 LIMIT = 100_000
@@ -37,7 +38,7 @@ def test_leader_replaces_the_limit_of_another_member() -> None:
     follower = next(replica for replica in world.replicas.values() if not replica.raft.is_leader)
     applied = follower.machine.applied_index
 
-    follower.context.command_queue.add(commands.limit_state(1))
+    follower.context.command_queue.add(make.command(bodies.LimitState(1)))
     world.pass_time(1.0)
 
     assert follower.machine.applied_index == applied + 2

@@ -4,7 +4,6 @@ import pytest
 
 from coord.core.raft import MemberId
 from coord.core.replica.reporting.status import MAX_SUBTREES
-from coord.core.state.log import commands
 from coord.core.state.znodes.acl import OPEN
 from coord.core.status import SubtreeStatus
 from coord_protocol.errors import Code
@@ -12,6 +11,7 @@ from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, OpCode
 from tests.core.crdt_subtrees import crdt_world, cut_off, joined, reconnected, write
 from tests.core.features.chain.world import chain_world, order
+from tests.core.state import make
 from tests.core.world import World
 
 
@@ -39,7 +39,7 @@ def test_unmerged_entries_are_counted_once_for_each_znode(type_: str) -> None:
 def test_status_shows_the_host_of_the_peer_address_in_place_of_a_wildcard() -> None:
     """coord's tools find the other members by this address, also if /zookeeper/config has none."""
     world = World(3)
-    world.replicas[MemberId(2)].context.command_queue.add(commands.announce(2, "0.0.0.0:2182", "host2:2281", 2))
+    world.replicas[MemberId(2)].context.command_queue.add(make.announce(2, "0.0.0.0:2182", "host2:2281", 2))
     world.pass_time(0.01)
 
     assert [member.client for member in world.leader.status().members.values()] == [

@@ -9,7 +9,9 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, TypeVar
 
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
+from tests.core.state import make
 from tests.core.state.model import QUOTAS, SYSTEM, Model
 
 Command = tuple[Any, ...]
@@ -24,6 +26,12 @@ ODD_ACLS = [
     [(31, "nonsense", "")],
     [],
 ]
+_BODIES: dict[str, type[bodies.Body]] = {
+    "check": bodies.Check,
+    "lease_keep_alive": bodies.LeaseKeepAlive,
+    "lease_revoke": bodies.LeaseRevoke,
+    "end_lease": bodies.EndLease,
+}
 WEIGHTS = {
     "create": 30,
     "delete": 15,
@@ -178,8 +186,12 @@ def encoded(command: Command) -> bytes:
     name, *arguments = command
     if name == "multi":
         session, epoch, operations = arguments
-        return commands.multi(session, epoch, [(0, encoded(operation)) for operation in operations])
+        return make.multi(session, epoch, [(0, encoded(operation)) for operation in operations])
     if name == "lease_grant":
         arguments.append(b"")
-    result: bytes = getattr(commands, name)(*arguments)
+    if name == "create" and arguments[5] in commands.TTL_MODES:
+        arguments.insert(6, 0)  # the model's last argument is the TTL in these modes, and the lease in the others
+    if name in _BODIES:
+        return make.command(_BODIES[name](*arguments[2:]), *arguments[:2])
+    result: bytes = getattr(make, name)(*arguments)
     return result

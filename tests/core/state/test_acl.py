@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from coord.core.state.log import commands
 from coord.core.state.znodes.acl import (
     ADMIN,
     MAX_ID_LENGTH,
@@ -21,6 +20,7 @@ from coord.core.state.znodes.acl import (
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES
+from tests.core.state import make
 from tests.core.state.world import ANYONE, AclList, Client, MachineWorld
 
 HOME: tuple[Identity, ...] = (("ip", "10.0.0.1"),)
@@ -226,7 +226,7 @@ def test_attach_resets_identities_to_address(world: MachineWorld, client: Client
     """Identities belong to the connection; the client sends its credentials again."""
     client.add_auth("digest", "bob:hash")
 
-    session = world.do(commands.attach_session(client.session, 10_000, "10.9.9.9"))
+    session = world.do(make.attach_session(client.session, 10_000, "10.9.9.9"))
 
     assert session is world.machine.leases.session(client.session)
     assert session is not None
@@ -272,5 +272,5 @@ def test_acl_is_stored_as_requested(world: MachineWorld, client: Client, asked: 
 )
 def test_acl_beyond_limits_is_refused_and_not_logged(client: Client, entries: AclList) -> None:
     assert client.create("/a", b"", entries) == Code.INVALID_ACL
-    command = commands.set_acl(1, 1, "/missing", entries, -1)
+    command = make.set_acl(1, 1, "/missing", entries, -1)
     assert len(command) < 100

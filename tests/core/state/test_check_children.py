@@ -2,22 +2,22 @@
 
 import pytest
 
-from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import CheckChildren
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.machine import MultiDone, MultiFailed
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import ANY_ZXID, MAX_CHECKED_CHILDREN
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import ANY_VERSION
+from tests.core.state import make
 from tests.core.state.world import MachineWorld, creating, setting
 
 
 def checking(path: str, pzxid: int = ANY_ZXID, **mzxids: int) -> bytes:
-    return commands.check_children(0, 0, path, CheckChildren(pzxid, mzxids))
+    return make.command(bodies.CheckChildren(path, pzxid, mzxids))
 
 
 def deleting(path: str) -> bytes:
-    return commands.delete(0, 0, path, ANY_VERSION)
+    return make.delete(0, 0, path, ANY_VERSION)
 
 
 @pytest.mark.parametrize(
@@ -51,18 +51,18 @@ def test_zxids_of_a_missing_znode_are_zero() -> None:
 
 def test_check_tells_nothing_about_an_unreadable_znode() -> None:
     client = MachineWorld().session()
-    client.multi(commands.create(0, 0, "/a", b"", [ACL(Permission.WRITE, "world", "anyone")], 0))
+    client.multi(make.create(0, 0, "/a", b"", [ACL(Permission.WRITE, "world", "anyone")], 0))
 
     assert client.multi(checking("/", a=1)) == client.multi(checking("/a", b=0)) == MultiFailed(0, Code.NO_AUTH, 1)
 
 
 def test_check_tells_nothing_about_the_children_of_an_unreadable_child() -> None:
     client = MachineWorld().session()
-    client.multi(commands.create(0, 0, "/a", b"", [ACL(Permission.CREATE, "world", "anyone")], 0), creating("/a/b"))
+    client.multi(make.create(0, 0, "/a", b"", [ACL(Permission.CREATE, "world", "anyone")], 0), creating("/a/b"))
 
     assert client.multi(checking("/", **{"a/b": 0})) == MultiFailed(0, Code.BAD_ARGUMENTS, 1)
 
 
 def test_number_of_names_is_limited() -> None:
-    with pytest.raises(MarshallingError, match="CHECK_CHILDREN"):
+    with pytest.raises(MarshallingError, match="CheckChildren"):
         checking("/", **{f"child-{number}": 0 for number in range(MAX_CHECKED_CHILDREN + 1)})

@@ -11,6 +11,7 @@ import pytest
 
 from coord.core.state.machine import Created
 from coord.core.state.znodes.znode import Znode
+from tests.core.state import make
 from tests.core.state.workload import play
 from tests.core.state.world import MachineWorld
 
@@ -85,6 +86,6 @@ def _create_many(world: MachineWorld, session: int, znodes: int) -> None:
     from tests.core.state.world import ANYONE, HERE, batch_of
 
     for i in range(znodes):
-        command = commands.create(session, session, f"/p/znode-{i:08d}", bytes(100), ANYONE, 0)
+        command = make.create(session, session, f"/p/znode-{i:08d}", bytes(100), ANYONE, 0)
         run = batch_of(world.zxid + 1, 1, 1_000, world.time_ms + i, [commands.block(*HERE, 3 + i, [command])])
         world.machine.apply(run, HERE, lambda zxid, outcome: None)

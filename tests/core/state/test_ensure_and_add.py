@@ -11,6 +11,7 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
 from coord_protocol.paths import MAX_DEPTH
 from coord_protocol.records import EventType
+from tests.core.state import make
 from tests.core.state.world import (
     CONTAINER,
     EPHEMERAL,
@@ -86,7 +87,7 @@ def test_multi_of_deep_paths_pauses_after_each_path() -> None:
     world = MachineWorld()
     client = world.session()
     operations = [(0, ensuring(f"/{number}" * MAX_DEPTH)) for number in range(5)]
-    multi = commands.multi(client.session, client.epoch, [*operations, (0, deleting("/none"))])
+    multi = make.multi(client.session, client.epoch, [*operations, (0, deleting("/none"))])
 
     sizes = [len(world.machine.znodes) for _ in world.steps(multi)]
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from coord.core.state.log import commands
 from coord.core.state.machine import Created, Machine
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.znodes.watches import Watches
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
+from tests.core.state import make
 from tests.core.state.world import CONTAINER, SEQUENTIAL_TTL, TTL, Client, MachineWorld, creating
 
 
@@ -24,11 +24,11 @@ def client(world: MachineWorld) -> Client:
 def test_container_is_deleted_after_last_child(world: MachineWorld, client: Client) -> None:
     client.create("/locks", mode=CONTAINER)
     client.create("/locks/one")
-    world.do(commands.prune(["/locks"]))
+    world.do(make.prune(["/locks"]))
     assert world.exists("/locks")
 
     client.delete("/locks/one")
-    world.do(commands.prune(["/locks"]))
+    world.do(make.prune(["/locks"]))
 
     assert not world.exists("/locks")
 
@@ -37,7 +37,7 @@ def test_container_without_earlier_child_is_kept(world: MachineWorld, client: Cl
     """The client that created it is about to create a child."""
     client.create("/locks", mode=CONTAINER)
 
-    world.do(commands.prune(["/locks"]))
+    world.do(make.prune(["/locks"]))
 
     assert world.exists("/locks")
 
@@ -47,11 +47,11 @@ def test_znode_is_deleted_after_its_ttl(world: MachineWorld, client: Client) -> 
     world.clock_ms += 900
     client.set_data("/t")
     world.clock_ms += 1_000
-    world.do(commands.prune(["/t"]))
+    world.do(make.prune(["/t"]))
     assert world.exists("/t")
 
     world.clock_ms += 1
-    world.do(commands.prune(["/t"]))
+    world.do(make.prune(["/t"]))
 
     assert not world.exists("/t")
 
@@ -61,7 +61,7 @@ def test_jump_of_wall_clock_deletes_nothing(world: MachineWorld, client: Client)
     client.create("/t", mode=TTL, ttl_ms=3_600_000)
     world.time_ms += 86_400_000
 
-    world.do(commands.prune(["/t"]))
+    world.do(make.prune(["/t"]))
 
     assert world.exists("/t")
 
@@ -71,7 +71,7 @@ def test_znode_with_ttl_is_kept_while_it_has_children(world: MachineWorld, clien
     client.create("/t/child")
     world.clock_ms += 100
 
-    world.do(commands.prune(["/t"]))
+    world.do(make.prune(["/t"]))
 
     assert world.exists("/t/child")
 
@@ -82,7 +82,7 @@ def test_prune_ignores_other_znodes(world: MachineWorld, client: Client) -> None
     client.create("/mine", mode=1)
     world.clock_ms += 100
 
-    assert world.do(commands.prune(["/plain", "/mine", "/gone", "/"])) is None
+    assert world.do(make.prune(["/plain", "/mine", "/gone", "/"])) is None
 
     assert world.exists("/plain")
     assert world.exists("/mine")
@@ -96,7 +96,7 @@ def test_prune_fires_watches(world: MachineWorld, client: Client) -> None:
     world.watches.add_child(1, "/p")
     world.clock_ms += 2
 
-    world.do(commands.prune(["/p/t"]))
+    world.do(make.prune(["/p/t"]))
 
     assert world.take_events() == [(1, EventType.DELETED, "/p/t"), (1, EventType.CHILDREN_CHANGED, "/p")]
     assert world.stat("/p").pzxid == world.zxid
@@ -126,7 +126,7 @@ def test_refused_multi_reverts_prune_index(world: MachineWorld, client: Client) 
     """The invariants check this index after each entry batch."""
     client.create("/c", mode=CONTAINER)
 
-    client.multi(creating("/d", mode=CONTAINER), commands.delete(0, 0, "/c", -1), commands.delete(0, 0, "/none", -1))
+    client.multi(creating("/d", mode=CONTAINER), make.delete(0, 0, "/c", -1), make.delete(0, 0, "/none", -1))
 
     assert list(world.machine.indexes.expirable) == ["/c"]
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.core.state.log import commands
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.acl import READ_ONLY, SUPER
 from coord_protocol.errors import Code
+from tests.core.state import make
 from tests.core.state.world import ANYONE, AclList, Client, MachineWorld
 
 ANN: AclList = [(31, "digest", "ann:hash")]
@@ -34,7 +34,7 @@ def ann(world: MachineWorld) -> Client:
 
 
 def gets_lease(client: Client) -> bool:
-    outcome = client.world.do(commands.lease_grant(client.session, client.epoch, 5000, "", b""))
+    outcome = client.world.do(make.lease_grant(client.session, client.epoch, 5000, "", b""))
     assert isinstance(outcome, Lease) or outcome is Code.NO_AUTH
     return isinstance(outcome, Lease)
 

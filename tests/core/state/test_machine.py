@@ -14,6 +14,7 @@ from coord.core.state.machine import Machine, Origin, Outcome
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.records import EventType
+from tests.core.state import make
 from tests.core.state.world import ANYONE, EPHEMERAL, HERE, MachineWorld, batch_of
 
 ONE, TWO = Origin(MemberId(1), 1), Origin(MemberId(2), 1)
@@ -44,8 +45,8 @@ class Log:
 
     def command(self, name: str) -> bytes:
         if name == "session":
-            return commands.create_session(60_000, "10.0.0.1")
-        return commands.create(1, 1, f"/{name}", b"", ANYONE, 0)
+            return make.create_session(60_000, "10.0.0.1")
+        return make.create(1, 1, f"/{name}", b"", ANYONE, 0)
 
     @property
     def names(self) -> list[str]:
@@ -179,11 +180,10 @@ def test_entry_batch_with_wrong_count_is_refused() -> None:
 
 
 def test_unknown_log_version_stops_server() -> None:
-    """The message contains the versions."""
     machine = Machine(Watches(lambda *event: None))
 
-    with pytest.raises(UnreadableLog, match=r"entry 1 .* version 4; this is version 3"):
-        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\4" + bytes(17)), ONE, lambda zxid, outcome: None)
+    with pytest.raises(UnreadableLog, match=r"entry 1 is not in version 4 .*Invalid value 5"):
+        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\x95\5\0\0\xc2\x90"), ONE, lambda zxid, outcome: None)
 
 
 def test_only_first_cluster_identity_counts() -> None:
@@ -191,7 +191,7 @@ def test_only_first_cluster_identity_counts() -> None:
     world = MachineWorld()
     assert world.machine.cluster is None
 
-    world.apply(commands.init_cluster(2**64 - 1, b"s" * 32), commands.init_cluster(7, b"t" * 32))
+    world.apply(make.init_cluster(2**64 - 1, b"s" * 32), make.init_cluster(7, b"t" * 32))
 
     cluster = world.machine.cluster
     assert cluster is not None
@@ -201,7 +201,7 @@ def test_only_first_cluster_identity_counts() -> None:
 def test_root_of_an_existing_cluster_is_not_closed() -> None:
     world = MachineWorld()
 
-    world.apply(commands.init_cluster(1, b"secret"), commands.init_cluster(2, b"secret", closed_root=True))
+    world.apply(make.init_cluster(1, b"secret"), make.init_cluster(2, b"secret", closed_root=True))
 
     assert world.znode("/").acl == ((31, "world", "anyone"),)
 
@@ -219,8 +219,8 @@ def test_announcements_define_configuration_znode() -> None:
     -1."""
     world = with_two_members()
 
-    world.do(commands.announce(2, "b.example:2182", "b.example:7002", is_published=True))
-    world.do(commands.announce(1, "[fd00::1]:2181", is_published=True))
+    world.do(make.announce(2, "b.example:2182", "b.example:7002", is_published=True))
+    world.do(make.announce(1, "[fd00::1]:2181", is_published=True))
 
     assert world.znode("/zookeeper/config").data == (
         b"server.1=[fd00::1]:2:1:participant;[fd00::1]:2181\n"
@@ -239,16 +239,16 @@ def test_announcements_define_configuration_znode() -> None:
 def test_configuration_watch_fires_only_on_changes() -> None:
     """Servers announce themselves at every start, also without a change."""
     world = with_two_members()
-    world.do(commands.announce(1, "a:1", "a:5"))
+    world.do(make.announce(1, "a:1", "a:5"))
     world.watches.add_persistent(7, "/zookeeper/config")
     before = world.stat("/zookeeper/config")
 
-    world.do(commands.announce(1, "a:1", "a:5"))
-    world.do(commands.announce(1, "a:2", "a:5"))  # the client address is not published
+    world.do(make.announce(1, "a:1", "a:5"))
+    world.do(make.announce(1, "a:2", "a:5"))  # the client address is not published
     assert world.take_events() == []
     assert world.stat("/zookeeper/config") == before
 
-    world.do(commands.announce(1, "a:2", "a:6"))
+    world.do(make.announce(1, "a:2", "a:6"))
     assert world.take_events() == [(7, EventType.DATA_CHANGED, "/zookeeper/config")]
 
 
@@ -256,7 +256,7 @@ def test_cached_configuration_is_replaced() -> None:
     world = with_two_members()
     world.znode("/zookeeper/config").get_data_body()
 
-    world.do(commands.announce(1, "a:1", "a:5"))
+    world.do(make.announce(1, "a:1", "a:5"))
 
     assert b"a:5" in world.znode("/zookeeper/config").get_data_body()
 
@@ -342,7 +342,7 @@ def test_origin_is_compared_by_member_and_incarnation() -> None:
     """A member with another id gets no outcomes for commands of HERE."""
     heard: list[int] = []
     machine = Machine(Watches(lambda *event: None))
-    run = batch_of(1, 1, 1_000, 0, [commands.block(*HERE, 1, [commands.create_session(1_000, "10.0.0.1")])])
+    run = batch_of(1, 1, 1_000, 0, [commands.block(*HERE, 1, [make.create_session(1_000, "10.0.0.1")])])
 
     machine.apply(run, TWO, lambda zxid, outcome: heard.append(zxid))
 

@@ -11,8 +11,8 @@ from itertools import count
 import pytest
 
 from coord.core.state.alerts import WritesRefused
-from coord.core.state.log import commands
-from coord.core.state.log.commands import CommandKind
+from coord.core.state.cluster.members import MembersChange
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Created, MultiDone
 from coord.core.state.snapshots import freeze
@@ -21,6 +21,7 @@ from coord.core.state.znodes.acl import MAX_ID_LENGTH, SUPER
 from coord.core.state.znodes.quotas import parse_quota
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
+from tests.core.state import make
 from tests.core.state.world import (
     ANYONE,
     EPHEMERAL,
@@ -47,11 +48,11 @@ Store = Callable[[Client, str], list[bytes]]
 def create(
     client: Client, path: str, data: bytes = b"", acl: AclList = ANYONE, mode: int = 0, lease: int = 0, ttl_ms: int = 0
 ) -> bytes:
-    return commands.create(client.session, client.epoch, path, data, acl, mode, lease, ttl_ms=ttl_ms)
+    return make.create(client.session, client.epoch, path, data, acl, mode, lease, ttl_ms=ttl_ms)
 
 
 def multi(client: Client, *operations: bytes) -> bytes:
-    return commands.multi(client.session, client.epoch, [(0, operation) for operation in operations])
+    return make.multi(client.session, client.epoch, [(0, operation) for operation in operations])
 
 
 def acl_of(path: str, entries: int, padding: str = "") -> AclList:
@@ -63,55 +64,55 @@ def children(path: str) -> list[str]:
     return [f"{path}/{number}" for number in range(100)]
 
 
-STORES: dict[str, tuple[CommandKind, Store]] = {
-    "empty znodes": (CommandKind.CREATE, lambda client, path: [create(client, path)]),
-    "data": (CommandKind.CREATE, lambda client, path: [create(client, path, bytes(4000))]),
-    "long names": (CommandKind.CREATE, lambda client, path: [create(client, path + "x" * 4000)]),
-    "wide names": (CommandKind.CREATE, lambda client, path: [create(client, path + "ᴥ" * 4000)]),
-    "parents": (CommandKind.CREATE, lambda client, path: [create(client, path + "/x" * n) for n in range(20)]),
+STORES: dict[str, tuple[type, Store]] = {
+    "empty znodes": (bodies.Create, lambda client, path: [create(client, path)]),
+    "data": (bodies.Create, lambda client, path: [create(client, path, bytes(4000))]),
+    "long names": (bodies.Create, lambda client, path: [create(client, path + "x" * 4000)]),
+    "wide names": (bodies.Create, lambda client, path: [create(client, path + "ᴥ" * 4000)]),
+    "parents": (bodies.Create, lambda client, path: [create(client, path + "/x" * n) for n in range(20)]),
     "parents with long names": (
-        CommandKind.CREATE,
+        bodies.Create,
         lambda client, path: [create(client, path + "x" * 3000 + "/x" * n) for n in range(10)],
     ),
-    "ephemeral znodes": (CommandKind.CREATE, lambda client, path: [create(client, path, mode=EPHEMERAL)]),
-    "znodes with a TTL": (CommandKind.CREATE, lambda client, path: [create(client, path, mode=TTL, ttl_ms=10**9)]),
-    "short ACLs": (CommandKind.CREATE, lambda client, path: [create(client, path, acl=acl_of(path, 1))]),
-    "long ACLs": (CommandKind.CREATE, lambda client, path: [create(client, path, acl=acl_of(path, 50))]),
-    "wide ids": (CommandKind.CREATE, lambda client, path: [create(client, path, acl=acl_of(path, 1, "😀" * 1000))]),
+    "ephemeral znodes": (bodies.Create, lambda client, path: [create(client, path, mode=EPHEMERAL)]),
+    "znodes with a TTL": (bodies.Create, lambda client, path: [create(client, path, mode=TTL, ttl_ms=10**9)]),
+    "short ACLs": (bodies.Create, lambda client, path: [create(client, path, acl=acl_of(path, 1))]),
+    "long ACLs": (bodies.Create, lambda client, path: [create(client, path, acl=acl_of(path, 50))]),
+    "wide ids": (bodies.Create, lambda client, path: [create(client, path, acl=acl_of(path, 1, "😀" * 1000))]),
     "ids of the session": (
-        CommandKind.CREATE,
+        bodies.Create,
         lambda client, path: [create(client, path, acl=[*ANYONE, *[(perms, "auth", "") for perms in range(30)]])],
     ),
     "later ACLs": (
-        CommandKind.SET_ACL,
+        bodies.SetAcl,
         lambda client, path: [
             create(client, path),
-            commands.set_acl(client.session, client.epoch, path, acl_of(path, 20, "x" * 1000), -1),
+            make.set_acl(client.session, client.epoch, path, acl_of(path, 20, "x" * 1000), -1),
         ],
     ),
     "later data": (
-        CommandKind.SET_DATA,
+        bodies.SetData,
         lambda client, path: [
             create(client, path),
-            commands.set_data(client.session, client.epoch, path, bytes(20_000), -1),
+            make.set_data(client.session, client.epoch, path, bytes(20_000), -1),
         ],
     ),
-    "ensured paths": (CommandKind.ENSURE_PATH, lambda client, path: [multi(client, ensuring(path + "/x" * 20))]),
-    "sums": (CommandKind.ADD, lambda client, path: [multi(client, creating(path), adding(path, "9" * 64))]),
-    "items": (CommandKind.CREATE, lambda client, path: [multi(client, creating(path), creating(path + ITEM))]),
+    "ensured paths": (bodies.EnsurePath, lambda client, path: [multi(client, ensuring(path + "/x" * 20))]),
+    "sums": (bodies.Add, lambda client, path: [multi(client, creating(path), adding(path, "9" * 64))]),
+    "items": (bodies.Create, lambda client, path: [multi(client, creating(path), creating(path + ITEM))]),
     "delayed items": (
-        CommandKind.CREATE_DELAYED,
+        bodies.CreateDelayed,
         lambda client, path: [multi(client, creating(path), delaying(f"{path}/item-100-", 10**9))],
     ),
     "deleted children": (
-        CommandKind.MULTI,
+        bodies.Multi,
         lambda client, path: [
             multi(client, creating(path), creating(f"{path}/kept")),
             multi(client, *map(creating, children(path)), *map(deleting, children(path))),
         ],
     ),
     "refused children": (
-        CommandKind.MULTI,
+        bodies.Multi,
         lambda client, path: [
             multi(client, creating(path), creating(f"{path}/kept")),
             multi(client, *map(creating, children(path)), deleting("/none")),
@@ -119,31 +120,31 @@ STORES: dict[str, tuple[CommandKind, Store]] = {
     ),
 }
 
-OUTSIDE_OF_QUOTAS: dict[str, tuple[CommandKind, Store]] = {
+OUTSIDE_OF_QUOTAS: dict[str, tuple[type, Store]] = {
     "inherited ACLs": (
-        CommandKind.CREATE,
+        bodies.Create,
         lambda client, path: [
-            commands.set_acl(client.session, client.epoch, "/zookeeper/quota", acl_of(path, 20, "x" * 500), -1),
+            make.set_acl(client.session, client.epoch, "/zookeeper/quota", acl_of(path, 20, "x" * 500), -1),
             create(client, f"/zookeeper/quota{path.replace('/t/', '/')}"),
         ],
     ),
     "leases": (
-        CommandKind.LEASE_GRANT,
-        lambda client, path: [commands.lease_grant(client.session, client.epoch, 9000, "😀" * 500, bytes(1000))],
+        bodies.LeaseGrant,
+        lambda client, path: [make.lease_grant(client.session, client.epoch, 9000, "😀" * 500, bytes(1000))],
     ),
 }
 
 LIMITED_ELSEWHERE = {
-    *(CommandKind.ADD_AUTH, CommandKind.NAME_SESSION, CommandKind.CHANGE_MEMBERS),
-    *(CommandKind.NUMBERED, CommandKind.CLAIM, CommandKind.SETTLE),
+    *(bodies.AddAuth, bodies.NameSession, MembersChange),
+    *(bodies.Claim, bodies.Settle),
 }
-"""Commands whose memory has a limit of its own: for sessions (`test_sessions.py`), members, remembered outcomes
-(`test_remembered.py`), or the children of items (`test_queues.py`)."""
+"""Commands whose memory has a limit of its own: for sessions (`test_sessions.py`), members, or the children of items
+(`test_queues.py`). So has the remembered outcome of any command (`test_remembered.py`)."""
 
 STORE_NOTHING = {
-    *(CommandKind.DELETE, CommandKind.CHECK, CommandKind.RAISE_SEQUENCE, CommandKind.CLOSE_SESSION),
-    *(CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE, CommandKind.ERASE_HISTORY),
-    *(CommandKind.RECALL, CommandKind.CHECK_CHILDREN, CommandKind.CHECK_LEASE),
+    *(bodies.Delete, bodies.Check, bodies.RaiseSequence, bodies.CloseSession),
+    *(bodies.LeaseKeepAlive, bodies.LeaseRevoke, bodies.EndLease, bodies.EraseHistory),
+    *(bodies.Recall, bodies.CheckChildren, bodies.CheckLease, bodies.NoSpace),
 }
 
 
@@ -189,15 +190,15 @@ def fill(world: MachineWorld, client: Client, store: Store) -> int:
 
 def test_each_command_of_a_client_that_stores_something_is_tried() -> None:
     """If this fails, add the new command to `STORES`, or to one of the other sets."""
-    of_clients = {kind for kind in CommandKind if kind < commands.FIRST_WITHOUT_SESSION}
+    tried = {kind for kind, _ in (STORES | OUTSIDE_OF_QUOTAS).values()}
 
-    assert of_clients == {kind for kind, _ in (STORES | OUTSIDE_OF_QUOTAS).values()} | LIMITED_ELSEWHERE | STORE_NOTHING
+    assert tried | LIMITED_ELSEWHERE | STORE_NOTHING == make.KINDS_OF_CLIENTS
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("name", STORES | OUTSIDE_OF_QUOTAS)
 def test_real_memory_is_at_most_twice_the_limit_of_the_state(world: MachineWorld, client: Client, name: str) -> None:
-    world.do(commands.limit_state(LIMIT))
+    world.do(make.command(bodies.LimitState(LIMIT)))
 
     memory = fill(world, client, (STORES | OUTSIDE_OF_QUOTAS)[name][1])
 
@@ -251,7 +252,7 @@ def test_sessions_releases_and_deletions_go_on_at_the_limit(world: MachineWorld,
     client.create("/t/data", b"12345")
     client.create("/t/lock", mode=EPHEMERAL)
     client.create("/t/leased", lease=lease)
-    world.do(commands.limit_state(1))
+    world.do(make.command(bodies.LimitState(1)))
 
     assert client.create("/t/new") == client.set_data("/t/data", b"123456") == Code.QUOTA_EXCEEDED
     assert client.set_acl("/t/data", acl_of("", 1)) == Code.QUOTA_EXCEEDED
@@ -266,7 +267,7 @@ def test_sessions_releases_and_deletions_go_on_at_the_limit(world: MachineWorld,
 
 def test_operator_can_set_quotas_and_acls_at_the_limit(world: MachineWorld, client: Client) -> None:
     client.add_auth(*SUPER)
-    world.do(commands.limit_state(1))
+    world.do(make.command(bodies.LimitState(1)))
 
     assert isinstance(client.create(LIMITS, b"countHardLimit=1"), Created)
     assert isinstance(client.set_acl("/t", acl_of("", 1)), Znode)
@@ -274,7 +275,7 @@ def test_operator_can_set_quotas_and_acls_at_the_limit(world: MachineWorld, clie
 
 def test_leases_alone_cannot_fill_the_state(world: MachineWorld, client: Client) -> None:
     """No quota counts leases."""
-    world.do(commands.limit_state(LIMIT))
+    world.do(make.command(bodies.LimitState(LIMIT)))
 
     fill(world, client, OUTSIDE_OF_QUOTAS["leases"][1])
 
@@ -295,7 +296,7 @@ def test_member_that_loaded_a_snapshot_refuses_the_same_writes(world: MachineWor
         assert machine.indexes.quotas is not None
         return machine.state_bytes, machine.tree.max_bytes, machine.indexes.quotas.usage("/t"), machine.digest()
 
-    world.do(commands.limit_state(10 * LIMIT))
+    world.do(make.command(bodies.LimitState(10 * LIMIT)))
     client.create(LIMITS, b"countHardLimit=1000")
     client.create(STATS)
     for number, (_, store) in enumerate((STORES | OUTSIDE_OF_QUOTAS).values()):

@@ -18,6 +18,7 @@ from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
+from tests.core.state import make
 from tests.core.state.invariants import check_invariants
 from tests.core.state.model import Model
 from tests.core.state.random_commands import OPEN, RandomCommands, encoded
@@ -128,7 +129,7 @@ def test_machine_matches_model(random: Random, length: int) -> None:
 
 def create(member: int, seq: int) -> bytes:
     """Return a command whose effect shows its sender, its number, and the order in which all commands were applied."""
-    return commands.create(1, 1, f"/{member}-{seq}-", b"", OPEN, 2)
+    return make.create(1, 1, f"/{member}-{seq}-", b"", OPEN, 2)
 
 
 @pytest.mark.ci
@@ -154,7 +155,7 @@ def test_resent_blocks_are_applied_once(total: int, schedule: list[tuple[int, in
         block = commands.block(member, 1, first_seq, batch)
         machine.apply(batch_of(machine.applied_index + 1, count, 0, 0, [block]), Origin(MemberId(1), 1), hear)
 
-    opening = commands.block(9, 1, 1, [commands.create_session(60_000, "10.0.0.1")])
+    opening = commands.block(9, 1, 1, [make.create_session(60_000, "10.0.0.1")])
     machine.apply(batch_of(1, 1, 0, 0, [opening]), Origin(MemberId(1), 1), hear)
     for member, start, count in schedule:
         first_seq = 1 + start % total

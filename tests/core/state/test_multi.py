@@ -2,12 +2,12 @@
 
 import pytest
 
-from coord.core.state.log import commands
 from coord.core.state.machine import Created, MultiDone, MultiFailed, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
+from tests.core.state import make
 from tests.core.state.world import (
     EPHEMERAL,
     EPHEMERAL_SEQUENTIAL,
@@ -49,7 +49,7 @@ def test_results_have_order_and_opcodes_of_operations(world: MachineWorld, clien
     client.create("/x")
     operations = [(7, creating("/a")), (-5, setting("/a")), (7, checking("/a", 1)), (0, deleting("/x"))]
 
-    results = results_of(world.do(commands.multi(client.session, client.epoch, operations)))
+    results = results_of(world.do(make.multi(client.session, client.epoch, operations)))
 
     assert [opcode for opcode, _ in results] == [7, -5, 7, 0]
     assert isinstance(results[0][1], Created)
@@ -228,7 +228,7 @@ def test_event_has_acl_at_time_of_operation(world: MachineWorld, client: Client)
 
 def test_multi_of_moved_session_is_refused(world: MachineWorld, client: Client) -> None:
     """The whole multi returns SESSION_MOVED, not one of its operations."""
-    world.do(commands.attach_session(client.session, 10_000, "10.0.0.1"))
+    world.do(make.attach_session(client.session, 10_000, "10.0.0.1"))
 
     assert client.multi(creating("/a")) == Code.SESSION_MOVED
 

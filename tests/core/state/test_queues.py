@@ -7,8 +7,7 @@ from typing import Final
 import pytest
 
 from coord.core.state import snapshots
-from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import Claim
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.outcomes import Claimed, Created, MultiDone, MultiFailed, Outcome
 from coord.core.state.znodes.acl import CREATE, DELETE, READ
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH
@@ -17,6 +16,7 @@ from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, MAX_SEQUENCE, paren
 from coord_protocol.policies import policy_path
 from coord_protocol.queues import MAX_TEXT_LENGTH, SHORT_TEXT_BYTES, Settlement, item_prefix
 from coord_protocol.records import EventType
+from tests.core.state import make
 from tests.core.state.world import (
     ANYONE,
     CONTAINER,
@@ -274,7 +274,7 @@ def test_only_the_holder_settles_a_claim(world: MachineWorld, client: Client) ->
         ([creating(DEAD, mode=EPHEMERAL)], Code.NO_CHILDREN_FOR_EPHEMERALS),
         ([creating(DEAD, acl=[(31 - CREATE, "world", "anyone")])], Code.NO_AUTH),
         ([ensuring(f"{DEAD}/item-100-0000000001")], Code.NODE_EXISTS),
-        ([creating(DEAD), commands.raise_sequence(0, 0, DEAD, MAX_SEQUENCE)], Code.BAD_ARGUMENTS),
+        ([creating(DEAD), make.command(bodies.RaiseSequence(DEAD, MAX_SEQUENCE))], Code.BAD_ARGUMENTS),
         ([creating(DEAD), creating(policy_path(DEAD), b"kind=crdt type=set")], Code.BAD_ARGUMENTS),
         ([creating(f"{PREFIX}0000000000/other")], Code.NOT_EMPTY),
         ([ensuring(f"{PREFIX}0000000000/error/child")], Code.NOT_EMPTY),
@@ -363,7 +363,7 @@ def test_item_cannot_become_a_crdt_subtree(client: Client, child: str) -> None:
 
 def reach_limit(client: Client, limit: str) -> None:
     if limit == "state":
-        client.world.do(commands.limit_state(client.world.machine.state_bytes))
+        client.world.do(make.command(bodies.LimitState(client.world.machine.state_bytes)))
     else:
         assert isinstance(client.create(f"{QUOTA_PATH}/q{LIMITS}", f"{limit}=1".encode()), Created)
 
@@ -433,8 +433,8 @@ def random_operation(random: Random, world: MachineWorld) -> bytes:
             ensuring(parent_of(prefix)),
             creating(prefix, mode=SEQUENTIAL),
             delaying(prefix, delay_ms),
-            commands.create(0, 0, child, b"\xff", ANYONE, mode, ttl_ms=delay_ms),
-            commands.raise_sequence(0, 0, path, 50),
+            make.create(0, 0, child, b"\xff", ANYONE, mode, ttl_ms=delay_ms),
+            make.command(bodies.RaiseSequence(path, 50)),
         ]
     )
 
@@ -455,10 +455,10 @@ def test_member_that_loads_snapshots_agrees_with_a_running_member(seed: int, mon
             sessions.append(running.session(timeout_ms=100))
         ids = (session := random.choice(sessions)).session, session.epoch
         operations = [random_operation(random, running) for _ in range(random.choice([1, 1, 1, 2, 4]))]
-        claim = commands.claim(*ids, random.choice([ITEMS, ITEMS, DEAD]), Claim("", random.randrange(20)))
-        multi = commands.multi(*ids, [(0, operation) for operation in operations])
-        undone = commands.multi(*ids, [(0, operation) for operation in (*operations, deleting("/none"))])
-        command = random.choices([claim, multi, undone, commands.close_session(*ids)], [8, 16, 5, 1])[0]
+        claim = make.claim(*ids, random.choice([ITEMS, ITEMS, DEAD]), "", random.randrange(20))
+        multi = make.multi(*ids, [(0, operation) for operation in operations])
+        undone = make.multi(*ids, [(0, operation) for operation in (*operations, deleting("/none"))])
+        command = random.choices([claim, multi, undone, make.close_session(*ids)], [8, 16, 5, 1])[0]
         running.clock_ms = loading.clock_ms = running.clock_ms + random.randrange(5)
         if not random.randrange(5):
             loading.restart_from_snapshot()

@@ -2,8 +2,7 @@
 
 import pytest
 
-from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import Claim
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.outcomes import Created, MultiDone, Outcome, Recalled
 from coord.core.state.sessions import remembered
 from coord.core.state.sessions.reply_bodies import body_fits
@@ -11,19 +10,20 @@ from coord.core.state.znodes.acl import SUPER
 from coord_protocol.errors import Code
 from coord_protocol.numbering import MAX_PENDING_WRITES, OUTCOME_BYTES, SMALL_OUTCOMES_BYTES
 from coord_protocol.requests import OpCode
+from tests.core.state import make
 from tests.core.state.world import ANYONE, SEQUENTIAL, Client, MachineWorld, adding, creating, deleting, setting
 
 
 @pytest.fixture
 def world() -> MachineWorld:
     world = MachineWorld()
-    world.do(commands.init_cluster(1, b"secret"))
+    world.do(make.init_cluster(1, b"secret"))
     return world
 
 
 def numbered_create(client: Client, number: int, acknowledged: int = 0, path: str = "/n-") -> bytes:
-    create = commands.create(client.session, client.epoch, path, b"", ANYONE, SEQUENTIAL)
-    return commands.numbered(create, number, acknowledged)
+    create = make.create(client.session, client.epoch, path, b"", ANYONE, SEQUENTIAL)
+    return make.numbered(create, number, acknowledged)
 
 
 def create(client: Client, number: int, acknowledged: int = 0, path: str = "/n-") -> Outcome:
@@ -31,7 +31,7 @@ def create(client: Client, number: int, acknowledged: int = 0, path: str = "/n-"
 
 
 def recall(client: Client, acknowledged: int = 0) -> Recalled:
-    outcome = client.world.do(commands.recall(client.session, client.epoch, acknowledged))
+    outcome = client.world.do(make.command(bodies.Recall(acknowledged), client.session, client.epoch))
     assert isinstance(outcome, Recalled)
     return outcome
 
@@ -86,7 +86,7 @@ def test_end_of_a_session_frees_its_outcomes(world: MachineWorld, end: str) -> N
     elif end == "expiry":
         world.pass_time(2000)
     else:
-        world.do(commands.numbered(commands.end_lease(client.session, client.epoch, client.session), 2, 0))
+        world.do(make.numbered(make.command(bodies.EndLease(client.session), client.session, client.epoch), 2, 0))
 
     assert (client.is_alive, world.machine.leases.outcomes.size) == (False, 0)
 
@@ -94,11 +94,11 @@ def test_end_of_a_session_frees_its_outcomes(world: MachineWorld, end: str) -> N
 def test_old_connection_neither_writes_nor_acknowledges(world: MachineWorld) -> None:
     old = world.session()
     create(old, 1)
-    world.do(commands.attach_session(old.session, 10_000, "10.0.0.1"))
+    world.do(make.attach_session(old.session, 10_000, "10.0.0.1"))
     new = Client(world, old.session, world.zxid)
 
     assert create(old, 2, acknowledged=2) == Code.SESSION_MOVED
-    assert world.do(commands.recall(old.session, old.epoch, 2)) == Code.SESSION_MOVED
+    assert world.do(make.command(bodies.Recall(2), old.session, old.epoch)) == Code.SESSION_MOVED
     assert (numbers(new), world.children("/")) == ([1], ["n-0000000000", "zookeeper"])
 
 
@@ -120,9 +120,9 @@ def test_session_at_its_limit_is_refused_until_it_acknowledges(
 def test_number_of_outcomes_is_limited(world: MachineWorld) -> None:
     """All members look at each outcome in a recall, without a pause."""
     client = world.session()
-    failing = commands.delete(client.session, client.epoch, "/none", -1)
+    failing = make.delete(client.session, client.epoch, "/none", -1)
 
-    codes = world.apply(*(commands.numbered(failing, number, 0) for number in range(3 * MAX_PENDING_WRITES)))
+    codes = world.apply(*(make.numbered(failing, number, 0) for number in range(3 * MAX_PENDING_WRITES)))
 
     assert set(codes[:MAX_PENDING_WRITES]) == {Code.NO_NODE}
     assert codes[-1] == Code.THROTTLED_OP
@@ -144,8 +144,8 @@ def test_sessions_that_never_acknowledge_leave_room_for_a_pipeline(
     monkeypatch.setattr(remembered, "MAX_TOTAL_BYTES", 16 * 1024 * 1024)
     for _ in range(4):
         greedy = world.session()
-        failing = commands.multi(greedy.session, greedy.epoch, [(OpCode.DELETE, deleting("/none"))] * 6000)
-        world.apply(*(commands.numbered(failing, number, 0) for number in range(60)))
+        failing = make.multi(greedy.session, greedy.epoch, [(OpCode.DELETE, deleting("/none"))] * 6000)
+        world.apply(*(make.numbered(failing, number, 0) for number in range(60)))
     client = world.session()
 
     outcomes = world.apply(*(numbered_create(client, number) for number in range(MAX_PENDING_WRITES)))
@@ -167,37 +167,34 @@ def test_small_writes_pass_when_the_memory_of_all_sessions_is_full(
     assert world.znode("/").creates == 20 + len(numbers(client))
 
 
+def fits(world: MachineWorld, write: bytes, room: int) -> bool:
+    decode = world.machine.feature_levels.decode
+    return body_fits(decode.numbered(make.decoded(write).body), room, decode)
+
+
 def test_no_outcome_is_longer_than_the_room_that_is_checked_for_it(world: MachineWorld) -> None:
     client = world.session()
     ids = client.session, client.epoch
     client.multi(creating("/q"), creating("/q/item-100-0000000000", bytes(10_000)), creating("/n", b"1" * 64))
     operations = [creating("/", mode=SEQUENTIAL), setting("/", b""), adding("/n", "0", ""), deleting("/")]
     writes = [
-        commands.create(*ids, "/", b"", ANYONE, SEQUENTIAL),
-        commands.set_data(*ids, "/", None, -1),
-        commands.lease_grant(*ids, 1000, "", b""),
-        commands.claim(*ids, "/q", Claim("", 0)),
-        *(commands.multi(*ids, [(OpCode.CREATE2, operation)] * 100) for operation in operations),
+        make.create(*ids, "/", b"", ANYONE, SEQUENTIAL),
+        make.set_data(*ids, "/", None, -1),
+        make.lease_grant(*ids, 1000, "", b""),
+        make.claim(*ids, "/q", "", 0),
+        *(make.multi(*ids, [(OpCode.CREATE2, operation)] * 100) for operation in operations),
     ]
 
-    outcomes = world.apply(*(commands.numbered(write, number, 0) for number, write in enumerate(writes)))
+    outcomes = world.apply(*(make.numbered(write, number, 0) for number, write in enumerate(writes)))
 
     assert all(isinstance(outcome, MultiDone) for outcome in outcomes[4:-1])
     for write, outcome in zip(writes, recall(client).outcomes, strict=True):
         assert outcome.body
-        assert not body_fits(write, 0, len(write), room=len(outcome.body) - 1)
+        assert not fits(world, write, room=len(outcome.body) - 1)
 
 
 def test_the_room_for_the_outcome_of_a_transaction_does_not_grow_with_its_data(world: MachineWorld) -> None:
     client = world.session()
-    write = commands.multi(client.session, client.epoch, [(OpCode.SET_DATA, setting("/", bytes(100_000)))] * 3)
+    write = make.multi(client.session, client.epoch, [(OpCode.SET_DATA, setting("/", bytes(100_000)))] * 3)
 
-    assert body_fits(write, 0, len(write), room=SMALL_OUTCOMES_BYTES - OUTCOME_BYTES)
-
-
-def test_tools_for_the_log_see_the_command_behind_its_number(world: MachineWorld) -> None:
-    command = numbered_create(world.session(), 1)
-    batch = commands.batch_data(0, 0, [commands.block(1, 1, 1, [command] * 2)])
-
-    assert list(commands.kinds_and_paths(batch)) == [(commands.CommandKind.CREATE, "/n-")] * 2
-    assert "/n-" in commands.describe(command)
+    assert fits(world, write, room=SMALL_OUTCOMES_BYTES - OUTCOME_BYTES)

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.core.state.log import commands
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.machine import Created
 from coord.core.state.outcomes import STEP
 from coord.core.state.sessions import leases as tree_leases
@@ -16,6 +16,7 @@ from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.records import EventType
+from tests.core.state import make
 from tests.core.state.invariants import check_invariants
 from tests.core.state.world import ANYONE, EPHEMERAL, EPHEMERAL_SEQUENTIAL, SEQUENTIAL, Client, MachineWorld, creating
 
@@ -31,7 +32,7 @@ def client(world: MachineWorld) -> Client:
 
 
 def attach(world: MachineWorld, client: Client, timeout_ms: int = 10_000, address: str = "10.0.0.1") -> Client:
-    session = world.do(commands.attach_session(client.session, timeout_ms, address))
+    session = world.do(make.attach_session(client.session, timeout_ms, address))
     assert isinstance(session, Lease)
     return Client(world, session.id, session.epoch)
 
@@ -53,7 +54,7 @@ def test_unknown_session_is_expired(world: MachineWorld) -> None:
     assert stranger.create("/a") == Code.SESSION_EXPIRED
     assert stranger.multi(creating("/a")) == Code.SESSION_EXPIRED
     assert stranger.close() == Code.SESSION_EXPIRED
-    assert world.do(commands.attach_session(4711, 1000, "10.0.0.1")) == Code.SESSION_EXPIRED
+    assert world.do(make.attach_session(4711, 1000, "10.0.0.1")) == Code.SESSION_EXPIRED
 
 
 def test_commands_of_earlier_connection_are_refused(world: MachineWorld, client: Client) -> None:
@@ -94,16 +95,16 @@ def test_lease_cannot_be_used_as_session(world: MachineWorld, client: Client) ->
     lease = client.grant()
 
     assert Client(world, lease, lease).create("/a") == Code.SESSION_EXPIRED
-    assert world.do(commands.attach_session(lease, 1000, "10.0.0.1")) == Code.SESSION_EXPIRED
+    assert world.do(make.attach_session(lease, 1000, "10.0.0.1")) == Code.SESSION_EXPIRED
 
 
 def test_command_of_faulty_member_with_lease_as_session_does_no_harm(world: MachineWorld, client: Client) -> None:
     """No server sends such commands. A plain lease has no connection, hence epoch 0."""
     lease = client.grant()
 
-    assert world.do(commands.add_auth(lease, 0, "digest", "bob:hash")) is None
+    assert world.do(make.add_auth(lease, 0, "digest", "bob:hash")) is None
 
-    assert world.do(commands.lease_revoke(client.session, client.epoch, lease)) is None
+    assert world.do(make.command(bodies.LeaseRevoke(lease), client.session, client.epoch)) is None
     assert world.machine.leases.plain_bytes == 0
 
 
@@ -123,8 +124,8 @@ def test_close_deletes_session_and_ephemerals(world: MachineWorld, client: Clien
 def test_commands_after_close_are_refused(world: MachineWorld, client: Client) -> None:
     """An ephemeral create must not succeed after closeSession in the same entry batch (ZOOKEEPER-1208)."""
     outcomes = world.apply(
-        commands.close_session(client.session, client.epoch),
-        commands.create(client.session, client.epoch, "/e", b"", ANYONE, EPHEMERAL),
+        make.close_session(client.session, client.epoch),
+        make.create(client.session, client.epoch, "/e", b"", ANYONE, EPHEMERAL),
     )
 
     assert outcomes == [None, Code.SESSION_EXPIRED]
@@ -133,7 +134,7 @@ def test_commands_after_close_are_refused(world: MachineWorld, client: Client) -
 
 def test_info_shows_session_name(world: MachineWorld) -> None:
     client = world.session(name="first")
-    world.do(commands.name_session(client.session, client.epoch, "worker 7"))
+    world.do(make.command(bodies.NameSession("worker 7"), client.session, client.epoch))
 
     info = info_of(world, client.session)
 
@@ -169,8 +170,8 @@ def test_expiry_has_first_zxid_of_entry_batch(world: MachineWorld) -> None:
     world.clock_ms += 10_000
 
     outcomes = world.apply(
-        commands.create(other.session, other.epoch, "/e", b"", ANYONE, 0),
-        commands.create(client.session, client.epoch, "/a", b"", ANYONE, 0),
+        make.create(other.session, other.epoch, "/e", b"", ANYONE, 0),
+        make.create(client.session, client.epoch, "/a", b"", ANYONE, 0),
     )
 
     assert isinstance(outcomes[0], Created), "the name is free at once"
@@ -204,7 +205,7 @@ def test_keep_alive_skips_ended_and_moved_sessions(world: MachineWorld, client: 
     world.pass_time(1_500)
 
     touches = [(4711, 4711), (moved.session, moved.epoch), (alive.session, alive.epoch)]
-    assert world.do(commands.keep_alive(touches)) is None
+    assert world.do(make.keep_alive(touches)) is None
     world.pass_time(1_500)
 
     assert alive.is_alive
@@ -465,9 +466,9 @@ def test_mass_expiry_is_done_in_small_steps(world: MachineWorld, client: Client)
     """The whole entry batch shares one count: many leases with few znodes are as much work as one lease with many."""
     machine = world.machine
     connection = client.session, client.epoch
-    grants = [commands.lease_grant(*connection, 1_000 + number % 3, "", b"") for number in range(5 * STEP)]
+    grants = [make.lease_grant(*connection, 1_000 + number % 3, "", b"") for number in range(5 * STEP)]
     granted = [lease.id for lease in world.apply(*grants) if isinstance(lease, Lease)]
-    keys = [commands.create(*connection, f"/{lease}", b"", ANYONE, 0, lease) for lease in granted[::2]]
+    keys = [make.create(*connection, f"/{lease}", b"", ANYONE, 0, lease) for lease in granted[::2]]
     world.apply(*keys)
     world.clock_ms += 5_000
 
@@ -484,7 +485,7 @@ def test_deadlines_are_compared_in_steps(world: MachineWorld, monkeypatch: pytes
     client = world.session(20_000)
     connection = client.session, client.epoch
     ttls = [1_000 + 500 * (number % 7) for number in range(95)]
-    granted = world.apply(*(commands.lease_grant(*connection, ttl, "", b"") for ttl in ttls))
+    granted = world.apply(*(make.lease_grant(*connection, ttl, "", b"") for ttl in ttls))
     world.clock_ms += 3_000
 
     assert sum(1 for _ in world.steps()) >= 5

@@ -1,20 +1,21 @@
 """Removing one command from an entry batch keeps the indexes of all others."""
 
 from coord.core.state.log import commands
+from coord.core.state.log.commands import Command
+from tests.core.state import make
+from tests.core.state.world import batch_of
 
 
 def test_command_is_replaced_by_one_without_effect() -> None:
     paths = [["/a"], ["/b", "/cc"], ["/d"]]
-    blocks = [
-        commands.block(member, 1, 1, [commands.prune([path]) for path in each]) for member, each in enumerate(paths)
-    ]
-    run = commands.batch_data(5, 6, blocks)
-    written = [commands.command_at(run, position) for position in range(4)]
-    assert written == [commands.prune([path]) for each in paths for path in each]
+    blocks = [commands.block(member, 1, 1, [make.prune([path]) for path in each]) for member, each in enumerate(paths)]
+    batch = batch_of(7, 4, 5, 6, blocks)
+    written = commands.commands_of(batch)
+    assert written == [make.decoded(make.prune([path])) for each in paths for path in each]
 
     for position in range(4):
-        read = commands.without_command(run, position)
+        read = commands.without_command(batch, 7 + position)
         expected = [*written]
-        expected[position] = commands.keep_alive([])
-        assert [commands.command_at(read, each) for each in range(4)] == expected
-        assert len(read) == sum(map(len, expected)) + commands.BATCH_HEAD.size + 3 * commands.BLOCK_HEAD.size
+        expected[position] = Command(b"")
+        assert commands.commands_of(read) == expected
+        assert (read.first, read.count, commands.decode_batch(read).clock_ms) == (7, 4, 5)

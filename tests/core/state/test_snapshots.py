@@ -13,6 +13,7 @@ from coord.core.state.sessions.leases import Lease
 from coord.core.state.snapshots import DamagedState, FrozenState, Loader, freeze
 from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.watches import Watches
+from tests.core.state import make
 from tests.core.state.model import Model
 from tests.core.state.random_commands import RandomCommands, encoded
 from tests.core.state.world import ANYONE, MachineWorld, batch_of, creating, deleting
@@ -65,26 +66,26 @@ def commands_of(random: Random, sessions: list[tuple[int, int]]) -> bytes:
     match random.randrange(12):
         case 0 | 1 | 2:
             acl = random.choice([ANYONE, ANYONE, [(31, "digest", "bob:hash")], [(1, "ip", "10.0.0.1")]])
-            return commands.create(session, epoch, path, data, acl, random.choice([0, 0, 1, 2, 3]))
+            return make.create(session, epoch, path, data, acl, random.choice([0, 0, 1, 2, 3]))
         case 3:
-            return commands.delete(session, epoch, path, -1)
+            return make.delete(session, epoch, path, -1)
         case 4:
-            return commands.set_data(session, epoch, path, data, -1)
+            return make.set_data(session, epoch, path, data, -1)
         case 5:
-            return commands.set_acl(session, epoch, path, ANYONE, -1)
+            return make.set_acl(session, epoch, path, ANYONE, -1)
         case 6:
-            return commands.create_session(random.choice([500, 3000]), "10.0.0.1", "name")
+            return make.create_session(random.choice([500, 3000]), "10.0.0.1", "name")
         case 7:
-            return commands.attach_session(session, 1000, "10.0.0.2")
+            return make.attach_session(session, 1000, "10.0.0.2")
         case 8:
-            return commands.lease_grant(session, epoch, 900, "lease", b"meta")
+            return make.lease_grant(session, epoch, 900, "lease", b"meta")
         case 9:
-            return commands.add_auth(session, epoch, "digest", "bob:hash")
+            return make.add_auth(session, epoch, "digest", "bob:hash")
         case 10:
-            return commands.announce(random.randrange(1, 4), "host:1", "host:2", random.randrange(3))
+            return make.announce(random.randrange(1, 4), "host:1", "host:2", random.randrange(3))
         case _:
             made = [creating("/m-", mode=3), creating("/m-", mode=3), random.choice([creating("/a"), deleting("/b")])]
-            return commands.multi(session, epoch, [(0, one) for one in made])
+            return make.multi(session, epoch, [(0, one) for one in made])
 
 
 @pytest.mark.parametrize("seed", range(25))
@@ -106,7 +107,7 @@ def test_loaded_state_behaves_like_original(seed: int) -> None:
         seq += len(batch)
         return run
 
-    first = [commands.init_cluster(7, b"secret"), commands.create_session(5000, "10.0.0.1")]
+    first = [make.init_cluster(7, b"secret"), make.create_session(5000, "10.0.0.1")]
     machine.apply(batch_of(1, 2, 1, 1, [commands.block(1, 1, seq, first)]), ORIGIN, hear)
     seq += 2
     for _ in range(random.randrange(1, 80)):
@@ -183,8 +184,8 @@ def test_state_is_copied_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     world = MachineWorld()
     client = world.session()
     connection = client.session, client.epoch
-    world.apply(*(commands.create(*connection, f"/{number}", b"", ANYONE, 1) for number in range(95)))
-    world.apply(*(commands.lease_grant(*connection, 5000, "", b"") for _ in range(99)))
+    world.apply(*(make.create(*connection, f"/{number}", b"", ANYONE, 1) for number in range(95)))
+    world.apply(*(make.lease_grant(*connection, 5000, "", b"") for _ in range(99)))
 
     frozen, steps = FrozenState(world.machine), 0
     while not frozen.is_whole:

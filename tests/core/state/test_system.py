@@ -4,8 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.core.state.log import commands
-from coord.core.state.log.commands import AUTOMATIC, CommandKind
+from coord.core.state.cluster.members import MembersChange
+from coord.core.state.log import command_bodies as bodies
+from coord.core.state.log.commands import AUTOMATIC
 from coord.core.state.outcomes import Created, MultiFailed, Outcome
 from coord.core.state.znodes import system
 from coord.core.state.znodes.acl import ADMIN, SUPER
@@ -13,6 +14,7 @@ from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH
 from coord_protocol.records import EventType
+from tests.core.state import make
 from tests.core.state.world import (
     ANYONE,
     CONTAINER,
@@ -65,42 +67,40 @@ def system_znodes(world: MachineWorld) -> dict[str, Znode]:
     return {path: znode for path, znode in world.machine.znodes.items() if path.startswith("/zookeeper")}
 
 
-CHANGES: dict[CommandKind, Callable[[Client, str, bytes], list[Outcome]]] = {
-    CommandKind.CREATE: lambda client, path, data: [client.create(path, data), client.create(f"{path}/new")],
-    CommandKind.SET_DATA: lambda client, path, data: [client.set_data(path, data)],
-    CommandKind.DELETE: lambda client, path, data: [client.delete(path)],
-    CommandKind.SET_ACL: lambda client, path, data: [client.set_acl(path, [(31, "ip", STRANGER)])],
-    CommandKind.MULTI: lambda client, path, data: [
+CHANGES: dict[object, Callable[[Client, str, bytes], list[Outcome]]] = {
+    bodies.Create: lambda client, path, data: [client.create(path, data), client.create(f"{path}/new")],
+    bodies.SetData: lambda client, path, data: [client.set_data(path, data)],
+    bodies.Delete: lambda client, path, data: [client.delete(path)],
+    bodies.SetAcl: lambda client, path, data: [client.set_acl(path, [(31, "ip", STRANGER)])],
+    bodies.Multi: lambda client, path, data: [
         client.multi(operation) for operation in (creating(path, data), setting(path, data), deleting(path))
     ],
-    CommandKind.NUMBERED: lambda client, path, data: [
-        client.world.do(commands.numbered(commands.set_data(client.session, client.epoch, path, data, -1), 1, 2))
+    "numbered": lambda client, path, data: [
+        client.world.do(make.numbered(make.set_data(client.session, client.epoch, path, data, -1), 1, 2))
     ],
-    CommandKind.ENSURE_PATH: lambda client, path, data: [client.multi(ensuring(f"{path}/new/new"))],
-    CommandKind.ADD: lambda client, path, data: [client.multi(adding(path))],
-    CommandKind.CREATE_DELAYED: lambda client, path, data: [client.multi(delaying(f"{path}/item-100-", 1000))],
-    CommandKind.SETTLE: lambda client, path, data: [client.multi(settling(path))],
-    CommandKind.CLAIM: lambda client, path, data: [client.claim(path)],
+    bodies.EnsurePath: lambda client, path, data: [client.multi(ensuring(f"{path}/new/new"))],
+    bodies.Add: lambda client, path, data: [client.multi(adding(path))],
+    bodies.CreateDelayed: lambda client, path, data: [client.multi(delaying(f"{path}/item-100-", 1000))],
+    bodies.Settle: lambda client, path, data: [client.multi(settling(path))],
+    bodies.Claim: lambda client, path, data: [client.claim(path)],
 }
 
 WITHOUT_PATH = {
-    *(CommandKind.CLOSE_SESSION, CommandKind.ADD_AUTH, CommandKind.NAME_SESSION, CommandKind.CHANGE_MEMBERS),
-    *(CommandKind.LEASE_GRANT, CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE),
-    *(CommandKind.ERASE_HISTORY, CommandKind.RECALL),
+    *(bodies.CloseSession, bodies.AddAuth, bodies.NameSession, MembersChange),
+    *(bodies.LeaseGrant, bodies.LeaseKeepAlive, bodies.LeaseRevoke, bodies.EndLease),
+    *(bodies.EraseHistory, bodies.Recall, bodies.NoSpace),
 }
 
 
 def test_each_command_of_a_client_that_names_a_znode_is_tried() -> None:
     """If this fails, add the new command to `CHANGES`, or to `WITHOUT_PATH`."""
-    of_clients = {kind for kind in CommandKind if kind < commands.FIRST_WITHOUT_SESSION}
-
-    assert of_clients == {
+    assert {*make.KINDS_OF_CLIENTS, "numbered"} == {
         *CHANGES,
         *WITHOUT_PATH,
-        CommandKind.CHECK,
-        CommandKind.CHECK_CHILDREN,
-        CommandKind.CHECK_LEASE,
-        CommandKind.RAISE_SEQUENCE,
+        bodies.Check,
+        bodies.CheckChildren,
+        bodies.CheckLease,
+        bodies.RaiseSequence,
     }
 
 
@@ -147,7 +147,7 @@ def test_added_parents_are_deleted_when_they_are_empty(world: MachineWorld, owne
     owner.set_data(POLICY, b"reads=linearizable")
     tenant.delete(f"{POLICY}/own/a")
 
-    world.apply(commands.prune([f"{POLICY}/own", POLICY]))
+    world.apply(make.prune([f"{POLICY}/own", POLICY]))
 
     assert not world.exists(f"{POLICY}/own")
     assert world.exists(POLICY), "it has become a policy"
@@ -217,7 +217,7 @@ def test_acls_of_system_znodes_belong_to_the_administrator_of_the_root(
 
 
 def test_only_operators_add_system_znodes_to_a_full_state(world: MachineWorld, owner: Client, tenant: Client) -> None:
-    world.do(commands.limit_state(1))
+    world.do(make.command(bodies.LimitState(1)))
 
     assert tenant.create(f"{QUOTA}/own") == owner.create(QUOTA) == Code.QUOTA_EXCEEDED
     owner.add_auth(*SUPER)

@@ -12,6 +12,7 @@ from coord.core.state.znodes.acl import OPEN, Acl
 from coord.core.state.znodes.watches import RESERVED_WATCH_BYTES, WATCH_BYTES, TooManyWatches, WatchCount, Watches
 from coord_protocol.records import EventType
 from coord_protocol.requests import WatcherType
+from tests.core.state import make
 from tests.core.state.world import ANYONE, EPHEMERAL, HERE, PERSISTENT, Client, MachineWorld, batch_of
 
 CREATED = EventType.CREATED
@@ -217,7 +218,7 @@ def test_event_comes_before_reply(world: MachineWorld, client: Client) -> None:
     world.watches.add_data(ME, "/a")
     seen: list[int] = []
     block = commands.block(
-        *HERE, 2, [commands.create(client.session, client.epoch, "/a", b"", ((31, "world", "anyone"),), 0)]
+        *HERE, 2, [make.create(client.session, client.epoch, "/a", b"", ((31, "world", "anyone"),), 0)]
     )
 
     world.machine.apply(
@@ -455,7 +456,7 @@ def test_event_for_many_connections_is_sent_in_steps(world: MachineWorld, client
     for connection in connections:
         world.watches.add_recursive(connection, "/")
         world.watches.add_child(connection, "/")
-    create = commands.create(client.session, client.epoch, "/a", b"", ANYONE, PERSISTENT)
+    create = make.create(client.session, client.epoch, "/a", b"", ANYONE, PERSISTENT)
     events_at_reply: list[int] = []
     run = batch_of(world.machine.applied_index + 1, 1, world.clock_ms, 0, [commands.block(*HERE, 2, [create])])
 

@@ -6,11 +6,13 @@ The output must be the same for every PYTHONHASHSEED.
 from random import Random
 
 from coord.core.raft.types import MemberId
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine, Origin, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.acl import Acl
 from coord.core.state.znodes.watches import Watches
+from tests.core.state import make
 from tests.core.state.world import batch_of
 
 ANYONE = [(31, "world", "anyone")]
@@ -59,22 +61,22 @@ def _command(random: Random, session: int, epoch: int) -> bytes:
     path = _path(random)
     match random.randrange(9):
         case 0:
-            return commands.create_session(random.choice([500, 3_000]), "10.0.0.1")
+            return make.create_session(random.choice([500, 3_000]), "10.0.0.1")
         case 1:
-            return commands.delete(session, epoch, path, -1)
+            return make.delete(session, epoch, path, -1)
         case 2:
-            return commands.set_data(session, epoch, path, path.encode(), -1)
+            return make.set_data(session, epoch, path, path.encode(), -1)
         case 3:
-            return commands.keep_alive([(session, epoch)])
+            return make.keep_alive([(session, epoch)])
         case 4:
-            operations = [(0, commands.create(0, 0, path, b"", ANYONE, 1)), (0, commands.check(0, 0, "/a", -1))]
-            return commands.multi(session, epoch, operations)
+            operations = [(0, make.create(0, 0, path, b"", ANYONE, 1)), (0, make.command(bodies.Check("/a", -1)))]
+            return make.multi(session, epoch, operations)
         case 5:
-            return commands.add_auth(session, epoch, "digest", f"{path}:x")
+            return make.add_auth(session, epoch, "digest", f"{path}:x")
         case 6:
-            return commands.set_acl(session, epoch, path, [(31, "auth", ""), *ANYONE], -1)
+            return make.set_acl(session, epoch, path, [(31, "auth", ""), *ANYONE], -1)
         case mode:
-            return commands.create(session, epoch, path, None, ANYONE, mode % 4)
+            return make.create(session, epoch, path, None, ANYONE, mode % 4)
 
 
 if __name__ == "__main__":

@@ -5,9 +5,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import Add, Claim, Settle
-from coord.core.state.log.commands import CommandKind
 from coord.core.state.machine import Machine, Origin, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.snapshots import Loader, freeze
@@ -16,6 +15,7 @@ from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.queues import Settlement
 from coord_protocol.records import STAT_STRUCT, EventType, Stat
+from tests.core.state import make
 from tests.core.state.invariants import check_invariants
 
 PERSISTENT: Final = 0
@@ -81,7 +81,7 @@ class MachineWorld:
         self.apply()
 
     def session(self, timeout_ms: int = 10_000, address: str = "10.0.0.1", name: str = "") -> "Client":
-        session = self.do(commands.create_session(timeout_ms, address, name))
+        session = self.do(make.create_session(timeout_ms, address, name))
         assert isinstance(session, Lease)
         return Client(self, session.id, session.epoch)
 
@@ -129,45 +129,45 @@ class Client:
         lease: int = 0,
         ttl_ms: int = 0,
     ) -> Outcome:
-        return self.world.do(commands.create(self.session, self.epoch, path, data, acl, mode, lease, ttl_ms=ttl_ms))
+        return self.world.do(make.create(self.session, self.epoch, path, data, acl, mode, lease, ttl_ms=ttl_ms))
 
     def delete(self, path: str, version: int = -1) -> Outcome:
-        return self.world.do(commands.delete(self.session, self.epoch, path, version))
+        return self.world.do(make.delete(self.session, self.epoch, path, version))
 
     def set_data(self, path: str, data: bytes | None = b"new", version: int = -1) -> Outcome:
-        return self.world.do(commands.set_data(self.session, self.epoch, path, data, version))
+        return self.world.do(make.set_data(self.session, self.epoch, path, data, version))
 
     def set_acl(self, path: str, acl: AclList, version: int = -1) -> Outcome:
-        return self.world.do(commands.set_acl(self.session, self.epoch, path, acl, version))
+        return self.world.do(make.set_acl(self.session, self.epoch, path, acl, version))
 
     def add_auth(self, scheme: str, name: str) -> Outcome:
-        return self.world.do(commands.add_auth(self.session, self.epoch, scheme, name))
+        return self.world.do(make.add_auth(self.session, self.epoch, scheme, name))
 
     def multi(self, *operations: bytes) -> Outcome:
-        return self.world.do(commands.multi(self.session, self.epoch, [(0, operation) for operation in operations]))
+        return self.world.do(make.multi(self.session, self.epoch, [(0, operation) for operation in operations]))
 
     def claim(self, directory: str, holder: str = "holder", retry_delay_ms: int = 0) -> Outcome:
-        return self.world.do(commands.claim(self.session, self.epoch, directory, Claim(holder, retry_delay_ms)))
+        return self.world.do(make.claim(self.session, self.epoch, directory, holder, retry_delay_ms))
 
     def grant(self, ttl_ms: int = 5_000, name: str = "", meta: bytes = b"") -> int:
-        lease = self.world.do(commands.lease_grant(self.session, self.epoch, ttl_ms, name, meta))
+        lease = self.world.do(make.lease_grant(self.session, self.epoch, ttl_ms, name, meta))
         assert isinstance(lease, Lease)
         return lease.id
 
     def keep_lease_alive(self, *leases: int) -> Outcome:
-        return self.world.do(commands.lease_keep_alive(self.session, self.epoch, leases))
+        return self.world.do(make.command(bodies.LeaseKeepAlive([*leases]), self.session, self.epoch))
 
     def revoke(self, lease: int) -> Outcome:
-        return self.world.do(commands.lease_revoke(self.session, self.epoch, lease))
+        return self.world.do(make.command(bodies.LeaseRevoke(lease), self.session, self.epoch))
 
     def end(self, lease: int) -> Outcome:
-        return self.world.do(commands.end_lease(self.session, self.epoch, lease))
+        return self.world.do(make.command(bodies.EndLease(lease), self.session, self.epoch))
 
     def keep_alive(self) -> Outcome:
-        return self.world.do(commands.keep_alive([(self.session, self.epoch)]))
+        return self.world.do(make.keep_alive([(self.session, self.epoch)]))
 
     def close(self) -> Outcome:
-        return self.world.do(commands.close_session(self.session, self.epoch))
+        return self.world.do(make.close_session(self.session, self.epoch))
 
     @property
     def is_alive(self) -> bool:
@@ -183,35 +183,35 @@ def names_of(znode: Znode) -> list[str]:
 
 
 def creating(path: str, data: bytes | None = b"", acl: AclList = ANYONE, mode: int = PERSISTENT) -> bytes:
-    return commands.create(0, 0, path, data, acl, mode)
+    return make.create(0, 0, path, data, acl, mode)
 
 
 def deleting(path: str, version: int = -1) -> bytes:
-    return commands.delete(0, 0, path, version)
+    return make.delete(0, 0, path, version)
 
 
 def setting(path: str, data: bytes | None = b"new", version: int = -1) -> bytes:
-    return commands.set_data(0, 0, path, data, version)
+    return make.set_data(0, 0, path, data, version)
 
 
 def checking(path: str, version: int = -1) -> bytes:
-    return commands.check(0, 0, path, version)
+    return make.command(bodies.Check(path, version))
 
 
 def ensuring(path: str, data: bytes = b"", acl: AclList = ANYONE, mode: int = PERSISTENT, ttl_ms: int = 0) -> bytes:
-    return commands.create(0, 0, path, data, acl, mode, ttl_ms=ttl_ms, kind=CommandKind.ENSURE_PATH)
+    return make.command(bodies.EnsurePath(path, data, bodies.logged_acl(acl), mode, ttl_ms))
 
 
 def adding(path: str, amount: str = "1", default: str = "0", *, is_float: bool = False) -> bytes:
-    return commands.add(0, 0, path, Add(amount, default, is_float))
+    return make.command(bodies.Add(path, amount, default, is_float))
 
 
 def delaying(path: str, delay_ms: int, data: bytes = b"", acl: AclList = ANYONE) -> bytes:
-    return commands.create(0, 0, path, data, acl, SEQUENTIAL_TTL, ttl_ms=delay_ms, kind=CommandKind.CREATE_DELAYED)
+    return make.command(bodies.CreateDelayed(path, data, bodies.logged_acl(acl), delay_ms))
 
 
 def settling(claim: str, how: Settlement = Settlement.CONSUME, delay_ms: int = 0, error: str = "") -> bytes:
-    return commands.settle(0, 0, claim, Settle(how, delay_ms, error))
+    return make.command(bodies.Settle(claim, how, delay_ms, error))
 
 
 def batch_of(first: int, count: int, clock_ms: int, time_ms: int, blocks: Sequence[bytes]) -> EntryBatch:

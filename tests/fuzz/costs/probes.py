@@ -10,8 +10,8 @@ from random import Random
 from typing import Final
 
 from coord.core.replica.leadership.tasks import MAX_CHECKED_ZNODES, ZnodeExpiry
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.log.commands import CommandKind
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.outcomes import Claimed, MultiFailed
 from coord.core.state.sessions.leases import Lease
@@ -26,6 +26,7 @@ from coord_protocol.policies import POLICY_PATH
 from coord_protocol.queues import Settlement
 from coord_protocol.records import OPEN_ACL_UNSAFE as OPEN
 from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest, WatcherType
+from tests.core.state import make
 from tests.core.state.world import adding, delaying, ensuring, settling
 from tests.fuzz.costs.scene import (
     CHAIN,
@@ -131,7 +132,7 @@ def _no_requests(scene: Scene) -> None:
         client = scene.connect()
         session = client.connection.caller.session
         scene.ask([(opcode, b"")], client, times=1, code=Code.UNIMPLEMENTED)
-        scene.apply([commands.close_session(session, session)])
+        scene.apply([make.close_session(session, session)])
 
 
 def _read_snapshot(scene: Scene) -> None:
@@ -167,7 +168,7 @@ def _life_of_items(scene: Scene) -> None:
 
 def _merge(scene: Scene) -> bytes:
     delta = Delta(DeltaId(3, 1, next(scene.numbers)), {f"{COUNTERS}/own": Sum(1, 1, 0)})
-    return commands.plain(CommandKind.MERGE, delta.encode())
+    return make.merge(delta)
 
 
 def _life_of_crdt_policy(scene: Scene) -> None:
@@ -178,16 +179,21 @@ def _life_of_crdt_policy(scene: Scene) -> None:
 
 def _life_of_sessions(scene: Scene) -> None:
     later = []
-    for session in scene.apply([commands.create_session(10_000, "10.1.2.3")] * REPEATS):
+    for session in scene.apply([make.create_session(10_000, "10.1.2.3")] * REPEATS):
         assert isinstance(session, Lease)
-        later += [Session(session.id).create(NEW, mode=commands.EPHEMERAL), commands.close_session(*[session.id] * 2)]
+        later += [Session(session.id).create(NEW, mode=commands.EPHEMERAL), make.close_session(*[session.id] * 2)]
     scene.apply(later)
 
 
 def _prune(scene: Scene) -> None:
     own = scene.own
     container = [own.create(NEW, mode=commands.CONTAINER), own.create(f"{NEW}/a"), own.delete(f"{NEW}/a")]
-    scene.apply([*container, commands.prune([NEW])] * REPEATS)
+    scene.apply([*container, make.prune([NEW])] * REPEATS)
+
+
+def _no_space(scene: Scene) -> None:
+    outcomes = scene.attempt([make.command(bodies.NoSpace(), *scene.own.ids)] * REPEATS)
+    assert outcomes == [Code.QUOTA_EXCEEDED] * REPEATS
 
 
 def _search_expired_znodes(scene: Scene) -> None:
@@ -202,7 +208,7 @@ def _search_expired_znodes(scene: Scene) -> None:
 
 def _expire_leases(scene: Scene) -> None:
     for _ in range(3):
-        (lease,) = scene.apply([commands.lease_grant(*scene.own.ids, 1, "", b"")])
+        (lease,) = scene.apply([make.lease_grant(*scene.own.ids, 1, "", b"")])
         assert isinstance(lease, Lease)
         scene.apply([scene.own.create(NEW, lease=lease.id)])
         scene.world.pass_time(0.003)
@@ -220,7 +226,7 @@ def _end_delays(scene: Scene) -> None:
 
 def _numbered_write(scene: Scene) -> bytes:
     number = next(scene.numbers)
-    return commands.numbered(scene.own.set_data(OWN, b""), number, number)
+    return make.numbered(scene.own.set_data(OWN, b""), number, number)
 
 
 def _idle_turns(scene: Scene) -> None:
@@ -382,17 +388,18 @@ PROBES: Final[dict[str, Probe]] = {
     "chain write": _asks((OpCode.SET_DATA, SetDataRequest(CHAIN, b"", -1))),
     "chain read": _asks((OpCode.GET_DATA, requests.GetDataRequest(CHAIN, False))),
     "sessions": _life_of_sessions,
-    "keepAlive": _applies(lambda scene: commands.keep_alive([scene.own.ids])),
-    "initCluster": _applies(lambda scene: commands.init_cluster(1, b"secret")),
+    "keepAlive": _applies(lambda scene: make.keep_alive([scene.own.ids])),
+    "initCluster": _applies(lambda scene: make.init_cluster(1, b"secret")),
     "announce": _applies(
-        lambda scene: commands.announce(1, f"host:{next(scene.numbers)}", "host1:2281", 1, LATEST_FEATURE_LEVEL)
+        lambda scene: make.announce(1, f"host:{next(scene.numbers)}", "host1:2281", 1, LATEST_FEATURE_LEVEL)
     ),
-    "giveUpChange": _applies(lambda scene: commands.give_up_change(1, "reason")),
-    "raiseLevel": _applies(lambda scene: commands.raise_feature_level(LATEST_FEATURE_LEVEL, [1])),
-    "limitState": _applies(lambda scene: commands.limit_state(scene.machine.tree.max_bytes)),
+    "giveUpChange": _applies(lambda scene: make.command(bodies.GiveUpChange(1, "reason"))),
+    "raiseLevel": _applies(lambda scene: make.raise_feature_level(LATEST_FEATURE_LEVEL, [1])),
+    "limitState": _applies(lambda scene: make.command(bodies.LimitState(scene.machine.tree.max_bytes))),
+    "noSpace": _no_space,
     "merge": _applies(_merge),
     "life of a CRDT policy": _life_of_crdt_policy,
-    "renewReadLease": _applies(lambda scene: commands.renew_read_lease(LeaseRequest(1, 0, scene.machine.clock_ms, 1))),
+    "renewReadLease": _applies(lambda scene: make.command(LeaseRequest(1, 0, scene.machine.clock_ms, 1))),
     "prune": _prune,
     "search for expired znodes": _search_expired_znodes,
     "end of delays": _end_delays,

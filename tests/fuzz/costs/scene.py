@@ -10,7 +10,7 @@ from typing import Final
 from coord.core.replica.leadership.tasks import MAX_CHECKED_ZNODES
 from coord.core.replica.reporting.status import MAX_SUBTREES
 from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS, Claim
+from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.outcomes import MultiFailed, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
@@ -21,6 +21,7 @@ from coord_protocol.paths import MAX_DEPTH
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, POLICY_PATH
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import AuthPacket, OpCode
+from tests.core.state import make
 from tests.core.world import Client, World
 
 REPEATS: Final = 20
@@ -59,20 +60,20 @@ class Session:
     def __init__(self, session: int) -> None:
         self.ids = session, session
 
-    def create(self, path: str, data: bytes = b"", mode: int = 0, lease: int = 0) -> bytes:
-        return commands.create(*self.ids, path, data, OPEN_ACL_UNSAFE, mode, lease)
+    def create(self, path: str, data: bytes = b"", mode: int = 0, lease: int = 0, ttl_ms: int = 0) -> bytes:
+        return make.create(*self.ids, path, data, OPEN_ACL_UNSAFE, mode, lease, ttl_ms)
 
     def delete(self, path: str) -> bytes:
-        return commands.delete(*self.ids, path, -1)
+        return make.delete(*self.ids, path, -1)
 
     def set_data(self, path: str, data: bytes) -> bytes:
-        return commands.set_data(*self.ids, path, data, -1)
+        return make.set_data(*self.ids, path, data, -1)
 
     def claim(self, directory: str, retry_delay_ms: int = 0) -> bytes:
-        return commands.claim(*self.ids, directory, Claim("holder", retry_delay_ms))
+        return make.claim(*self.ids, directory, "holder", retry_delay_ms)
 
     def multi(self, *operations: bytes) -> bytes:
-        return commands.multi(*self.ids, [(OpCode.CHECK, operation) for operation in operations])
+        return make.multi(*self.ids, [(OpCode.CHECK, operation) for operation in operations])
 
     def create_quota(self, subtree: str) -> list[bytes]:
         """Return the commands that create a quota. The znode for the subtree's parent must exist."""
@@ -112,7 +113,7 @@ class Scene:
         self.apply(own.create(f"{POLICY_PATH}/listed-{number}", b"reads=any") for number in range(MAX_SUBTREES))
 
     def new_session(self) -> Session:
-        (session,) = self.apply([commands.create_session(MAX_LEASE_TTL_MS, "10.1.2.3")])
+        (session,) = self.apply([make.create_session(MAX_LEASE_TTL_MS, "10.1.2.3")])
         assert isinstance(session, Lease)
         return Session(session.id)
 

@@ -6,9 +6,9 @@ from functools import partial
 from itertools import cycle, islice
 from typing import Final
 
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
-from coord.core.state.log.commands import CommandKind
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Element
@@ -20,6 +20,7 @@ from coord_protocol.policies import POLICY_PATH
 from coord_protocol.queues import item_prefix
 from coord_protocol.records import MAX_ACL_ENTRIES, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode
+from tests.core.state import make
 from tests.core.state.world import delaying, ensuring
 from tests.fuzz.costs.scene import (
     CHAIN,
@@ -59,11 +60,11 @@ def large_data(scene: Scene, size: int) -> None:
 def long_acls(entry: Callable[[int], tuple[str, str]], scene: Scene, size: int) -> None:
     """Give the client's znode and its parent an ACL whose last entry is the only one that permits anything to it."""
     acl = [(31, *entry(number)) for number in range(min(size, MAX_ACL_ENTRIES - 1))] + [(31, "ip", "10.0.0.0/8")]
-    scene.apply(commands.set_acl(*scene.other.ids, path, acl, -1) for path in (PARENT, OWN, EMPTY))
+    scene.apply(make.set_acl(*scene.other.ids, path, acl, -1) for path in (PARENT, OWN, EMPTY))
 
 
 def expirable_znodes(scene: Scene, size: int) -> None:
-    modes = cycle([(commands.CONTAINER, 0), (commands.TTL_MODES[0], _YEAR_MS)])
+    modes = cycle([(commands.CONTAINER,), (commands.TTL_MODES[0], 0, _YEAR_MS)])
     scene.apply(scene.other.create(f"{PARENT}/expirable-{number}", b"", *next(modes)) for number in range(size))
 
 
@@ -84,22 +85,22 @@ def contenders(scene: Scene, size: int) -> None:
     mode, own = commands.EPHEMERAL | commands.SEQUENTIAL, scene.client.connection.caller
     for lock, marker in LOCKS.items():
         scene.apply([scene.other.create(f"{lock}/other{marker}", mode=mode)] * (size // 4 + 1))
-    create = commands.create(own.session, own.epoch, f"{OTHERS}/own__lock__", b"", OPEN_ACL_UNSAFE, mode, 0)
+    create = make.create(own.session, own.epoch, f"{OTHERS}/own__lock__", b"", OPEN_ACL_UNSAFE, mode, 0)
     scene.apply([create] * (size // 4 + 1))
 
 
 def remembered_outcomes(scene: Scene, size: int) -> None:
     for _ in range(size // MAX_PENDING_WRITES + 1):
         write = scene.new_session().set_data(OTHERS, b"")
-        scene.apply(commands.numbered(write, number, 0) for number in range(min(size, MAX_PENDING_WRITES)))
+        scene.apply(make.numbered(write, number, 0) for number in range(min(size, MAX_PENDING_WRITES)))
 
 
 def sessions(scene: Scene, size: int) -> None:
-    scene.apply(commands.create_session(_YEAR_MS - number, "10.9.9.9", "name") for number in range(size))
+    scene.apply(make.create_session(_YEAR_MS - number, "10.9.9.9", "name") for number in range(size))
 
 
 def leases(scene: Scene, size: int) -> None:
-    scene.apply(commands.lease_grant(*scene.other.ids, _YEAR_MS - number, "name", b"meta") for number in range(size))
+    scene.apply(make.lease_grant(*scene.other.ids, _YEAR_MS - number, "name", b"meta") for number in range(size))
 
 
 def connections(scene: Scene, size: int) -> None:
@@ -126,7 +127,7 @@ def deleted_children(scene: Scene, size: int) -> None:
 
 def undone_children(scene: Scene, size: int) -> None:
     creates = [scene.other.create(f"{OWN}/undone-{number}", mode=commands.EPHEMERAL) for number in range(size)]
-    scene.attempt([commands.multi(*scene.other.ids, [(0, one) for one in (*creates, scene.other.delete("/missing"))])])
+    scene.attempt([make.multi(*scene.other.ids, [(0, one) for one in (*creates, scene.other.delete("/missing"))])])
 
 
 def deleted_ephemerals(scene: Scene, size: int) -> None:
@@ -136,8 +137,8 @@ def deleted_ephemerals(scene: Scene, size: int) -> None:
 
 
 def ended_leases(scene: Scene, size: int) -> None:
-    granted = scene.apply([commands.lease_grant(*scene.other.ids, _YEAR_MS, "", b"")] * size)
-    scene.apply(commands.lease_revoke(*scene.other.ids, one.id) for one in granted if isinstance(one, Lease))
+    granted = scene.apply([make.lease_grant(*scene.other.ids, _YEAR_MS, "", b"")] * size)
+    scene.apply(make.command(bodies.LeaseRevoke(one.id), *scene.other.ids) for one in granted if isinstance(one, Lease))
 
 
 def policies(texts: Sequence[bytes], scene: Scene, size: int) -> None:
@@ -167,7 +168,7 @@ def nested_quotas(scene: Scene, size: int) -> None:
 
 def crdt_elements(scene: Scene, size: int) -> None:
     entries = {f"{SET}/{number}": Element(1) for number in range(size)}
-    scene.apply([commands.plain(CommandKind.MERGE, Delta(DeltaId(2, 1, 1), {**entries}).encode())])
+    scene.apply([make.merge(Delta(DeltaId(2, 1, 1), {**entries}))])
 
 
 def chain_znodes(scene: Scene, size: int) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.raft.types import Index
-from coord.core.replica.command_sender import CommandSender
+from coord.core.replica.command_sender import CommandSender, Delivery
 from coord.core.replica.messages import MAX_CHUNK_BYTES, Forward
 from coord.core.replica.snapshots.pacing import Pace
 from coord.testing.sim.network.links import NetworkProfile
@@ -31,7 +31,7 @@ def commands_are_repeated_without_a_probe(patch: pytest.MonkeyPatch) -> None:
     send = CommandSender.send
 
     def impatient(self: CommandSender) -> list[Forward]:
-        if self._is_probing:
+        if self._delivery is Delivery.PROBING:
             self._on_probed(self._waiting_since, Index(0))
         return send(self)
 

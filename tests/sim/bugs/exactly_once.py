@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from coord.core.features.crdt.backend import CrdtBackend
 from coord.core.frontend.request import Request as ServerRequest
 from coord.core.state import machine, snapshots
+from coord.core.state.log.command_bodies import AttachSession
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Outcome
 from coord.core.state.sessions.leases import Lease
@@ -118,8 +119,8 @@ def old_connection_is_not_fenced(patch: pytest.MonkeyPatch) -> None:
     """A write that arrives after the recall is applied in addition to its repetition."""
     attach = Machine._attach_session
 
-    def keep_epoch(self: Machine, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        session = attach(self, data, offset, end, zxid)
+    def keep_epoch(self: Machine, body: AttachSession, zxid: int) -> Outcome:
+        session = attach(self, body, zxid)
         if isinstance(session, Lease):
             _, session.epoch = self.departed.pop()
         return session

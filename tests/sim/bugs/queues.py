@@ -33,8 +33,8 @@ def failed_item_is_deleted(patch: pytest.MonkeyPatch) -> None:
     """An item is lost if its consumer fails."""
     settle = queue_operations.settle
 
-    def always_consume(transaction: Transaction, claim_path: str, request: Settle) -> Code | None:
-        return settle(transaction, claim_path, Settle(Settlement.CONSUME, 0, ""))
+    def always_consume(transaction: Transaction, request: Settle) -> Code | None:
+        return settle(transaction, Settle(request.path, Settlement.CONSUME, 0, ""))
 
     patch.setattr(queue_operations, "settle", always_consume)
 
@@ -44,10 +44,10 @@ def consumed_item_returns_once(patch: pytest.MonkeyPatch) -> None:
     """An item is consumed twice."""
     settle = queue_operations.settle
 
-    def retry_first(transaction: Transaction, claim_path: str, request: Settle) -> Code | None:
-        item = transaction.tree.znodes.get(claim_path.rpartition("/")[0])
+    def retry_first(transaction: Transaction, request: Settle) -> Code | None:
+        item = transaction.tree.znodes.get(request.path.rpartition("/")[0])
         is_first = item is not None and item.attempts == 1 and request.how is Settlement.CONSUME
-        return settle(transaction, claim_path, Settle(Settlement.RETRY, 0, "") if is_first else request)
+        return settle(transaction, Settle(request.path, Settlement.RETRY, 0, "") if is_first else request)
 
     patch.setattr(queue_operations, "settle", retry_first)
 

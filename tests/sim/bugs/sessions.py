@@ -18,10 +18,10 @@ from coord.core.frontend.sessions.deadlines import ClientDeadlines
 from coord.core.frontend.sessions.handshakes import Handshakes
 from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.frontend.sessions.read_only import ReadOnlyMode
-from coord.core.replica.command_sender import CommandSender
+from coord.core.replica.command_sender import CommandSender, Delivery
 from coord.core.replica.leadership.proposer import Proposer
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import EndLease
 from coord.core.state.machine import Machine
 from coord.core.state.sessions.leases import Lease, Leases
 from coord_protocol.frames import PING_XID
@@ -67,9 +67,9 @@ def moved_session_is_served_on_both_connections(patch: pytest.MonkeyPatch) -> No
     """Requests of the old connection are applied after those of the new one."""
     attach = Machine._attach_session
 
-    def keep_epoch(self: Machine, data: bytes, offset: int, end: int, zxid: int) -> Any:
+    def keep_epoch(self: Machine, body: bodies.AttachSession, zxid: int) -> Any:
         known = {lease.id: lease.epoch for lease in self.leases.table.values()}
-        session: Any = attach(self, data, offset, end, zxid)
+        session: Any = attach(self, body, zxid)
         if not isinstance(session, int):
             session.epoch = known[session.id]
         return session
@@ -92,8 +92,7 @@ def ephemerals_outlive_their_session(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.IDLE_SESSIONS, "no lease ends while its holder believes in it")
 def keep_alive_renews_nothing(patch: pytest.MonkeyPatch) -> None:
     """Keep-alives are confirmed, but do not extend the session."""
-    keep_alive = commands.keep_alive
-    patch.setattr(commands, "keep_alive", lambda alive: keep_alive([]))
+    patch.setattr(Machine, "_keep_alive", lambda self, body, zxid: None)
 
 
 @bug(scenarios.UNDISTURBED, "an undisturbed cluster keeps its clients")
@@ -199,9 +198,9 @@ def leases_end_a_second_late(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LEADER_DIES, "every wait ends", "every command is applied", is_slow=True)
 def commands_are_never_sent_again(patch: pytest.MonkeyPatch) -> None:
     """Commands that were forwarded to a failed leader are never answered."""
-    always_false = property(lambda self: False, lambda self, value: None)
+    always_sent = property(lambda self: Delivery.SENT, lambda self, value: None)
     never_due = property(lambda self: inf, lambda self, value: None)
-    patch.setattr(CommandSender, "_must_resend", always_false, raising=False)
+    patch.setattr(CommandSender, "_delivery", always_sent, raising=False)
     patch.setattr(CommandSender, "_waiting_since", never_due, raising=False)
 
 
@@ -217,7 +216,7 @@ def gap_in_a_members_commands_is_passed_over(patch: pytest.MonkeyPatch) -> None:
         return take_block(self, member, incarnation, first_seq, count)
 
     def take_without_looking(self: Proposer, block: bytes) -> None:
-        self._blocks.append((block, commands.block_head(block)[3]))
+        self._blocks.append((block, len(commands.decode_block(block).commands)))
 
     patch.setattr(Machine, "_take_block", take_any)
     patch.setattr(Proposer, "accept", take_without_looking)
@@ -289,8 +288,8 @@ def replies_carry_the_zxid_of_the_commit(patch: pytest.MonkeyPatch) -> None:
 def keep_alive_of_a_lease_renews_nothing(patch: pytest.MonkeyPatch) -> None:
     """Keep-alives of plain leases are confirmed, and the lease expires nevertheless."""
 
-    def keep_alive(self: Machine, data: bytes, offset: int, end: int, *_: int) -> Any:
-        leases = [self.leases.lease(lease_id) for lease_id in commands.decode_numbers(data, offset, end)]
+    def keep_alive(self: Machine, body: bodies.LeaseKeepAlive, *_: object) -> Any:
+        leases = [self.leases.lease(lease_id) for lease_id in body.leases]
         return [-1 if lease is None else lease.ttl_ms for lease in leases]
 
     patch.setattr(Machine, "_lease_keep_alive", keep_alive)
@@ -324,8 +323,8 @@ def expiry_is_not_reported(patch: pytest.MonkeyPatch) -> None:
 def znodes_outlive_their_lease(patch: pytest.MonkeyPatch) -> None:
     """A client that revokes its lease keeps the lock for ever."""
 
-    def revoke(self: Machine, data: bytes, offset: int, end: int, *_: int) -> None:
-        lease = self.leases.lease(EndLease.decode(data[offset:end]).lease)
+    def revoke(self: Machine, body: bodies.LeaseRevoke, *_: object) -> None:
+        lease = self.leases.lease(body.lease)
         if lease is not None:
             lease.znodes.clear()
             self.leases.remove(lease)

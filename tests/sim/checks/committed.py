@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from unittest.mock import ANY
 
 from coord.core.raft.types import EntryBatch
-from coord.core.state.log.commands import BATCH_HEAD
+from coord.core.state.log.commands import batch_data, decode_batch
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import MultiFailed, Outcome
 from coord.core.state.znodes.watches import Watches
@@ -87,16 +87,17 @@ class Committed:
         for batch in self._batches[self._applied :]:
             self._applied += 1
             if batch.data and not batch.is_configuration:
-                self._add_stamp(batch)
+                head = decode_batch(batch)
+                self._add_stamp(batch, head.time_ms, is_jump=head.is_jump)
                 # First the head alone, which ends sessions and leases. These changes stay if the first command fails.
-                self._machine.apply(EntryBatch(batch.first, 0, batch.term, batch.data[: BATCH_HEAD.size]), ANY, _ignore)
+                data = batch_data(head.clock_ms, head.time_ms, [], is_jump=head.is_jump)
+                self._machine.apply(EntryBatch(batch.first, 0, batch.term, data), ANY, _ignore)
                 self._on_outcome(batch.first, None)
             self._machine.apply(batch, ANY, self._on_outcome)  # `ANY` equals the origin of each command
             self._on_outcome(batch.first, None)
         return self._changes
 
-    def _add_stamp(self, batch: EntryBatch) -> None:
-        _, _, ms, is_jump = BATCH_HEAD.unpack_from(batch.data)
+    def _add_stamp(self, batch: EntryBatch, ms: int, *, is_jump: bool) -> None:
         if is_jump:
             self._jump = len(self._stamps)
         elif ms < self._stamps[-1].ms:

@@ -8,10 +8,9 @@ remembers. The writes of CRDT subtrees are not in the log: `tests.sim.programs.t
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from typing import Final, NamedTuple
 
-from coord.core.state.log.commands import NUMBERS
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Steps
 from coord.core.state.sessions.leases import Session as StoredSession
@@ -76,11 +75,12 @@ class ExactlyOnce:
 
     def observe_machine(self, member: int, machine: Machine) -> None:
         """Check all numbered writes that a process applies from now on."""
-        numbered = machine._numbered
+        apply_numbered = machine._apply_numbered
 
-        def observed(data: bytes, body: int, end: int, session: StoredSession, zxid: int, *rest: int) -> Steps:
-            outcome = yield from numbered(data, body, end, session, zxid, *rest)
-            number, _ = NUMBERS.unpack_from(data, body)
+        def observed(encoded: bytes, numbers: tuple[int, int], session: StoredSession, zxid: int) -> Steps:
+            result = apply_numbered(encoded, numbers, session, zxid)
+            outcome = (yield from result) if isinstance(result, Generator) else result
+            number = numbers[0]
             known = self._applied.get((session.id, number))
             if known is None:
                 code = int(outcome) if isinstance(outcome, Code) else 0
@@ -90,8 +90,7 @@ class ExactlyOnce:
             self._breaks.on_step(Step.APPLIED, session.id, number, member)
             return outcome
 
-        machine._numbered = observed  # type: ignore[method-assign]
-        machine._enable_active_features()
+        machine._apply_numbered = observed  # type: ignore[method-assign]
 
     def _on_applied(self, session_id: int, number: int, applied: _Applied) -> None:
         if number < (last := self._last.get(session_id, 0)):

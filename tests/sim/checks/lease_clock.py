@@ -9,7 +9,7 @@ expired in time.
 from dataclasses import dataclass, field
 
 from coord.core.raft.types import Index, Term
-from coord.core.state.log.commands import BATCH_HEAD
+from coord.core.state.log.commands import decode_batch
 from coord.testing.sim.servers.server import Server
 from coord.testing.sim.violation import Violation
 
@@ -47,7 +47,7 @@ class LeaseClock:
         if batch.data and batch.term == raft.term:
             if batch.last == seen:
                 return
-            stamp = Stamp(BATCH_HEAD.unpack_from(batch.data)[1] / 1000, now, frozen_seconds)
+            stamp = Stamp(decode_batch(batch).clock_ms / 1000, now, frozen_seconds)
             assert last is not None, "a turn passes between the no-op and the first stamp"
             awake = now - last.at - (frozen_seconds - last.frozen_seconds)
             if stamp.clock > last.clock + self.fastest * awake + TOLERANCE:

@@ -18,6 +18,7 @@ from coord.core.state.subtrees.crdt.delta import MAX_CLIENTS, Delta, DeltaId, Me
 from coord.core.state.znodes.tree import Tree
 from coord.core.state.znodes.watches import Watches
 from coord.testing.sim.violation import Violation
+from tests.core.state import make
 
 
 class Merges:
@@ -71,7 +72,7 @@ class Merges:
     def _check_copies(self, parts: ServerParts, command: bytes) -> None:
         replica, store = parts.replica, parts.deltas
         for id_, unmerged in store.unmerged.items():
-            if id_.writer == store.own.writer or not command.endswith(unmerged.delta.encode()):
+            if id_.writer == store.own.writer or command != make.merge(unmerged.delta):
                 continue
             reporters = self._reporters.get(id_, set())
             if others := set(replica.raft.configuration.members) - reporters - {replica.member}:

@@ -5,12 +5,12 @@ workload `tests.sim.workloads.interruptions` therefore makes a `Plan` for each o
 """
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
 from coord.core.raft.types import EntryBatch, MemberId
-from coord.core.state.log.commands import BATCH_HEAD, BLOCK_HEAD, HEAD, NUMBERS, CommandKind
+from coord.core.state.log.commands import commands_of
 from coord.testing.sim.hosts import Host
 from coord_client._session.request import Request
 from coord_client._session.session import Session
@@ -100,9 +100,9 @@ class Breaks:
 
     def on_batch(self, step: Step, batch: EntryBatch) -> None:
         """Take note that the commands of an entry batch have reached a step."""
-        if self.plans and not batch.is_configuration:
-            for session_id, number in _numbered_writes(batch.data):
-                self.on_step(step, session_id, number)
+        for command in commands_of(batch) if self.plans else ():
+            if command.numbers is not None:
+                self.on_step(step, command.session, command.numbers[0])
 
     def on_step(self, step: Step, session_id: int, number: int, member: int | None = None) -> None:
         """Take note that a command has reached a step, at `member` or in the cluster as a whole."""
@@ -132,16 +132,3 @@ def _advance(plan: Plan, *reached: Step) -> None:
         environment.timeline.after(environment.rng.uniform(0.0, LONGEST_DELAY), streams.heal, client, member)
     if (transport := plan.session.transport) is not None:
         environment.timeline.after(0.001, transport.abort, "the simulator delays a write")
-
-
-def _numbered_writes(data: bytes) -> Iterator[tuple[int, int]]:
-    """Yield the session and the number of each numbered command in an entry batch."""
-    offset = BATCH_HEAD.size
-    while offset < len(data):
-        count = BLOCK_HEAD.unpack_from(data, offset)[3]
-        offset += BLOCK_HEAD.size
-        for _ in range(count):
-            kind, length, session_id, *_ = HEAD.unpack_from(data, offset)
-            if kind == CommandKind.NUMBERED:
-                yield session_id, NUMBERS.unpack_from(data, offset + HEAD.size)[0]
-            offset += length

@@ -158,7 +158,7 @@ class ChainMember(Subsystem):
         duration_ms = ceil(1000 * self._duration / self._slowest_rate) + 1
         request = LeaseRequest(self._raft.member, self._own_index(), self._request_ms, duration_ms)
         on_outcome = partial(self._on_outcome, now)
-        self._request_number = self._command_queue.add_all([commands.renew_read_lease(request)], on_outcome)
+        self._request_number = self._command_queue.add_all([commands.encode(request)], on_outcome)
 
     def _on_outcome(self, requested_at: float, zxid: int, outcome: Outcome) -> None:
         assert zxid > self._request_index, "requests are applied in order"

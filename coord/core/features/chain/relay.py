@@ -26,8 +26,9 @@ from coord.core.replica.messages import RelayedAppend
 from coord.core.replica.reporting.events import Event, PeerRefused
 from coord.core.replica.subsystem import Outbox
 from coord.core.state.log import commands
-from coord.core.state.log.commands import CommandKind
+from coord.core.state.log.command_bodies import KeepAlive
 from coord.core.state.machine import Machine
+from coord.core.state.subtrees.chain import LeaseRequest
 
 PAUSE_AFTER_FAILURE: Final = 4
 """Election timeouts after a failure of the relay in which the leader sends all entries itself."""
@@ -36,7 +37,7 @@ SLOWEST_LINK: Final = 10_000_000
 """Bytes per second that each link of the chain is assumed to carry at least. The leader waits longer for a long relayed
 Append, or it would take a slow transfer for a failed relay."""
 
-_HEARTBEATS: Final = frozenset({CommandKind.KEEP_ALIVE, CommandKind.RENEW_READ_LEASE})
+_HEARTBEATS: Final = (KeepAlive, LeaseRequest)
 """Commands that each member sends several times a second. A short delay does not harm them."""
 
 
@@ -154,9 +155,9 @@ class Relay:
             return False
         is_useful = bool(self._in_flight)
         for batch in batches:
-            for kind, path in commands.kinds_and_paths(batch.data):
-                if kind not in _HEARTBEATS:
-                    if not policies.is_in_chain(path):
+            for body in map(commands.body_of, commands.commands_of(batch)):
+                if not isinstance(body, _HEARTBEATS):
+                    if not policies.is_in_chain(commands.path_of(body)):
                         return False
                     is_useful = True
         return is_useful

@@ -30,8 +30,8 @@ from coord.core.raft import MalformedMessage, MemberId
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.messages import Deltas
 from coord.core.replica.subsystem import Subsystem
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.log.commands import CommandKind
 from coord.core.state.subtrees.crdt.delta import DeltaId, DeltaPart, encode
 from coord.core.state.subtrees.merging import HandOver
 from coord.core.status import ServerStatus
@@ -127,7 +127,7 @@ class Exchange(Subsystem):
     def _exchange(self, now: float) -> None:
         """Propose the commands, and send the messages, that are due."""
         own = self._store.seal() if self._raft.leader is not None else None
-        proposals = [commands.plain(CommandKind.MERGE, own.encode())] if own is not None else []
+        proposals = [commands.encode(bodies.Merge(own))] if own is not None else []
         proposals += self._hand_over_commands()
         receivers, self._waiting = self._waiting, set()
         if now >= self._due_at:
@@ -228,7 +228,7 @@ class Exchange(Subsystem):
             # Each member has reported the delta, and no reporting process has written it. So its writer has ended.
             if all(peer.is_read(id_) for peer in peers) and id_.writer not in running:
                 self._proposed[id_] = term
-                proposals.append(commands.plain(CommandKind.MERGE, unmerged[id_].delta.encode()))
+                proposals.append(commands.encode(bodies.Merge(unmerged[id_].delta)))
         return proposals
 
     def _hand_over_commands(self) -> list[bytes]:
@@ -238,7 +238,7 @@ class Exchange(Subsystem):
             if not self._raft.is_saved(self._hand_over_token):
                 return []
             self._hand_over_token = None
-            return [commands.hand_over(self._raft.member, *self._hand_over)]
+            return [commands.encode(bodies.WritesHandedOver(self._raft.member, *self._hand_over))]
         machine, store = self._machine, self._store
         policies = machine.indexes.policies
         if policies is None or not policies.types:

@@ -41,6 +41,7 @@ from coord.core.frontend.turn.clock import TurnClock
 from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.limits import Limit
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine, OnOutcome, Outcome
 from coord.core.state.znodes.watches import TooManyWatches
@@ -56,7 +57,7 @@ Encode = Callable[[int, int], bytes]
 REFUSALS: Final = (RequestRefused, MarshallingError, LimitExceeded, TooManyWatches)
 """Errors of a handler that the client gets as a reply. Any other error is a defect, and closes the connection."""
 
-_NO_OP: Final = commands.keep_alive([])
+_NO_OP: Final = commands.encode(bodies.KeepAlive([]))
 """A command that changes nothing."""
 
 

@@ -21,6 +21,7 @@ from coord.core.frontend.reply import ReplyContext
 from coord.core.frontend.request import BODY
 from coord.core.frontend.sessions.logins import LoginSecrets
 from coord.core.frontend.turn.clock import TurnClock
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Outcome
 from coord.core.state.sessions.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
@@ -225,7 +226,7 @@ class Authentication:
         """Add identities, and reply with `body` when the log has applied them. Raises `MarshallingError` if an identity
         is too long."""
         caller, reply = connection.caller, reply_encoding.ok(xid, 0, body)
-        *earlier, last = [commands.add_auth(caller.session, caller.epoch, *identity) for identity in identities]
+        *earlier, last = [commands.encode(bodies.AddAuth(*one), caller.session, caller.epoch) for one in identities]
         caller.is_operator |= SUPER in identities
         caller.logins.update(identity for identity in identities if identity[0] in ("digest", "sasl"))
         connection.login.is_admitted |= any(scheme in self._config.required_auth for scheme, _ in identities)

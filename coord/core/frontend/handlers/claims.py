@@ -9,7 +9,6 @@ from coord.core.frontend.handlers.writes import Proposal, WriteHandler
 from coord.core.frontend.reply_encoding import EncodeOutcome
 from coord.core.frontend.request import BODY, Caller
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.log import commands
 from coord.core.state.outcomes import Claimed, Outcome
 from coord.core.state.znodes.watches import TooManyWatches
 from coord_protocol.errors import Code
@@ -25,8 +24,7 @@ def claim_handler(connections: Connections) -> WriteHandler:
 
 def _command(caller: Caller, frame: bytes) -> Proposal:
     request = ClaimRequest.decode(frame, BODY)
-    body = bodies.Claim(request.holder[:MAX_TEXT_LENGTH], request.retry_delay_ms, request.only_new)
-    return commands.claim(caller.session, caller.epoch, request.path, body), 1
+    return bodies.Claim(request.path, request.holder[:MAX_TEXT_LENGTH], request.retry_delay_ms, request.only_new), 1
 
 
 def _watch_and_reply(

@@ -17,6 +17,7 @@ from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.frontend.subtrees.mounted import MountedRequests
 from coord.core.frontend.subtrees.router import Router
 from coord.core.frontend.turn.clock import TurnClock
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Outcome
 from coord.core.state.znodes.znode import Znode
@@ -126,7 +127,7 @@ class ControlRequests:
         connection.pause(Pause.ENDING)
         slot = Slot(connection, xid, self._clock.now)
         connection.queue.pending.append(slot)
-        command = commands.close_session(connection.caller.session, connection.caller.epoch)
+        command = commands.encode(bodies.CloseSession(), connection.caller.session, connection.caller.epoch)
         self._replies.propose(slot, command, partial(self._on_session_closed, slot))
 
     def _on_session_closed(self, slot: Slot, zxid: int, outcome: Outcome) -> None:

@@ -10,9 +10,10 @@ Operators can end leases and sessions without a secret.
 from collections.abc import Mapping
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.handlers.writes import Proposal, WriteHandler, count_operations
+from coord.core.frontend.handlers.writes import Proposal, WriteHandler, create_in_mode
 from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.frontend.sessions.passwords import is_password_of
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.machine import Machine
@@ -68,7 +69,7 @@ class LeaseWrites:
                 Code.EXTENSION_ERROR,
                 f"lease_id {request.lease_id}: the cluster chooses ids, so that none is ever used twice; give 0",
             )
-        return commands.lease_grant(caller.session, caller.epoch, request.ttl_ms, request.name, request.meta), 1
+        return bodies.LeaseGrant(request.ttl_ms, request.name, request.meta or b""), 1
 
     def _granted(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
         if outcome == Code.QUOTA_EXCEEDED:
@@ -80,7 +81,7 @@ class LeaseWrites:
         return self._reply(xid, zxid, outcome)
 
     def _reply(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
-        if type(outcome) is Code:  # a leader of another release may refuse a command that this release accepts
+        if type(outcome) is Code:
             return reply_encoding.error(xid, zxid, outcome)
         return reply_encoding.ok(xid, zxid, body_of(outcome, self._machine.cluster))
 
@@ -90,30 +91,21 @@ class LeaseWrites:
             text = f"{len(leases)} leases in one request: expected at most {MAX_LEASES_PER_REQUEST}"
             raise RequestRefused(Code.EXTENSION_ERROR, text)
         ids = [self.proven_id(one.secret, one.lease_id) for one in leases]
-        return commands.lease_keep_alive(caller.session, caller.epoch, ids), 1
+        return bodies.LeaseKeepAlive(ids), 1
 
     def _revoke(self, caller: Caller, frame: bytes) -> Proposal:
         request = LeaseRevokeRequest.decode(frame, BODY)
         self._check(request.secret, request.lease_id)
-        return commands.lease_revoke(caller.session, caller.epoch, request.lease_id), 1
+        return bodies.LeaseRevoke(request.lease_id), 1
 
     def _create(self, caller: Caller, frame: bytes) -> Proposal:
         request = CreateWithLeaseRequest.decode(frame, BODY)
         self._check(request.secret, request.lease_id)
-        command = commands.create(
-            caller.session,
-            caller.epoch,
-            request.path,
-            request.data,
-            request.acl,
-            request.flags if request.flags < CreateMode.CONTAINER else commands.NO_SUCH_MODE,
-            request.lease_id,
-        )
-        return command, count_operations(caller, request.acl)
+        mode = request.flags if request.flags < CreateMode.CONTAINER else commands.NO_SUCH_MODE
+        return create_in_mode(caller, request, mode, request.lease_id)
 
     def _end(self, caller: Caller, frame: bytes) -> Proposal:
-        lease = EndLeaseRequest.decode(frame, BODY).lease_id
-        return commands.end_lease(caller.session, caller.epoch, lease), 1
+        return bodies.EndLease(EndLeaseRequest.decode(frame, BODY).lease_id), 1
 
     def _check(self, secret: bytes | None, lease: int) -> None:
         if self.proven_id(secret, lease) == _NO_LEASE_ID:

@@ -4,29 +4,29 @@ A frame is decoded once, on the server that has the client. Whether the change i
 member, when it applies the command.
 """
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from functools import partial
 from struct import Struct
 from struct import error as struct_error
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.reply_encoding import EncodeOutcome
 from coord.core.frontend.request import BODY, Caller, LimitExceeded
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.log.commands import CommandKind, on_ascii_path
+from coord.core.state.log.command_bodies import Body, logged_acl
 from coord.core.state.outcomes import STEP
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import (
     AddRequest,
     CheckChildrenRequest,
     CheckLeaseRequest,
+    CreateWithLeaseRequest,
     EnsurePathRequest,
     NameSessionRequest,
     RaiseSequenceRequest,
 )
-from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_request
 from coord_protocol.numbering import RecallRequest
 from coord_protocol.queues import MAX_TEXT_LENGTH, CreateDelayedRequest, Settlement, SettleRequest
@@ -50,9 +50,6 @@ _unpack_int: Final = Struct(">i").unpack_from
 _PLAIN_MODES: Final = {OPEN_ACL_BYTES + mode.to_bytes(4, "big"): mode for mode in range(CreateMode.CONTAINER)}
 """Modes of creates with the open ACL, by the last two fields of the request."""
 
-_NO_SESSION: Final = (0, 0)
-"""Session and epoch in the operations of a multi. Only the multi itself names its session."""
-
 _ANCESTOR_BYTES: Final = 200
 _BYTES_PER_OPERATION: Final = 1000
 """An ensurePath counts as one more operation for so many bytes of the ancestors that it may create. Each ancestor
@@ -60,8 +57,9 @@ counts as `_ANCESTOR_BYTES` plus the length of the path. So a short path is one 
 
 Each name of a checkChildren counts in the same way, because its whole path is validated and compared with policies."""
 
-Proposal = tuple[bytes, int]
-"""A command, and its number of operations. An operation with an ACL counts once for each entry that it stores."""
+Proposal = tuple[Body, int]
+"""The body of a command or of a multi's operation, and the number of operations that it counts as. An operation with
+an ACL counts once for each entry that it stores."""
 
 
 class MultiRules(NamedTuple):
@@ -80,7 +78,7 @@ class WriteHandler(NamedTuple):
     """The functions that serve one type of write."""
 
     command: Callable[[Caller, bytes], Proposal]
-    """Returns the command for the frame of a request. It may raise one of the `REFUSALS`."""
+    """Returns the body for the frame of a request. It may raise one of the `REFUSALS`."""
 
     encode: EncodeOutcome
 
@@ -91,30 +89,32 @@ class WriteHandler(NamedTuple):
     """Returns the function that replaces `encode` for one request, if the reply depends on the request."""
 
 
-def _path_and_data(frame: bytes) -> tuple[bytes, bytes, int]:
+def _path_and_data(frame: bytes) -> tuple[str, bytes, int]:
     """Return the first two fields of nearly all creates and of setData, and the offset of the next field.
 
-    These fields are copied into the command unchanged. Decoding the record would make a pipelined write 8 % slower. The
-    path is empty if the record must be decoded, because a field is null or truncated, or the path is not ASCII.
+    Decoding the record would make a pipelined write 8 % slower. The path is empty if the record must be decoded,
+    because a field is null or truncated, or the path is not ASCII.
     """
     try:
         path_end = _PATH + _unpack_int(frame, BODY)[0]
         data_end = path_end + 4 + _unpack_int(frame, path_end)[0]
     except struct_error:
-        return b"", b"", 0
+        return "", b"", 0
     path = frame[_PATH:path_end]
     if _PATH < path_end <= data_end - 4 and path.isascii():
-        return path, frame[path_end + 4 : data_end], data_end
-    return b"", b"", 0
+        return path.decode(), frame[path_end + 4 : data_end], data_end
+    return "", b"", 0
 
 
-def count_operations(caller: Caller, acl: Sequence[ACL]) -> int:
+def _count_operations(caller: Caller, acl: Sequence[ACL]) -> int:
     """Return the number of operations that a write with this ACL counts as.
 
     Each member replaces an entry of the scheme `auth` by one entry for each identity of the session.
     """
-    identities = max(1, len(caller.logins) + bool(caller.subject))
-    return max(1, sum([identities if entry.scheme == "auth" else 1 for entry in acl]))
+    count = 0
+    for entry in acl:
+        count += max(1, len(caller.logins) + bool(caller.subject)) if entry.scheme == "auth" else 1
+    return count or 1
 
 
 def _create(caller: Caller, frame: bytes) -> Proposal:
@@ -122,127 +122,137 @@ def _create(caller: Caller, frame: bytes) -> Proposal:
     invalid."""
     path, data, rest = _path_and_data(frame)
     if path and (plain_mode := _PLAIN_MODES.get(frame[rest:])) is not None:
-        return on_ascii_path(CommandKind.CREATE, caller.session, caller.epoch, path, data, plain_mode), 1
+        return bodies.Create(path, data, None, plain_mode), 1
     request = CreateRequest.decode(frame, BODY)
     mode = request.flags
     if mode >= CreateMode.CONTAINER:
         mode = 0 if mode == CreateMode.CONTAINER else commands.NO_SUCH_MODE
-    return _in_mode(caller, request, mode)
+    return create_in_mode(caller, request, mode)
 
 
 def _create_container(caller: Caller, frame: bytes) -> Proposal:
     request = CreateRequest.decode(frame, BODY)
     mode = request.flags if request.flags == CreateMode.CONTAINER else commands.NO_SUCH_MODE
-    return _in_mode(caller, request, mode)
-
-
-def _in_mode(caller: Caller, request: CreateRequest, mode: int) -> Proposal:
-    command = commands.create(caller.session, caller.epoch, request.path, request.data, request.acl, mode)
-    return command, count_operations(caller, request.acl)
+    return create_in_mode(caller, request, mode)
 
 
 def _create_ttl(caller: Caller, frame: bytes) -> Proposal:
-    request = CreateTTLRequest.decode(frame, BODY)
-    return _with_ttl(caller.session, caller.epoch, request), count_operations(caller, request.acl)
+    return _create_with_ttl(caller, CreateTTLRequest.decode(frame, BODY))
 
 
-def _with_ttl(session: int, epoch: int, request: CreateTTLRequest) -> bytes:
+def _create_with_ttl(caller: Caller, request: CreateTTLRequest) -> Proposal:
     mode = request.flags if request.flags in commands.TTL_MODES else commands.NO_SUCH_MODE
-    return commands.create(session, epoch, request.path, request.data, request.acl, mode, ttl_ms=request.ttl_ms)
+    return create_in_mode(caller, request, mode, ttl_ms=request.ttl_ms)
+
+
+def create_in_mode(
+    caller: Caller,
+    request: CreateRequest | CreateTTLRequest | CreateWithLeaseRequest,
+    mode: int,
+    lease: int = 0,
+    ttl_ms: int = 0,
+) -> Proposal:
+    """Return the create of a request's znode. `mode` replaces the request's flags."""
+    body = bodies.Create(request.path, request.data, logged_acl(request.acl), mode, lease, ttl_ms)
+    return body, _count_operations(caller, request.acl)
 
 
 def _delete(caller: Caller, frame: bytes) -> Proposal:
     path = frame[_PATH:-4]
     if path and len(path) == _unpack_int(frame, BODY)[0] and path.isascii():  # the same shortcut as `_path_and_data`
-        return on_ascii_path(CommandKind.DELETE, caller.session, caller.epoch, path, b"", _unpack_int(frame, -4)[0]), 1
+        return bodies.Delete(path.decode(), _unpack_int(frame, -4)[0]), 1
     request = DeleteRequest.decode(frame, BODY)
-    return commands.delete(caller.session, caller.epoch, request.path, request.version), 1
+    return bodies.Delete(request.path, request.version), 1
 
 
 def _set_data(caller: Caller, frame: bytes) -> Proposal:
     path, data, rest = _path_and_data(frame)
     if path and len(frame) >= rest + 4:
-        (version,) = _unpack_int(frame, rest)
-        return on_ascii_path(CommandKind.SET_DATA, caller.session, caller.epoch, path, data, version), 1
+        return bodies.SetData(path, data, _unpack_int(frame, rest)[0]), 1
     request = SetDataRequest.decode(frame, BODY)
-    return commands.set_data(caller.session, caller.epoch, request.path, request.data, request.version), 1
+    return bodies.SetData(request.path, request.data, request.version), 1
 
 
 def _set_acl(caller: Caller, frame: bytes) -> Proposal:
     request = SetACLRequest.decode(frame, BODY)
-    command = commands.set_acl(caller.session, caller.epoch, request.path, request.acl, request.version)
-    return command, count_operations(caller, request.acl)
+    return bodies.SetAcl(request.path, logged_acl(request.acl), request.version), _count_operations(caller, request.acl)
+
+
+def _name_session(caller: Caller, frame: bytes) -> Proposal:
+    return bodies.NameSession(NameSessionRequest.decode(frame, BODY).name), 1
+
+
+def _recall(caller: Caller, frame: bytes) -> Proposal:
+    return bodies.Recall(RecallRequest.decode(frame, BODY).acknowledged), 1
+
+
+def _erase_history(caller: Caller, frame: bytes) -> Proposal:
+    return bodies.EraseHistory(), 1
+
+
+# Multi
 
 
 def _multi(rules: MultiRules, caller: Caller, frame: bytes) -> Proposal:
-    """Return the command of a multi."""
-    steps = _multi_in_steps(rules, caller, frame)
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            proposal: Proposal = end.value
-            return proposal
+    """Return the body of a multi."""
+    operations: list[bytes] = []
+    count = max(_add_operations(rules, caller, frame, operations), default=1)
+    return bodies.Multi(operations), count
 
 
 def _multi_in_steps(rules: MultiRules, caller: Caller, frame: bytes) -> Generator[None, None, Proposal]:
-    """Return the command of a multi. Pauses after every `STEP` operations: 10,000 take 50 ms."""
-    operations = []
-    count, pause_at = 0, STEP
+    """Return the body of a multi. Pauses after every `STEP` operations: 10,000 take 50 ms."""
+    operations: list[bytes] = []
+    count, pause_at = 1, STEP
+    for count in _add_operations(rules, caller, frame, operations):
+        if count >= pause_at:
+            pause_at = count + STEP
+            yield
+    return bodies.Multi(operations), count
+
+
+def _add_operations(rules: MultiRules, caller: Caller, frame: bytes, operations: list[bytes]) -> Iterator[int]:
+    """Append the encoded operations of a multi to `operations`. After each, yield the count of `Proposal` so far."""
+    count = 0
+    request: Any
+    body: Body
     for opcode, request in iterate_multi_request(frame, BODY):
-        if isinstance(request, CheckLeaseRequest):
-            operation = commands.check_lease(*_NO_SESSION, rules.proven_lease(request.secret, request.lease_id))
-            weight = 1
+        if type(request) is CheckLeaseRequest:
+            body, weight = bodies.CheckLease(rules.proven_lease(request.secret, request.lease_id)), 1
         else:
-            path, operation, weight = _operation_of(caller, request)
-            rules.check_path(caller, path)
-        operations.append((opcode, operation))
+            body, weight = _OPERATIONS[type(request)](caller, request)
+            rules.check_path(caller, request.path)
+        operations.append(commands.encode_operation(opcode, body))
         count += weight
         if count > rules.max_operations:
             what = "a multi that must be split, because it has too many operations or entries of ACLs"
             raise LimitExceeded(what, f"limits.max_multi_operations = {rules.max_operations}")
-        if count >= pause_at:
-            pause_at = count + STEP
-            yield
-    return commands.multi(caller.session, caller.epoch, operations), max(1, count)
+        yield count
 
 
-def _operation_of(caller: Caller, request: Record) -> tuple[str, bytes, int]:
-    """Return the path of one operation of a multi, its command, and the number of operations that it counts as."""
-    count = 1
-    match request:
-        case CreateTTLRequest():
-            command, count = _with_ttl(*_NO_SESSION, request), count_operations(caller, request.acl)
-        case CreateRequest():
-            command = commands.create(*_NO_SESSION, request.path, request.data, request.acl, request.flags)
-            count = count_operations(caller, request.acl)
-        case DeleteRequest():
-            command = commands.delete(*_NO_SESSION, request.path, request.version)
-        case SetDataRequest():
-            command = commands.set_data(*_NO_SESSION, request.path, request.data, request.version)
-        case CheckVersionRequest():
-            command = commands.check(*_NO_SESSION, request.path, request.version)
-        case CheckChildrenRequest():
-            command = commands.check_children(*_NO_SESSION, request.path, _check_of(request))
-            count = max(1, len(request.names)) * _weight_of(request.path)
-        case SettleRequest():
-            command = commands.settle(*_NO_SESSION, request.path, _settlement_of(request))
-        case EnsurePathRequest():
-            ttl_ms = request.ttl_ms if request.flags in commands.TTL_MODES else 0
-            command = _like_create(CommandKind.ENSURE_PATH, request, request.flags, ttl_ms)
-            count = count_operations(caller, request.acl) * _weight_of(request.path)
-        case CreateDelayedRequest():
-            mode = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL
-            command = _like_create(CommandKind.CREATE_DELAYED, request, mode, request.delay_ms)
-            count = count_operations(caller, request.acl)
-        case AddRequest():
-            addition = bodies.Add(request.amount, request.default, request.is_float)
-            command = commands.add(*_NO_SESSION, request.path, addition)
-        case RaiseSequenceRequest():
-            command = commands.raise_sequence(*_NO_SESSION, request.path, request.creates)
-        case _:
-            raise MarshallingError(detail=f"{type(request).__name__} is not allowed in a multi")
-    return request.path, command, count
+def _ensure_path(caller: Caller, request: EnsurePathRequest) -> Proposal:
+    body = bodies.EnsurePath(request.path, request.data, logged_acl(request.acl), request.flags, request.ttl_ms)
+    return body, _count_operations(caller, request.acl) * _weight_of(request.path)
+
+
+def _create_delayed(caller: Caller, request: CreateDelayedRequest) -> Proposal:
+    body = bodies.CreateDelayed(request.path, request.data, logged_acl(request.acl), request.delay_ms)
+    return body, _count_operations(caller, request.acl)
+
+
+def _check_children(caller: Caller, request: CheckChildrenRequest) -> Proposal:
+    if not len(set(request.names)) == len(request.names) == len(request.mzxids):
+        raise MarshallingError(request.path, "checkChildren needs different names, and one mzxid for each name")
+    body = bodies.CheckChildren(request.path, request.pzxid, dict(zip(request.names, request.mzxids, strict=True)))
+    return body, max(1, len(request.names)) * _weight_of(request.path)
+
+
+def _settle(caller: Caller, request: SettleRequest) -> Proposal:
+    try:
+        how = Settlement(request.how)
+    except ValueError as error:
+        raise MarshallingError(request.path, str(error)) from None
+    return bodies.Settle(request.path, how, request.delay_ms, request.error[:MAX_TEXT_LENGTH]), 1
 
 
 def _weight_of(path: str) -> int:
@@ -250,34 +260,20 @@ def _weight_of(path: str) -> int:
     return 1 + path.count("/") * (_ANCESTOR_BYTES + len(path)) // _BYTES_PER_OPERATION
 
 
-def _like_create(kind: int, request: EnsurePathRequest | CreateDelayedRequest, mode: int, ttl_ms: int) -> bytes:
-    return commands.create(*_NO_SESSION, request.path, request.data, request.acl, mode, ttl_ms=ttl_ms, kind=kind)
-
-
-def _check_of(request: CheckChildrenRequest) -> bodies.CheckChildren:
-    if not len(set(request.names)) == len(request.names) == len(request.mzxids):
-        raise MarshallingError(request.path, "checkChildren needs different names, and one mzxid for each name")
-    return bodies.CheckChildren(request.pzxid, dict(zip(request.names, request.mzxids, strict=True)))
-
-
-def _settlement_of(request: SettleRequest) -> bodies.Settle:
-    try:
-        return bodies.Settle(Settlement(request.how), request.delay_ms, request.error[:MAX_TEXT_LENGTH])
-    except ValueError as error:
-        raise MarshallingError(request.path, str(error)) from None
-
-
-def _name_session(caller: Caller, frame: bytes) -> Proposal:
-    request = NameSessionRequest.decode(frame, BODY)
-    return commands.name_session(caller.session, caller.epoch, request.name), 1
-
-
-def _recall(caller: Caller, frame: bytes) -> Proposal:
-    return commands.recall(caller.session, caller.epoch, RecallRequest.decode(frame, BODY).acknowledged), 1
-
-
-def _erase_history(caller: Caller, frame: bytes) -> Proposal:
-    return commands.erase_history(caller.session, caller.epoch), 1
+_OPERATIONS: Final[dict[type, Callable[[Caller, Any], Proposal]]] = {
+    CreateRequest: lambda caller, request: create_in_mode(caller, request, request.flags),
+    CreateTTLRequest: _create_with_ttl,
+    DeleteRequest: lambda _, request: (bodies.Delete(request.path, request.version), 1),
+    SetDataRequest: lambda _, request: (bodies.SetData(request.path, request.data, request.version), 1),
+    CheckVersionRequest: lambda _, request: (bodies.Check(request.path, request.version), 1),
+    CheckChildrenRequest: _check_children,
+    RaiseSequenceRequest: lambda _, request: (bodies.RaiseSequence(request.path, request.creates), 1),
+    EnsurePathRequest: _ensure_path,
+    CreateDelayedRequest: _create_delayed,
+    AddRequest: lambda _, request: (bodies.Add(request.path, request.amount, request.default, request.is_float), 1),
+    SettleRequest: _settle,
+}
+"""The functions that convert a multi's operations on znodes, by the type of their record."""
 
 
 def write_handlers(rules: MultiRules) -> Mapping[int, WriteHandler]:

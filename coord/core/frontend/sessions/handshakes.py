@@ -25,6 +25,7 @@ from coord.core.frontend.sessions.passwords import PASSWORD_BYTES, password_of_s
 from coord.core.frontend.turn.clock import TurnClock
 from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.frontend.turn.read_index import ReadIndexWaiters
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine, Outcome
 from coord.core.state.sessions.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
@@ -181,7 +182,7 @@ class Handshakes:
                 connection.liveness.timeout_ms = max(leases.table[request.session_id].ttl_ms, shortest_ms)
             caller, timeout_ms = connection.caller, connection.liveness.timeout_ms
             identity = _identity_of_socket(caller)
-            self._propose(connection, commands.attach_session(request.session_id, timeout_ms, caller.address, identity))
+            self._propose(connection, bodies.AttachSession(request.session_id, timeout_ms, caller.address, *identity))
 
     def _knows_password(self, request: ConnectRequest) -> bool:
         if self._machine.cluster is None:
@@ -191,10 +192,10 @@ class Handshakes:
     def _create_session(self, connection: Connection) -> None:
         caller, timeout_ms = connection.caller, connection.liveness.timeout_ms
         identity = _identity_of_socket(caller)
-        self._propose(connection, commands.create_session(timeout_ms, caller.address, identity=identity))
+        self._propose(connection, bodies.CreateSession(timeout_ms, caller.address, "", *identity))
 
-    def _propose(self, connection: Connection, command: bytes) -> None:
-        self._command_queue.add(command, partial(self._on_attached, connection, self._clock.now))
+    def _propose(self, connection: Connection, body: bodies.Body) -> None:
+        self._command_queue.add(commands.encode(body), partial(self._on_attached, connection, self._clock.now))
 
     def _on_attached(self, connection: Connection, proposed_at: float, zxid: int, outcome: Outcome) -> None:
         if connection.phase is not Phase.ATTACHING:

@@ -23,6 +23,7 @@ from coord.core.frontend.turn.clock import TurnClock
 from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.limits import Limit
 from coord.core.raft.types import EntryBatch, MemberId
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine, Origin, Outcome
 from coord_protocol.frames import PING_XID
@@ -105,7 +106,7 @@ class KeepAlives:
         self.touched = []
         number = self._command_queue.last_number + 1
         self._unconfirmed[number] = signs
-        self._command_queue.add(commands.keep_alive(alive), partial(self._on_applied, number))
+        self._command_queue.add(commands.encode(bodies.KeepAlive(alive)), partial(self._on_applied, number))
 
     def on_committed(self, batches: Iterable[EntryBatch]) -> None:
         """Confirm the keep-alives in batches that wait for a long command, as far as their effect is certain.
@@ -118,18 +119,25 @@ class KeepAlives:
         origin = Origin(MemberId(self._command_queue.member), self._command_queue.incarnation)
         if not self._unconfirmed or not self._machine.members.knows(origin.member):
             return
-        for batch in batches:
-            for number, clock_ms in commands.keep_alives_in(batch.data, origin):
-                uncertain = []
-                for sign in self._unconfirmed.pop(number, ()):
-                    caller = sign.connection.caller
-                    session = self._machine.leases.session(caller.session)
-                    if session is not None and session.epoch == caller.epoch and session.deadline_ms >= clock_ms:
-                        self._confirm(sign)
-                    else:
-                        uncertain.append(sign)
-                if uncertain:
-                    self._unconfirmed[number] = uncertain
+        for batch in (commands.decode_batch(one) for one in batches if one.data):
+            for block in batch.blocks:
+                if origin == (block.member, block.incarnation):
+                    for number, command in enumerate(block.commands, block.first_seq):
+                        if number in self._unconfirmed and command.body:  # an empty body renews no session
+                            self._confirm_if_certain(number, batch.clock_ms)
+
+    def _confirm_if_certain(self, number: int, clock_ms: int) -> None:
+        """Confirm the signs of a committed keep-alive whose sessions are still alive at its lease clock."""
+        uncertain = []
+        for sign in self._unconfirmed.pop(number):
+            caller = sign.connection.caller
+            session = self._machine.leases.session(caller.session)
+            if session is not None and session.epoch == caller.epoch and session.deadline_ms >= clock_ms:
+                self._confirm(sign)
+            else:
+                uncertain.append(sign)
+        if uncertain:
+            self._unconfirmed[number] = uncertain
 
     def on_installed(self) -> None:
         """Forget the waiting signs of life. Their connections are closed, and their commands may never be applied."""

@@ -122,4 +122,4 @@ class MemberRequests(Subsystem):
 
 
 def _command_of(change: MembersChange, caller: Caller) -> bytes:
-    return commands.change_members(caller.session, caller.epoch, change)
+    return commands.encode(change, caller.session, caller.epoch)

@@ -5,10 +5,10 @@ that, this member must recognize a peer that returns with an old copy of its dat
 elect a leader together.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from coord.core.raft.types import EntryBatch, Index, MemberId
-from coord.core.state.log.commands import BATCH_HEAD, BLOCK_HEAD
+from coord.core.state.log.commands import blocks_of
 
 
 class StoredIncarnations:
@@ -18,21 +18,11 @@ class StoredIncarnations:
         self._end = batches[-1].last if batches else Index(0)
         self._incarnations: dict[int, int] = {}
         for batch in batches:
-            if not batch.is_configuration:
-                for member, incarnation in _origins_in(batch.data):
-                    self._incarnations[member] = max(incarnation, self._incarnations.get(member, 0))
+            for block in blocks_of(batch):
+                self._incarnations[block.member] = max(block.incarnation, self._incarnations.get(block.member, 0))
 
     def incarnation_of(self, member: MemberId, applied: int) -> int:
         """Return the highest incarnation of `member` in the stored log, or 0 if the log has no command of that member.
         Also returns 0 once `applied` has reached the end of the stored log, because the state machine then knows the
         incarnation."""
         return self._incarnations.get(member, 0) if applied < self._end else 0
-
-
-def _origins_in(batch: bytes) -> Iterator[tuple[int, int]]:
-    """Yield member and incarnation of each block in the data of an entry batch."""
-    offset = BATCH_HEAD.size
-    while offset + BLOCK_HEAD.size <= len(batch):
-        member, incarnation, _, _, length = BLOCK_HEAD.unpack_from(batch, offset)
-        yield member, incarnation
-        offset += BLOCK_HEAD.size + length

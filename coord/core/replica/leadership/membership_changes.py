@@ -38,6 +38,7 @@ from coord.core.replica.environment import Environment
 from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.core.state.cluster.configuration import NOTHING_ANNOUNCED
 from coord.core.state.cluster.members import Members, TargetMembers
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine
 
@@ -296,7 +297,7 @@ class MembershipChanges:
         """Return the command that reverts the requested change. The leader takes no further step of that change."""
         target = self._given_up = self._machine.members.target
         assert target is not None, "only a change in progress is given up"
-        return commands.give_up_change(target.index, reason)
+        return commands.encode(bodies.GiveUpChange(target.index, reason))
 
     def _reason(self, member: MemberId, new_member: _NewMember, now: float) -> str:
         """Return a message for the operator that says why a new member did not become ready."""

@@ -103,8 +103,9 @@ class Proposer:
 
     def accept(self, block: bytes) -> None:
         """Accept a block if it continues the sequence of its member. Drop repeated blocks and blocks after a gap."""
-        member, incarnation, first, count = commands.block_head(block)
-        assert count, "a block has at least one command"
+        decoded = commands.decode_block(block)
+        member, incarnation = decoded.member, decoded.incarnation
+        first, count = decoded.first_seq, len(decoded.commands)
         known_incarnation, last = self._last_taken.get(member, (0, 0))
         if incarnation > known_incarnation:
             last = 0
@@ -112,7 +113,7 @@ class Proposer:
             return
         self._last_taken[member] = (incarnation, first + count - 1)
         if self.is_disk_full:
-            block = commands.without_growth(block)
+            block = commands.without_growth(decoded)
         self._blocks.append((block, count))
 
     def propose(self, now: float) -> None:

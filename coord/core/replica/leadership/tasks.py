@@ -11,6 +11,7 @@ from coord.core.replica.context import ReplicaContext
 from coord.core.replica.leadership.membership_changes import ChangeGuard, MembershipChanges
 from coord.core.replica.leadership.proposer import Proposer
 from coord.core.replica.subsystem import Subsystem
+from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.log.feature_levels import may_activate
 from coord.core.state.machine import Machine
@@ -108,7 +109,7 @@ class ZnodeExpiry:
         self._check_at = now + (TURN_INTERVAL if self._unchecked else self._interval)
         znodes = self._machine.znodes
         expired = [path for path in paths if znodes[path].is_expired(clock_ms)]
-        return commands.prune(expired) if expired else None
+        return commands.encode(bodies.Prune(tuple(expired))) if expired else None
 
 
 class StateLimit:
@@ -133,7 +134,7 @@ class StateLimit:
             self._replacing = None
         elif limit != self._replacing:
             self._replacing = limit
-            return commands.limit_state(self._max_bytes)
+            return commands.encode(bodies.LimitState(self._max_bytes))
         return None
 
 
@@ -172,5 +173,5 @@ class Upgrades:
             self._asked = None
         elif asked != self._asked:
             self._asked = asked
-            return commands.raise_feature_level(level, members)
+            return commands.encode(bodies.RaiseFeatureLevel(level, members))
         return None

@@ -60,7 +60,7 @@ class Joining(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     """`client` and `election` become the fields of the same names in `MemberInfo`. Only a `reconfig` sets them."""
 
 
-class MembersChange(Body, frozen=True):
+class MembersChange(Body, frozen=True, tag=13):
     """Requested change of members."""
 
     joining: tuple[Joining, ...] = ()

@@ -1,21 +1,24 @@
-"""Bodies of the rare commands, which the log stores in msgpack (`coord.core.state.log.commands`).
+"""The bodies of commands (`coord.core.state.log.commands`): one tagged type for each kind.
 
-The type of a field states its valid values. A server checks the types when it creates a command, and the leader checks
-them when another member forwards a command. So the log contains only valid bodies.
+The type of a field states its valid values, so decoding a body checks it. The state machine must be able to apply every
+body that it can decode.
 
-The names, types and limits of the fields are part of the log's format: a member cannot apply a body that differs from
-its own definition. To change a body, add a new command at a new feature level.
+Tags, fields and limits are part of the log's format, and a tag is never reused. To change a body, add a new body at a
+new feature level.
 """
 
-from typing import Annotated, Final, Self
+from collections.abc import Sequence
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta
 
-from coord.core.state.znodes.acl import MAX_ID_LENGTH
+from coord.core.state.subtrees.crdt.delta import Delta
+from coord.core.state.znodes.acl import MAX_ID_LENGTH, OPEN, Acl, is_admissible, without_passwords
 from coord.core.state.znodes.znode import MAX_ZNODE_TTL_MS
 from coord_protocol.extensions import MAX_CHECKED_CHILDREN, MAX_NUMBER_LENGTH
 from coord_protocol.queues import MAX_TEXT_LENGTH, Settlement
+from coord_protocol.records import ACL, MAX_ACL_ENTRIES
 
 # Limits of what clients may store besides znodes: every member holds these values in memory, and the lists of leases
 # show them.
@@ -28,8 +31,9 @@ MAX_META_BYTES: Final = 64 * 1024
 MAX_LEASE_TTL_MS: Final = 366 * 24 * 3600 * 1000
 """Maximum TTL of a session or lease: one year."""
 
+Int32 = Annotated[int, Meta(ge=-(2**31), le=2**31 - 1)]
 Int64 = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
-_UInt32 = Annotated[int, Meta(ge=0, lt=2**32)]
+UInt32 = Annotated[int, Meta(ge=0, lt=2**32)]
 _UInt64 = Annotated[int, Meta(ge=0)]  # msgpack has no larger integers
 _Ttl = Annotated[int, Meta(ge=0, le=MAX_LEASE_TTL_MS)]
 _Name = Annotated[str, Meta(max_length=MAX_NAME_LENGTH)]
@@ -39,64 +43,148 @@ _Text = Annotated[str, Meta(max_length=MAX_TEXT_LENGTH)]
 _Number = Annotated[str, Meta(max_length=MAX_NUMBER_LENGTH)]
 
 _SHORT_LIST: Final = Meta(max_length=10_000)
-"""Limit for the lists that a leader creates, far above their real length. A body is decoded without a pause."""
+"""Limit for the lists that a server creates, far above their real length. A body is decoded without a pause."""
+
+LoggedAcl = Annotated[tuple[tuple[Int32, _IdentityPart, _IdentityPart], ...], Meta(max_length=MAX_ACL_ENTRIES)] | None
+"""The entries of a requested ACL, or None for the open ACL, which nearly every znode has."""
+
+
+def logged_acl(acl: Sequence[tuple[int, str, str]]) -> LoggedAcl:
+    """Return a requested ACL as the log stores it: without passwords. An ACL that is not admissible becomes an empty
+    ACL, which is also invalid."""
+    if len(acl) == 1 and acl[0] == OPEN[0]:
+        return None
+    return without_passwords(acl) if is_admissible(acl) else ()
+
+
+def requested_acl(acl: LoggedAcl) -> Acl:
+    """Return the ACL that a command requests."""
+    return OPEN if acl is None else tuple(map(ACL._make, acl))
 
 
 # Unknown fields are forbidden because msgspec skips them recursively. Whether that succeeds depends on the depth of the
 # stack, and so could differ between members.
-class Body(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The arguments of a rare command."""
-
-    def encode(self) -> bytes:
-        """Return the body in msgpack. The values are not checked."""
-        return msgspec.msgpack.encode(self)
-
-    @classmethod
-    def decode(cls, data: bytes) -> Self:
-        """Decode and check a body. Raises `msgspec.DecodeError`, or `UnicodeDecodeError` for an invalid text."""
-        return msgspec.msgpack.decode(data, type=cls)
+class Body(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unknown_fields=True):
+    """The kind and the arguments of a command, or of an operation in a multi."""
 
 
-class MemberStatement(Body, frozen=True):
-    """A member's statement about itself. The leader does not admit it from any other member."""
-
-    member: _UInt32
+# Znodes
 
 
-class AddAuth(Body, frozen=True):
-    """An identity to add to the session."""
+class OnPath(Body, frozen=True):
+    """A body that names a znode. The path is checked when the command is applied."""
 
-    scheme: _IdentityPart
-    name: _IdentityPart
-
-
-class NameSession(Body, frozen=True):
-    """The session's new name."""
-
-    name: _Name
+    path: str
 
 
-class LeaseGrant(Body, frozen=True):
-    """A lease to create."""
+class NewZnode(OnPath, frozen=True):
+    """A body that creates a znode."""
 
-    ttl_ms: _Ttl
-    name: _Name
-    meta: Annotated[bytes, Meta(max_length=MAX_META_BYTES)]
+    data: bytes | None
+    """None is ZooKeeper's null, which differs from empty data."""
+
+    acl: LoggedAcl
 
 
-class EndLease(Body, frozen=True):
-    """The id of the lease to end. An operator may also give the id of a session."""
+class Create(NewZnode, frozen=True, tag=0):
+    """A znode to create."""
+
+    mode: Int32
+    """ZooKeeper's flags. An unknown mode is refused when the command is applied."""
+
+    lease: Int64 = 0
+    """Id of the lease that will own the znode, or 0."""
+
+    ttl_ms: Int64 = 0
+    """The TTL, if the mode has one."""
+
+
+class Delete(OnPath, frozen=True, tag=1):
+    """A znode to delete. The version -1 matches any version."""
+
+    version: Int32
+
+
+class SetData(OnPath, frozen=True, tag=2):
+    """The new data of a znode. The version -1 matches any version."""
+
+    data: bytes | None
+    version: Int32
+
+
+class SetAcl(OnPath, frozen=True, tag=3):
+    """The new ACL of a znode. `version` is compared with aversion; -1 matches any version."""
+
+    acl: LoggedAcl
+    version: Int32
+
+
+class Claim(OnPath, frozen=True, tag=20):
+    """A claim of an item in the directory `path`: see `ClaimRequest`."""
+
+    holder: _Text
+    retry_delay_ms: _Delay
+    only_new: bool = False
+
+
+class Multi(Body, frozen=True, tag=5):
+    """Operations of which either all are applied, or none."""
+
+    operations: Annotated[list[bytes], Meta(max_length=2**20)]
+    """The results of `commands.encode_operation`. The longest request that a server can accept has fewer operations
+    than the limit. Each operation is decoded when it is applied: a million at once would stop a member for 0.4 s."""
+
+
+class NoSpace(Body, frozen=True, tag=16):
+    """The leader's replacement for a write that needs space while the disks are full. It is refused."""
+
+
+class EraseHistory(Body, frozen=True, tag=15):
+    """An operator's request to erase the history of changes."""
+
+
+# Operations that exist only in a multi
+
+
+class Check(OnPath, frozen=True, tag=4):
+    """A check of a znode's version."""
+
+    version: Int32
+
+
+class CheckChildren(OnPath, frozen=True, tag=23):
+    """A check of children: see `CheckChildrenRequest`."""
+
+    pzxid: Int64
+    mzxids: Annotated[dict[str, Int64], Meta(max_length=MAX_CHECKED_CHILDREN)]
+
+
+class CheckLease(Body, frozen=True, tag=24):
+    """The id of a lease that must be alive."""
 
     lease: Int64
 
 
-class Recall(Body, frozen=True):
-    """The number below which the client has the outcomes of its writes."""
+class RaiseSequence(OnPath, frozen=True, tag=14):
+    """A znode's new count of created children: see `RaiseSequenceRequest`."""
 
-    acknowledged: Int64
+    creates: Int64
 
 
-class Add(Body, frozen=True, array_like=True):
+class EnsurePath(NewZnode, frozen=True, tag=18):
+    """A znode to create with its ancestors, unless it exists: see `EnsurePathRequest`."""
+
+    mode: Int32
+    ttl_ms: Int64
+
+
+class CreateDelayed(NewZnode, frozen=True, tag=22):
+    """An item of a queue that is free after a delay: see `CreateDelayedRequest`."""
+
+    delay_ms: Int64
+
+
+class Add(OnPath, frozen=True, tag=19):
     """An addition: see `AddRequest`."""
 
     amount: _Number
@@ -104,47 +192,31 @@ class Add(Body, frozen=True, array_like=True):
     is_float: bool
 
 
-class CheckChildren(Body, frozen=True, array_like=True):
-    """A check of children: see `CheckChildrenRequest`."""
-
-    pzxid: Int64
-    mzxids: Annotated[dict[str, Int64], Meta(max_length=MAX_CHECKED_CHILDREN)]
-
-
-class CheckLease(Body, frozen=True, array_like=True):
-    """The id of the lease that must be alive."""
-
-    lease: Int64
-
-
-class Claim(Body, frozen=True, array_like=True):
-    """A claim of an item: see `ClaimRequest`."""
-
-    holder: _Text
-    retry_delay_ms: _Delay
-    only_new: bool = False
-
-
-class Settle(Body, frozen=True, array_like=True):
-    """The end of a claim: see `SettleRequest`."""
+class Settle(OnPath, frozen=True, tag=21):
+    """The end of the claim whose znode is `path`: see `SettleRequest`."""
 
     how: Settlement
     delay_ms: _Delay
     error: _Text
 
 
-class CreateSession(Body, frozen=True):
-    """A session to create, with the address of its client, and its client's identity. An empty scheme means none."""
+# Sessions
+
+
+class CreateSession(Body, frozen=True, tag=32):
+    """A session to create. `address` becomes the session's identity under the scheme `ip`."""
 
     timeout_ms: _Ttl
     address: _Name
     name: _Name
     scheme: _IdentityPart = ""
     subject: _IdentityPart = ""
+    """`scheme` and `subject` are the identity that the socket or the client's certificate proves; "" for none."""
 
 
-class AttachSession(Body, frozen=True):
-    """A session, with the timeout, the client address and the identity of its new connection."""
+class AttachSession(Body, frozen=True, tag=33):
+    """The move of a session to a new connection, whose identities it gets as in `CreateSession`. Later commands of the
+    earlier connection are refused."""
 
     session: Int64
     timeout_ms: _Ttl
@@ -153,52 +225,127 @@ class AttachSession(Body, frozen=True):
     subject: _IdentityPart = ""
 
 
-class InitCluster(Body, frozen=True):
-    """The identity of a new cluster."""
+class KeepAlive(Body, frozen=True, tag=34):
+    """The sessions to renew, as pairs of session and epoch. Sessions that have ended or moved are ignored."""
+
+    touches: list[tuple[Int64, Int64]]
+
+
+class AddAuth(Body, frozen=True, tag=7):
+    """An identity to add to the session. It is not the credential: passwords never enter the log."""
+
+    scheme: _IdentityPart
+    name: _IdentityPart
+
+
+class NameSession(Body, frozen=True, tag=8):
+    """The session's new name."""
+
+    name: _Name
+
+
+class Recall(Body, frozen=True, tag=17):
+    """The number below which the client has the outcomes of its writes."""
+
+    acknowledged: Int64
+
+
+class CloseSession(Body, frozen=True, tag=6):
+    """The end of the command's session."""
+
+
+# Leases
+
+
+class LeaseGrant(Body, frozen=True, tag=9):
+    """A lease to create."""
+
+    ttl_ms: _Ttl
+    name: _Name
+    meta: Annotated[bytes, Meta(max_length=MAX_META_BYTES)]
+
+
+class LeaseKeepAlive(Body, frozen=True, tag=10):
+    """The ids of the leases to renew."""
+
+    leases: Annotated[list[Int64], _SHORT_LIST]
+
+
+class LeaseRevoke(Body, frozen=True, tag=11):
+    """The id of a lease to end. The client's server has checked the lease's secret."""
+
+    lease: Int64
+
+
+class EndLease(Body, frozen=True, tag=12):
+    """The id of a lease or session that an operator ends."""
+
+    lease: Int64
+
+
+# The cluster
+
+
+class MemberStatement(Body, frozen=True):
+    """A member's statement about itself. The leader does not accept it from any other member."""
+
+    member: UInt32
+
+
+class InitCluster(Body, frozen=True, tag=35):
+    """The identity of a new cluster, and whether to close its root (`Tree.close_root`). Only the first such command in
+    the log has an effect. It precedes all commands of clients."""
 
     cluster_id: _UInt64
     secret: bytes
     closed_root: bool
 
 
-class Announce(MemberStatement, frozen=True):
+class Announce(MemberStatement, frozen=True, tag=36):
     """A member's `Addresses`, and the highest feature level that its release supports."""
 
     client: str
     peer: str
     directory: _UInt64
     is_published: bool
-    level: _UInt32
-    avoids_leadership: bool = False
+    level: UInt32
+    avoids_leadership: bool
 
 
-class GiveUpChange(Body, frozen=True):
+class GiveUpChange(Body, frozen=True, tag=37):
     """The index of the change of members to abandon, and a message for the operator."""
 
     index: Int64
     reason: str
 
 
-class RaiseFeatureLevel(Body, frozen=True):
-    """A feature level to activate, and the members that support it."""
+class RaiseFeatureLevel(Body, frozen=True, tag=38):
+    """A feature level to activate, and the members that support it. The command has no effect unless `may_activate`
+    accepts these members when it is applied."""
 
-    level: _UInt32
-    members: Annotated[tuple[_UInt32, ...], _SHORT_LIST]
+    level: UInt32
+    members: Annotated[tuple[UInt32, ...], _SHORT_LIST]
 
 
-class Prune(Body, frozen=True):
-    """The znodes that the leader has found to be expired."""
+class Prune(Body, frozen=True, tag=39):
+    """The znodes that the leader has found to be expired. The machine checks each znode again before it deletes it."""
 
     paths: Annotated[tuple[str, ...], _SHORT_LIST]
 
 
-class LimitState(Body, frozen=True):
-    """The new limit of the state."""
+class LimitState(Body, frozen=True, tag=42):
+    """The new limit of the state (`Tree.max_bytes`)."""
 
     max_bytes: Int64
 
 
-class WritesHandedOver(MemberStatement, frozen=True):
+class Merge(Body, frozen=True, tag=40):
+    """Writes to CRDT subtrees (`coord.core.state.subtrees.merging`)."""
+
+    delta: Delta
+
+
+class WritesHandedOver(MemberStatement, frozen=True, tag=43):
     """A member's statement that the log contains its last CRDT writes (`coord.core.state.subtrees.merging`)."""
 
     applied_index: Int64

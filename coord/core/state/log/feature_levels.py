@@ -3,14 +3,14 @@
 All members must apply the log with the same result. So a feature of a new release stays inactive until every member
 runs that release, and then starts at a defined log entry:
 
-    announced   each member tells every new leader the highest level that its release knows (ANNOUNCE)
-    raised      when all members know a higher level than the active one, the leader activates it (RAISE_FEATURE_LEVEL)
+    announced   each member tells every new leader the highest level that its release knows (`Announce`)
+    raised      when all members know a higher level than the active one, the leader activates it (`RaiseFeatureLevel`)
     active      from that entry on, permanently, on every member; all later snapshots contain the level
 
-Until the level of a new command is active, every member refuses the command: members of the new release because the
-level is not active, and members of the previous release because they do not know the command. So the previous release
-can read every log and snapshot as long as one member runs it. After the level is raised, the previous release refuses
-the log and the snapshots (`NewerFeatureLevel`).
+Until the level of a new command is active, no member can decode the command's body: the previous release does not know
+its tag, and the new release builds its decoders only from the tags of the active levels. All members therefore refuse
+the command in the same way, and the previous release can read every log and snapshot as long as one member runs it.
+After the level is raised, the previous release refuses the log and the snapshots (`NewerFeatureLevel`).
 
 A new cluster begins with all features of its founders, which are the members that run at its start. These are all
 initial members, except after a restore, a recovery or an import. The leader does not wait for a member that has never
@@ -25,8 +25,8 @@ Version numbers, and when to increase them:
                 active in some cluster, which is one release. Never change the level of an earlier release.
     snapshots   The number in their head is the active level, which defines their format. Members send snapshots to each
                 other, so all of them must be able to read them.
-    batches     `commands.VERSION`: format of entry batches, blocks and heads of commands. Increase it together with a
-                new level; below that level, leaders continue to write the old format.
+    batches     `commands.VERSION`: format of entry batches, blocks and commands without their bodies. Increase it
+                together with a new level; below that level, leaders continue to write the old format.
     files       `coord.server.storage.records.FORMAT`: layout of a data directory. Only its own server reads it: a new
                 release reads the old format and writes the new one. The old release then refuses the directory.
     peers       `coord.server.peers.handshake`: protocol between members. Each link uses the newest version that
@@ -40,7 +40,7 @@ from typing import Final
 from coord.core.raft.membership import Configuration
 from coord.core.raft.quorum import is_majority
 from coord.core.raft.types import MemberId
-from coord.core.state.log.commands import AUTOMATIC, TTL_MODES, CommandKind, UnreadableLog
+from coord.core.state.log.commands import AUTOMATIC, TTL_MODES, BodyDecoders, UnreadableLog, decoders_for
 from coord.version import __version__
 
 
@@ -51,8 +51,8 @@ class FeatureLevel:
     text: str
     """Description of the level's features, for log messages."""
 
-    kinds: frozenset[int] = frozenset()
-    """Commands that are refused below this level."""
+    tags: frozenset[int] = frozenset()
+    """Tags of the bodies that are refused below this level (`coord.core.state.log.command_bodies`)."""
 
     modes: frozenset[int] = frozenset()
     """Modes of creates that are invalid below this level."""
@@ -61,12 +61,7 @@ class FeatureLevel:
 FEATURE_LEVELS: Final[dict[int, FeatureLevel]] = {
     1: FeatureLevel(
         "the first release",
-        frozenset(
-            {
-                *range(CommandKind.CREATE, CommandKind.CHECK_LEASE + 1),
-                *range(CommandKind.CREATE_SESSION, CommandKind.HAND_OVER + 1),
-            }
-        ),
+        frozenset({*range(25), *range(32, 44)}),
         frozenset({*range(max(TTL_MODES) + 1), AUTOMATIC}),
     ),
 }
@@ -109,7 +104,7 @@ def may_activate(supporters: Iterable[MemberId], have_run: Iterable[MemberId], c
 class FeatureLevels:
     """The active level, the features that it allows, and the highest level that each member knows."""
 
-    __slots__ = ("active", "announced", "kinds", "known", "modes")
+    __slots__ = ("active", "announced", "decode", "known", "modes")
 
     def __init__(self, known: int = LATEST_FEATURE_LEVEL) -> None:
         """`known` is the highest level that this release knows."""
@@ -117,8 +112,8 @@ class FeatureLevels:
         self.active = FIRST_FEATURE_LEVEL
         """The active feature level. Replicated."""
 
-        self.kinds: frozenset[int] = frozenset()
-        """Commands that the active level allows."""
+        self.decode: BodyDecoders
+        """The decoders of the bodies that the active level allows."""
 
         self.modes: frozenset[int] = frozenset()
         """Modes of creates that the active level allows."""
@@ -136,7 +131,7 @@ class FeatureLevels:
             raise NewerFeatureLevel(where, level, self.known)
         self.active = level
         active = [features for number, features in FEATURE_LEVELS.items() if number <= level]
-        self.kinds = frozenset().union(*[features.kinds for features in active])
+        self.decode = decoders_for(frozenset().union(*[features.tags for features in active]))
         self.modes = frozenset().union(*[features.modes for features in active])
 
     def highest_for(self, members: Iterable[MemberId]) -> int:

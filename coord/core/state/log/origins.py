@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from coord.core.raft.types import MemberId
 
 CLUSTER_SENDER: Final = MemberId(0)
-"""Sender of the command that a leader proposes in the name of the whole cluster (`commands.init_cluster`). No member
+"""Sender of the command that a leader proposes in the name of the whole cluster (`InitCluster`). No member
 has this id."""
 
 

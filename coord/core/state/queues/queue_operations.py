@@ -8,11 +8,11 @@ at most three short children, and a move replaces an item by its copy.
 
 from typing import Final
 
-from coord.core.state.log.command_bodies import Claim, Settle
+from coord.core.state.log.command_bodies import Claim, CreateDelayed, Settle, requested_acl
 from coord.core.state.log.commands import SEQUENTIAL, TTL_MODES
 from coord.core.state.outcomes import Claimed, Created
 from coord.core.state.queues.queue_index import priority_of
-from coord.core.state.znodes.acl import CREATE, DELETE, READ, Acl, permits
+from coord.core.state.znodes.acl import CREATE, DELETE, READ, permits
 from coord.core.state.znodes.sizes import overhead_of
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
@@ -41,9 +41,9 @@ claims would have invalid paths."""
 _TARGETS: Final = {Settlement.TO_DEAD: DEAD, Settlement.TO_ITEMS: ITEMS}
 
 
-def claim(transaction: Transaction, directory: str, request: Claim) -> Claimed | Code | None:
+def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     """Give the first free item of a directory to the transaction's session. Return None if no item is free."""
-    tree = transaction.tree
+    tree, directory = transaction.tree, request.path
     if refusal := _directory_refusal(tree, directory) or _consumer_refusal(transaction, directory):
         return refusal
     path = tree.indexes.queues.first_free(directory, only_new=request.only_new)
@@ -60,9 +60,9 @@ def claim(transaction: Transaction, directory: str, request: Claim) -> Claimed |
     return Claimed(claim_path, attempt, item.data or b"", _text_of(error))
 
 
-def settle(transaction: Transaction, claim_path: str, request: Settle) -> Code | None:
+def settle(transaction: Transaction, request: Settle) -> Code | None:
     """End a claim of the transaction's session."""
-    tree = transaction.tree
+    tree, claim_path = transaction.tree, request.path
     tree.indexes.note_access(claim_path)
     if claim_path not in tree.znodes:
         return Code.NO_NODE
@@ -97,12 +97,13 @@ def settle(transaction: Transaction, claim_path: str, request: Settle) -> Code |
     return _set_error(transaction, moved, request.error)
 
 
-def create_delayed(transaction: Transaction, path: str, data: bytes | None, acl: Acl, delay_ms: int) -> Created | Code:
+def create_delayed(transaction: Transaction, request: CreateDelayed) -> Created | Code:
     """Create a sequential item with a delay. Both znodes count for the quota, like the znodes of other producers."""
-    item = transaction.create(path, data, acl, SEQUENTIAL)
+    acl = requested_acl(request.acl)
+    item = transaction.create(request.path, request.data, acl, SEQUENTIAL)
     if isinstance(item, Code):
         return item
-    delay = transaction.create(f"{item.path}/{DELAY}", b"", acl, TTL_MODES[0], ttl_ms=delay_ms)
+    delay = transaction.create(f"{item.path}/{DELAY}", b"", acl, TTL_MODES[0], ttl_ms=request.delay_ms)
     return delay if isinstance(delay, Code) else item
 
 

@@ -1,9 +1,11 @@
 """The records of the replies to writes. The client's server sends them, and the state remembers them."""
 
+from itertools import starmap
 from typing import Final
 
 from coord.core.state.cluster.members import ClusterIdentity
-from coord.core.state.log.commands import HEAD, OPCODE, CommandKind
+from coord.core.state.log.command_bodies import Body
+from coord.core.state.log.commands import BodyDecoders, operations_of, path_of
 from coord.core.state.outcomes import Claimed, Created, MultiDone, MultiFailed, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.znode import Znode
@@ -17,17 +19,13 @@ _FIXED_BYTES: Final = 100
 """Upper bound for the fields of one result other than the path of its command."""
 
 
-def body_fits(data: bytes, start: int, end: int, room: int) -> bool:
-    """Return whether each outcome of the command in data[start:end] has a `body_of` of at most `room` bytes."""
-    path_length: int
-    kind, length, _, _, _, path_length = HEAD.unpack_from(data, start)
-    if kind != CommandKind.MULTI:
-        return _FIXED_BYTES + abs(path_length) <= room
-    offset, room = start + HEAD.size, room - len(END)
-    while offset < end and room >= 0:
-        _, length, _, _, _, path_length = HEAD.unpack_from(data, offset + OPCODE.size)
-        offset += OPCODE.size + length
-        room -= _FIXED_BYTES + abs(path_length)
+def body_fits(command: Body, room: int, decoders: BodyDecoders) -> bool:
+    """Return whether each outcome of a command has a `body_of` of at most `room` bytes."""
+    room -= len(END)
+    for operation in operations_of(command, decoders):
+        room -= _FIXED_BYTES + len(path_of(operation).encode())
+        if room < 0:
+            break
     return room >= 0
 
 
@@ -62,7 +60,9 @@ def encoded_path(created: Created) -> bytes:
 def multi_body(outcome: MultiDone | MultiFailed) -> bytes:
     if isinstance(outcome, MultiFailed):
         return encode_multi_failure(outcome.count, outcome.position, outcome.code)
-    return b"".join([*[_multi_result(*result) for result in outcome.results], END])
+    if outcome.body is None:
+        outcome.body = b"".join([*starmap(_multi_result, outcome.results), END])
+    return outcome.body
 
 
 def _multi_result(opcode: int, result: Outcome) -> bytes:

@@ -19,10 +19,10 @@ START_MS: Final = 1000
 feature level."""
 
 MAX_DURATION_MS: Final = 60_000
-"""Longest read lease that the leader admits, in ms. If a holder dies, chain writes wait until its lease has expired."""
+"""Longest read lease that the log allows, in ms. If a holder dies, chain writes wait until its lease has expired."""
 
 
-class LeaseRequest(MemberStatement, frozen=True):
+class LeaseRequest(MemberStatement, frozen=True, tag=41):
     """A member's request to grant or renew its read lease."""
 
     last_index: Int64

@@ -1,23 +1,12 @@
 """Multi: several operations as one `Transaction`. Each operation sees the results of the earlier operations."""
 
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.log.commands import (
-    AUTOMATIC,
-    HEAD,
-    LENGTH_OF_COMMAND,
-    OPCODE,
-    PERSISTENT,
-    TTL_MODES,
-    CommandKind,
-    decode_create,
-    decode_path,
-    decode_raise_sequence,
-    decode_set_data,
-)
-from coord.core.state.outcomes import STEP, STEP_BYTES, MultiDone, MultiFailed, Outcome, Steps
+from coord.core.state.log.command_bodies import requested_acl
+from coord.core.state.log.commands import AUTOMATIC, PERSISTENT, TTL_MODES, UNDECODABLE, BodyDecoders
+from coord.core.state.outcomes import STEP, STEP_BYTES, UNKNOWN_COMMAND, MultiDone, MultiFailed, Outcome, Steps
 from coord.core.state.queues import queue_operations
 from coord.core.state.znodes import znode_operations
 from coord.core.state.znodes.acl import LongAcl, fix_up
@@ -28,74 +17,68 @@ from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.requests import ANY_VERSION
 
 
-def apply_multi(transaction: Transaction, data: bytes, offset: int, end: int) -> Steps:
-    """Apply the operations in data[offset:end], with pauses."""
-    start = offset
+def apply_multi(transaction: Transaction, multi: bodies.Multi, decode: BodyDecoders) -> Steps:
+    """Decode and apply the operations one by one, with pauses."""
     results: list[tuple[int, Outcome]] = []
-    pause_at, paused_size = offset + STEP_BYTES, 0
-    while offset < end:
-        (opcode,) = OPCODE.unpack_from(data, offset)
-        offset += OPCODE.size
-        kind, length, _, _, number, path_length = HEAD.unpack_from(data, offset)
-        body = offset + HEAD.size
-        offset += length
-        outcome = _OPERATIONS[kind](transaction, data, body, offset, number, path_length)
+    step_bytes = paused_size = 0
+    for encoded in multi.operations:
+        outcome: Outcome
+        try:
+            opcode, operation = decode.in_multi(encoded)
+        except UNDECODABLE:
+            outcome = UNKNOWN_COMMAND
+        else:
+            outcome = _OPERATIONS[type(operation)](transaction, operation)
         if type(outcome) is Code:
             yield from transaction.revert()
-            return MultiFailed(len(results), outcome, _count(data, start, end))
+            return MultiFailed(len(results), outcome, len(multi.operations))
         results.append((opcode, outcome))
+        step_bytes += len(encoded)
         # Long ACLs take long, and one operation may make many changes.
-        if len(results) % STEP == 0 or offset > pause_at or transaction.size > paused_size + 2 * STEP:
-            pause_at, paused_size = offset + STEP_BYTES, transaction.size
+        if len(results) % STEP == 0 or step_bytes > STEP_BYTES or transaction.size > paused_size + 2 * STEP:
+            step_bytes, paused_size = 0, transaction.size
             yield
     yield from transaction.commit()
     return MultiDone(results)
 
 
-def _create(transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
-    return transaction.create(*decode_create(data, body, end, number, path_length))
+def _create(transaction: Transaction, body: bodies.Create) -> Outcome:
+    return transaction.create(body.path, body.data, requested_acl(body.acl), body.mode, body.lease, body.ttl_ms)
 
 
-def _delete(transaction: Transaction, data: bytes, body: int, end: int, version: int, path_length: int) -> Outcome:
-    return transaction.delete(decode_path(data, body, path_length), version)
+def _delete(transaction: Transaction, body: bodies.Delete) -> Outcome:
+    return transaction.delete(body.path, body.version)
 
 
-def _set_data(transaction: Transaction, data: bytes, body: int, end: int, version: int, path_length: int) -> Outcome:
-    return transaction.set_data(*decode_set_data(data, body, end, path_length), version)
+def _set_data(transaction: Transaction, body: bodies.SetData) -> Outcome:
+    return transaction.set_data(body.path, body.data, body.version)
 
 
-def _check(transaction: Transaction, data: bytes, body: int, end: int, version: int, path_length: int) -> Outcome:
-    return znode_operations.check(transaction.tree, transaction.session, decode_path(data, body, path_length), version)
+def _check(transaction: Transaction, body: bodies.Check) -> Outcome:
+    return znode_operations.check(transaction.tree, transaction.session, body.path, body.version)
 
 
-def _check_children(
-    transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int
-) -> Outcome:
-    expected = bodies.CheckChildren.decode(data[body + path_length : end])
-    return transaction.check_children(decode_path(data, body, path_length), expected.pzxid, expected.mzxids)
+def _check_children(transaction: Transaction, body: bodies.CheckChildren) -> Outcome:
+    return transaction.check_children(body.path, body.pzxid, body.mzxids)
 
 
-def _check_lease(transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
-    lease = transaction.leases.lease(bodies.CheckLease.decode(data[body:end]).lease)
-    return Code.NO_LEASE if lease is None else None
+def _check_lease(transaction: Transaction, body: bodies.CheckLease) -> Outcome:
+    return Code.NO_LEASE if transaction.leases.lease(body.lease) is None else None
 
 
-def _raise_sequence(
-    transaction: Transaction, data: bytes, body: int, end: int, version: int, path_length: int
-) -> Outcome:
-    path, creates = decode_raise_sequence(data, body, end, path_length)
-    return transaction.raise_sequence(path, creates)
+def _raise_sequence(transaction: Transaction, body: bodies.RaiseSequence) -> Outcome:
+    return transaction.raise_sequence(body.path, body.creates)
 
 
-def _ensure_path(transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
+def _ensure_path(transaction: Transaction, body: bodies.EnsurePath) -> Outcome:
     """Apply ensurePath: see `EnsurePathRequest`."""
-    path, content, acl, mode, _, ttl_ms = decode_create(data, body, end, number, path_length)
-    znodes = transaction.tree.znodes
+    path, mode, znodes = body.path, body.mode, transaction.tree.znodes
     transaction.tree.indexes.note_access(path)
     if path in znodes:
         return None
     if mode not in (PERSISTENT, AUTOMATIC, TTL_MODES[0]) or not is_valid_path(path):
         return Code.BAD_ARGUMENTS
+    acl = requested_acl(body.acl)
     # Checking a long ACL takes up to 40 ms, which must not be repeated for each ancestor.
     if isinstance(fixed := fix_up(acl, transaction.session.identities), LongAcl):
         acl = fixed
@@ -106,13 +89,13 @@ def _ensure_path(transaction: Transaction, data: bytes, body: int, end: int, num
         outcome = transaction.create(ancestor, b"", acl, AUTOMATIC if mode == AUTOMATIC else PERSISTENT)
         if type(outcome) is Code:
             return outcome
-    outcome = transaction.create(path, content, acl, mode, ttl_ms=ttl_ms)
+    outcome = transaction.create(path, body.data, acl, mode, ttl_ms=body.ttl_ms)
     return outcome if type(outcome) is Code else None
 
 
-def _add(transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
+def _add(transaction: Transaction, addition: bodies.Add) -> Outcome:
     """Apply add: see `AddRequest`. Python's arithmetic and `repr` give the same text on each member."""
-    path, addition = decode_path(data, body, path_length), bodies.Add.decode(data[body + path_length : end])
+    path = addition.path
     if refusal := znode_operations.check(transaction.tree, transaction.session, path, ANY_VERSION):
         return refusal
     previous = transaction.tree.znodes[path].data or addition.default.encode()
@@ -127,38 +110,16 @@ def _add(transaction: Transaction, data: bytes, body: int, end: int, number: int
     return outcome if type(outcome) is Code else previous.decode()
 
 
-def _settle(transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
-    settlement = bodies.Settle.decode(data[body + path_length : end])
-    return queue_operations.settle(transaction, decode_path(data, body, path_length), settlement)
-
-
-def _create_delayed(
-    transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int
-) -> Outcome:
-    path, content, acl, _, _, delay_ms = decode_create(data, body, end, number, path_length)
-    return queue_operations.create_delayed(transaction, path, content, acl, delay_ms)
-
-
-_OPERATIONS: Final[dict[int, Callable[[Transaction, bytes, int, int, int, int], Outcome]]] = {
-    CommandKind.CREATE: _create,
-    CommandKind.DELETE: _delete,
-    CommandKind.SET_DATA: _set_data,
-    CommandKind.CHECK: _check,
-    CommandKind.CHECK_CHILDREN: _check_children,
-    CommandKind.CHECK_LEASE: _check_lease,
-    CommandKind.RAISE_SEQUENCE: _raise_sequence,
-    CommandKind.ENSURE_PATH: _ensure_path,
-    CommandKind.ADD: _add,
-    CommandKind.SETTLE: _settle,
-    CommandKind.CREATE_DELAYED: _create_delayed,
+_OPERATIONS: Final[dict[type, Callable[[Transaction, Any], Outcome]]] = {
+    bodies.Create: _create,
+    bodies.Delete: _delete,
+    bodies.SetData: _set_data,
+    bodies.Check: _check,
+    bodies.CheckChildren: _check_children,
+    bodies.CheckLease: _check_lease,
+    bodies.RaiseSequence: _raise_sequence,
+    bodies.EnsurePath: _ensure_path,
+    bodies.Add: _add,
+    bodies.Settle: queue_operations.settle,
+    bodies.CreateDelayed: queue_operations.create_delayed,
 }
-
-
-def _count(data: bytes, offset: int, end: int) -> int:
-    """Return the number of a multi's operations in data[offset:end]."""
-    count = 0
-    while offset < end:
-        offset += OPCODE.size
-        offset += LENGTH_OF_COMMAND.unpack_from(data, offset + 1)[0]
-        count += 1
-    return count

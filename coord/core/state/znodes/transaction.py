@@ -97,29 +97,29 @@ class Transaction:
         self, path: str, data: bytes | None, acl: Acl, mode: int, lease_id: int = 0, ttl_ms: int = 0
     ) -> Created | Code:
         """Create a znode. A system znode is created together with its missing parents."""
-        tree, session = self.tree, self.session
-        if parent_of(path) not in tree.znodes:
+        tree, session, parent_path = self.tree, self.session, parent_of(path)
+        if parent_path not in tree.znodes:
             for missing in system.missing_parents(tree.znodes, session.identities, path):
                 self.add(missing, b"", tree.znodes[parent_of(missing)].acl, expiry=AUTOMATIC_EXPIRY)
-        parent = tree.znodes.get(parent_of(path))
+        parent = tree.znodes.get(parent_path)
         outcome = znode_operations.create(
             tree, self.leases, session, path, data, acl, mode, lease_id, ttl_ms, self.zxid, self._time_ms
         )
         if isinstance(outcome, Created):
             assert parent is not None, "a created znode has a parent"
-            self._on_created(outcome.path, outcome.znode, parent)  # a sequential znode now has its number
+            self._on_created(outcome.path, outcome.znode, parent_path, parent)  # a sequential path now has its number
         return outcome
 
     def delete(self, path: str, version: int = ANY_VERSION) -> Code | None:
-        tree = self.tree
-        parent, znode = tree.znodes.get(parent_of(path)), tree.znodes.get(path)
+        tree, parent_path = self.tree, parent_of(path)
+        parent, znode = tree.znodes.get(parent_path), tree.znodes.get(path)
         order = self._order_of(path, znode)
         outcome = znode_operations.delete(tree, self.leases, self.session, path, version, self.zxid)
         if not isinstance(outcome, Znode):
             return outcome
         assert parent is not None, "a deleted znode had a parent"
         assert outcome is znode, "an undo restores the znode that was deleted"
-        self._on_deleted(path, outcome, parent, order)
+        self._on_deleted(path, outcome, parent_path, parent, order)
         return None
 
     def set_data(self, path: str, data: bytes | None, version: int = ANY_VERSION) -> Znode | Code:
@@ -170,7 +170,7 @@ class Transaction:
             self.leases.add_znode(self.session, path)
         tree.add(path, znode, parent_path, parent, self.zxid)
         self._added_bytes += len(data or b"")
-        self._on_created(path, znode, parent)
+        self._on_created(path, znode, parent_path, parent)
 
     def remove(self, path: str) -> None:
         """Remove an existing znode without children."""
@@ -181,7 +181,7 @@ class Transaction:
         if znode.owner:
             self.leases.remove_znode(self.leases.table[znode.owner], path)
         tree.remove(path, parent_path, parent, self.zxid)
-        self._on_deleted(path, znode, parent, order)
+        self._on_deleted(path, znode, parent_path, parent, order)
 
     def set_attempts(self, item: str, attempts: int) -> None:
         """Set the number of attempts of an item that has a claim. Clients see no change of the item."""
@@ -193,9 +193,8 @@ class Transaction:
         """Return the creation number of a znode among the znodes of its owner; 0 without an owner."""
         return self.leases.table[znode.owner].znodes[path] if znode is not None and znode.owner else 0
 
-    def _on_created(self, path: str, znode: Znode, parent: Znode) -> None:
+    def _on_created(self, path: str, znode: Znode, parent_path: str, parent: Znode) -> None:
         """Record how to undo a create, and its watch events. `parent` is the parent before the create."""
-        parent_path = parent_of(path)
         self._undo.append((self.tree.undo_add, (path, parent_path, parent)))
         if znode.owner:
             self._undo.append((self.leases.undo_add_znode, (self.leases.table[znode.owner], path)))
@@ -203,9 +202,8 @@ class Transaction:
         if self._watches.connections:
             self._events.append((self._watches.fire_created, (path, parent_path, self.zxid, znode.acl, parent.acl)))
 
-    def _on_deleted(self, path: str, znode: Znode, parent: Znode, order: int) -> None:
+    def _on_deleted(self, path: str, znode: Znode, parent_path: str, parent: Znode, order: int) -> None:
         """Record how to undo a delete, and its watch events. `parent` is the parent before the delete."""
-        parent_path = parent_of(path)
         self._undo.append((self.tree.undo_remove, (path, znode, parent_path, parent)))
         if znode.owner:
             self._undo.append((self.leases.undo_remove_znode, (self.leases.table[znode.owner], path, order)))

@@ -19,7 +19,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from coord.core.state.log.commands import AUTOMATIC, CONTAINER, EPHEMERAL, NO_SPACE, SEQUENTIAL, TTL_MODES
+from coord.core.state.log.commands import AUTOMATIC, CONTAINER, EPHEMERAL, SEQUENTIAL, TTL_MODES
 from coord.core.state.outcomes import Created
 from coord.core.state.sessions.leases import Lease, Leases, Session
 from coord.core.state.znodes import system
@@ -71,9 +71,9 @@ def create(
         tree.indexes.note_access(path)
     owner = renewed_ms = 0
     expiry = NO_EXPIRY
-    if mode > _LAST_PLAIN_MODE:
+    if not 0 <= mode <= _LAST_PLAIN_MODE:
         if mode not in tree.modes:
-            return Code.QUOTA_EXCEEDED if mode == NO_SPACE else Code.BAD_ARGUMENTS
+            return Code.BAD_ARGUMENTS
         expiry = _expiry_of(mode, ttl_ms)
         if expiry == NO_EXPIRY:
             return Code.BAD_ARGUMENTS

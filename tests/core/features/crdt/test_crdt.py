@@ -37,6 +37,7 @@ from coord_protocol.requests import (
 )
 from tests.core.crdt_subtrees import ADD_ONE, agreed, crdt_world, cut_off, joined, names, read, reconnected, write
 from tests.core.membership import operator
+from tests.core.state import make
 from tests.core.world import Client, World
 
 
@@ -265,7 +266,7 @@ def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
             alone.request(OpCode.SET_DATA, ADD_ONE)
         world.settle()
         store = world.parts[alone.member].deltas
-        sizes.append(len(store.unmerged[store.own].delta.encode()))
+        sizes.append(len(make.merge(store.unmerged[store.own].delta)))
     assert sizes[1] <= sizes[0] + 8
     reconnected(world)
     assert agreed(world) == {b"%d" % (10 + writes)}

@@ -13,8 +13,6 @@ from coord.core.raft.log import COMMITTED
 from coord.core.raft.types import Integrity, MemberId
 from coord.core.replica.inputs import Input, Persisted
 from coord.core.replica.reporting.events import Audited, SnapshotTaken
-from coord.core.state.log import commands
-from coord.core.state.log.commands import CommandKind
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import STEP
 from coord.core.state.snapshots import Loader, freeze
@@ -39,6 +37,7 @@ from coord_protocol.requests import (
 )
 from tests.core.crdt.building import world_of
 from tests.core.crdt_subtrees import agreed, crdt_world, cut_off, joined, names, read, reconnected, write
+from tests.core.state import make
 from tests.core.world import Client, World
 
 POLICY = f"{POLICY_PATH}/m"
@@ -79,7 +78,7 @@ def set_quota(client: Client, limits: bytes) -> None:
 def test_delta_of_an_old_process_is_merged_after_many_newer_processes() -> None:
     world = world_of(DataType.COUNTER)
     for process in (*range(2, 1200), 1, 2):
-        world.do(commands.plain(CommandKind.MERGE, Delta(DeltaId(1, process, 1), {"/m": Sum(1, 1, 0)}).encode()))
+        world.do(make.merge(Delta(DeltaId(1, process, 1), {"/m": Sum(1, 1, 0)})))
     assert world.znode("/m").data == b"1199"
 
 

@@ -65,7 +65,7 @@ def number_of(serial: int) -> int:
     return serial >> VERSION_BITS
 
 
-class Addition(msgspec.Struct, frozen=True, gc=False, array_like=True):
+class Addition(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):
     """An addition to a counter that the client may send again."""
 
     path: str
@@ -76,7 +76,7 @@ class Addition(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """Version of the delta after this addition."""
 
 
-class Additions(msgspec.Struct, array_like=True):
+class Additions(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """The additions of one connection whose replies the client may not have received. The client may send these
     additions again, also to another member. After such a reconnect it uses a new id for new additions."""
 
@@ -95,7 +95,7 @@ class Additions(msgspec.Struct, array_like=True):
         )
 
 
-class Delta(msgspec.Struct, array_like=True):
+class Delta(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """The writes of one process that one command merges into the tree."""
 
     id: DeltaId
@@ -105,9 +105,6 @@ class Delta(msgspec.Struct, array_like=True):
 
     additions: dict[bytes, Additions] = {}
     """Unacknowledged additions by the random id of the client's connection."""
-
-    def encode(self) -> bytes:
-        return encode(self)
 
     def counted(self, client: bytes) -> Iterator[tuple[int, Addition]]:
         """Yield the number and the record of each unacknowledged addition of a client that the delta's entries include.
@@ -120,7 +117,6 @@ class Delta(msgspec.Struct, array_like=True):
 
 
 encode: Final = msgspec.msgpack.Encoder().encode
-decode_delta: Final = msgspec.msgpack.Decoder(Delta).decode
 
 
 class DeltaChanges(msgspec.Struct, frozen=True, array_like=True):

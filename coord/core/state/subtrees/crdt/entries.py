@@ -114,7 +114,7 @@ AclBytes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
 """Memory that the accepting member has reserved for the znode's ACL, in case the merge creates the znode."""
 
 
-class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=0):
+class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True, tag=0):
     """Entry of a counter: the totals that one delta adds and subtracts."""
 
     writes: Writes
@@ -144,7 +144,7 @@ class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=0):
         return Sum(self.writes, self.added - change, self.subtracted, self.acl_bytes)
 
 
-class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=1):
+class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True, tag=1):
     """Entry of a max-register: the highest number that was written in one delta."""
 
     writes: Writes
@@ -164,7 +164,7 @@ class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=1):
         return Value(b"%d" % (max(int(value.data), self.value) if value.data else self.value))
 
 
-class Text(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class Text(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=2):
     """Entry of a register: the texts that one delta writes, and the texts that they replace."""
 
     writes: Writes
@@ -207,7 +207,7 @@ def _highest(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
     return {writer: max(one.get(writer, 0), other.get(writer, 0)) for writer in {**one, **other}}
 
 
-class Element(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=3):
+class Element(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True, tag=3):
     """Entry of an element of a set. The element is the znode's name, so the entry has no value."""
 
     writes: Writes
