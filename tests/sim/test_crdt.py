@@ -22,7 +22,7 @@ SCENARIOS = {
         "elements " * 6,
         3.0,
         CrashAfterHeal(1.0, 2, 1.5, 0.4, 0.1, max_bytes=300),
-        limits={"core.backends.crdt.exchange.MAX_PART_CHANGES": 2},
+        limits={"core.features.crdt.exchange.MAX_PART_CHANGES": 2},
     ),
     "processes come and go": scenario(
         "elements " * 6, 4.0, *[kill(at, number % 2 + 1, 0.05) for number, at in enumerate(times(1.5, 0.6, 4))]

@@ -59,7 +59,7 @@ def test_limit_is_replaced_exactly_in_the_modules_that_import_it(sources: dict[s
 def test_limits_apply_only_within_their_scope() -> None:
     before = vars(exchange)["MAX_PART_CHANGES"], vars(deltas)["MAX_ENTRIES"]
 
-    with applied({"core.backends.crdt.exchange.MAX_PART_CHANGES": 2, "core.crdt.delta.MAX_ENTRIES": 3}):
+    with applied({"core.features.crdt.exchange.MAX_PART_CHANGES": 2, "core.state.subtrees.crdt.delta.MAX_ENTRIES": 3}):
         assert (vars(exchange)["MAX_PART_CHANGES"], vars(deltas)["MAX_ENTRIES"]) == (2, 3)
     run_seed(0, 0.1)
 
