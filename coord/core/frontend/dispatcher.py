@@ -39,6 +39,7 @@ from coord.core.frontend.connection import (
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.flow.reply_queue import REFUSALS
+from coord.core.frontend.handlers.authentication import Authentication
 from coord.core.frontend.handlers.control import ConnectionHandler
 from coord.core.frontend.handlers.writes import WriteHandler
 from coord.core.frontend.operations import OPERATIONS, Kind, Operation
@@ -127,8 +128,9 @@ class DispatchContext:
 class Dispatcher:
     """Decodes the header of each request, and passes the request on by its opcode."""
 
-    def __init__(self, handlers: Handlers, context: DispatchContext) -> None:
+    def __init__(self, handlers: Handlers, logins: Authentication, context: DispatchContext) -> None:
         self._handlers = handlers
+        self._logins = logins
         self._context = context
         self._listener = context.reply.listener
         self._backends = context.router.mounts.by_opcode
@@ -146,6 +148,8 @@ class Dispatcher:
 
     def serve(self, connection: Connection, frame: bytes) -> Served:
         """Serve one frame of a connection that has no pause. `frame` does not include its length."""
+        if self._logins.is_required and self._logins.refuse_without_identity(connection, frame):
+            return SLOW
         phase = connection.phase
         if phase is not OPEN and phase is Phase.HANDSHAKE:
             self._handlers.handshake(connection, frame)

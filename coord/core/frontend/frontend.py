@@ -159,9 +159,9 @@ class Frontend:
             external=features.handlers,
             handshake=self._on_handshake,
         )
-        serve = Dispatcher(handlers, DispatchContext(clock, reply_context, backlog, keep_alives, router, mounted)).serve
+        dispatch_context = DispatchContext(clock, reply_context, backlog, keep_alives, router, mounted)
         self._intake = Intake(
-            self._logins.guarded(serve),
+            Dispatcher(handlers, self._logins, dispatch_context),
             connections,
             output,
             backlog,

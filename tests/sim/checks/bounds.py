@@ -223,7 +223,7 @@ def _data_below(roots: Sequence[object], seen: set[int], skipped: tuple[type, ..
 def _children_of(parent: object) -> Iterable[object]:
     """Return what a container or an object of the server refers to. The search ends at objects of the simulator.
 
-    The frontend knows its dispatcher and its handlers only as bound methods, some of them within a `partial`.
+    The frontend knows its handlers and callbacks only as bound methods, some of them within a `partial`.
     """
     if isinstance(parent, MethodType):
         return (parent.__self__,)

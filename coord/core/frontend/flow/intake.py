@@ -17,8 +17,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Annotated, Final
 
-from coord.core.frontend.connection import BLOCKED, OPEN, SLOW, Connection, Pause, Phase, Served, Steps
+from coord.core.frontend.connection import BLOCKED, OPEN, SLOW, Connection, Pause, Phase, Steps
 from coord.core.frontend.connections import Connections
+from coord.core.frontend.dispatcher import Dispatcher
 from coord.core.frontend.events import ClientEvent, FrameTooLong
 from coord.core.frontend.flow.backlog import SLICE_BYTES, Backlog
 from coord.core.frontend.flow.output import ClientOutput
@@ -49,7 +50,7 @@ class Intake:
 
     def __init__(
         self,
-        serve: Callable[[Connection, bytes], Served],
+        dispatcher: Dispatcher,
         connections: Connections,
         output: ClientOutput,
         backlog: Backlog,
@@ -58,8 +59,7 @@ class Intake:
         max_frame_bytes: int,
         on_event: Callable[[ClientEvent], None],
     ) -> None:
-        """`serve` serves one frame, which it gets without its length."""
-        self._serve = serve
+        self._dispatcher = dispatcher
         self._connections = connections
         self._output = output
         self._backlog = backlog
@@ -90,7 +90,7 @@ class Intake:
         # Nearly always, the bytes are one short request. `_serve_frames` would do the same, but would add 0.4 µs to the
         # 12 µs that such a read costs a server.
         try:
-            served = self._serve(connection, data[4:])
+            served = self._dispatcher.serve(connection, data[4:])
         except Exception as error:  # a defect in one handler must not stop the server
             self._connections.close_failed(connection, error)
             return
@@ -149,7 +149,8 @@ class Intake:
         inbox.unread += data
         may_ping = connection.phase is OPEN and Pause.ENDING not in connection.pauses
         if may_ping and _PING in data and _remove_ping(inbox.unread):
-            self._serve(connection, _PING[LENGTH.size :])  # a ping is cheap, and its reply keeps the client connected
+            # A ping is cheap, and its reply keeps the client connected.
+            self._dispatcher.serve(connection, _PING[LENGTH.size :])
             if data == _PING:
                 return
         self._backlog.count(len(data))
@@ -210,7 +211,7 @@ class Intake:
                 needed = 4 + length
                 break
             try:
-                served = self._serve(connection, data[offset + 4 : end])
+                served = self._dispatcher.serve(connection, data[offset + 4 : end])
             except Exception as error:  # a defect in one handler must not stop the server
                 self._connections.close_failed(connection, error)
                 return

@@ -13,7 +13,7 @@ from typing import Final
 
 from coord.core.config import ReplicaConfig
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.connection import SLOW, Connection, Pause, Phase, Served, Slot
+from coord.core.frontend.connection import Connection, Pause, Phase, Slot
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.handlers.control import ConnectionHandler
 from coord.core.frontend.inputs import TokenChecked
@@ -39,8 +39,6 @@ MAX_TOKEN_BYTES: Final = 65_535
 _LOGGED_CHARACTERS: Final = 64
 """Number of characters of a client's scheme or ensemble name that the log shows."""
 
-_Serve = Callable[[Connection, bytes], Served]
-
 
 class Authentication:
     """The handlers of `auth` and of SASL. Each failed login is reported as `LoginFailed`."""
@@ -65,32 +63,31 @@ class Authentication:
         self._secrets = secrets
         self._report = context.connections.report_failed_login
         self.handlers: Mapping[int, ConnectionHandler] = {OpCode.AUTH: self._auth, OpCode.SASL: self._sasl}
+        self.is_required = bool(config.required_auth)
+        """Whether each frame must pass `refuse_without_identity`."""
 
     # Required identities
 
-    def guarded(self, serve: _Serve) -> _Serve:
-        """Return a function that passes a frame to `serve` only if its client has a required identity, or logs in."""
-        return partial(self._serve_if_admitted, serve) if self._config.required_auth else serve
-
-    def _serve_if_admitted(self, serve: _Serve, connection: Connection, frame: bytes) -> Served:
+    def refuse_without_identity(self, connection: Connection, frame: bytes) -> bool:
+        """End the connection and return True, unless its client has a required identity or may be logging in."""
         login, caller, required = connection.login, connection.caller, self._config.required_auth
         if login.is_admitted:
-            return serve(connection, frame)
+            return False
         if connection.phase is Phase.HANDSHAKE:
             login.is_admitted = caller.is_operator or "ip" in required or ("x509" in required and bool(caller.subject))
-            return serve(connection, frame)
+            return False
         if len(frame) < REQUEST_HEADER.size:
-            return serve(connection, frame)  # the dispatcher closes the connection
+            return False  # the dispatcher closes the connection
         xid, opcode = REQUEST_HEADER.unpack_from(frame)
         # A ping overtakes unread requests, and a token that is being checked. So its client may have sent a login.
         may_overtake_login = bool(connection.inbox.unread) or Pause.CHECKING_TOKEN in connection.pauses
         if opcode in self.handlers or (opcode == OpCode.PING and may_overtake_login):
-            return serve(connection, frame)
+            return False
         self._report(
             connection, " or ".join(required), "it sent a request without the identity that required_auth names"
         )
         self._end(connection, xid, Code.SESSION_CLOSED_REQUIRE_SASL_AUTH)
-        return SLOW
+        return True
 
     # The request `auth`
 
