@@ -35,12 +35,12 @@ pytestmark = pytest.mark.ci
 
 SMALL_LIMITS = {
     "core.durations.NEWEST_KEPT": 2,
-    "core.frontend.router.MAX_CACHED_ROUTES": 1,
-    "core.replica.event_log.KEPT": 1,
+    "core.frontend.subtrees.router.MAX_CACHED_ROUTES": 1,
+    "core.replica.reporting.event_log.KEPT": 1,
     "core.state.history.change_history.MEMORY_BYTES": 5000,
     "core.config.MAX_HISTORY_BYTES": 2000,
-    "core.state.leases.SPARE_DEADLINES": 1,
-    "core.state.sizes.MAX_PENDING_PARENTS": 1,
+    "core.state.sessions.leases.SPARE_DEADLINES": 1,
+    "core.state.znodes.sizes.MAX_PENDING_PARENTS": 1,
 }
 
 CYCLES_PER_ROUND = 10
