@@ -88,7 +88,7 @@ def test_remedy_names_the_directory_of_the_logs(tmp_path: Path) -> None:
     write(tmp_path / "a/version-2/log.1")
     write(tmp_path / "b/version-2/snapshot.0")
 
-    with pytest.raises(ConfigError, match=rf"migrate {tmp_path}/b .* --log-dir {tmp_path}/a`"):
+    with pytest.raises(ConfigError, match=rf"`coord admin migrate {tmp_path}/b .* --log-dir {tmp_path}/a`"):
         refuse_zookeeper_data(Settings(data=tmp_path))
 
 
