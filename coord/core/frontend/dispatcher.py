@@ -290,35 +290,40 @@ class WriteDispatcher:
         self._command_of, self._encode, self._command_in_steps, self._encoder_for = handler
         self._has_conditions = operation.needs_operator or operation.runs_alone
         self._context = context
+        self._clock = context.clock
+        self._router = context.router
         self._listener = context.reply.listener
         self._replies = context.reply.replies
 
     def serve(self, connection: Connection, xid: int, frame: bytes) -> Served:
         """Propose the command of a write, unless a backend serves the write."""
-        context, operation = self._context, self._operation
-        if self._has_conditions and (served := context.refuse_or_block(operation, connection, xid, frame)) is not None:
-            return served
+        if self._has_conditions:
+            served = self._context.refuse_or_block(self._operation, connection, xid, frame)
+            if served is not None:
+                return served
         caller, queue, number = connection.caller, connection.queue, None
-        if xid >= FIRST_NUMBERED_XID and caller.has_extensions and operation.opcode in NUMBERED_WRITES:
+        if xid >= FIRST_NUMBERED_XID and caller.has_extensions and self._operation.opcode in NUMBERED_WRITES:
             frame, number = split_numbered(frame)
-        if context.router.with_own_data and (backend := context.mounted.backend_for_write(operation, frame)):
-            return context.write_to_backend(backend, operation, connection, xid, frame, number)
+        if self._router.with_own_data and (backend := self._context.mounted.backend_for_write(self._operation, frame)):
+            return self._context.write_to_backend(backend, self._operation, connection, xid, frame, number)
         if len(frame) > LONG_WRITE_BYTES:
             if len(frame) > LONG_MULTI_BYTES and self._command_in_steps is not None:
                 if queue.pending:
                     return connection.block()
-                context.backlog.serve_in_steps(connection, self._steps(connection, xid, frame, number), len(frame))
+                steps = self._steps(connection, xid, frame, number)
+                self._context.backlog.serve_in_steps(connection, steps, len(frame))
                 return SLOW
             queue.longest_write = max(queue.longest_write, len(frame))
-        observer = None if self._listener is None else self._listener.on_request(caller, operation, frame)
+        observer = None if self._listener is None else self._listener.on_request(caller, self._operation, frame)
+        command_of = self._command_of
         try:
-            body, operations = self._command_of(caller, frame)
+            body, operations = command_of(caller, frame)
             command = commands.encode(body, caller.session, caller.epoch, number)
         except REFUSALS as error:
             self._refuse(connection, xid, observer, error)
             return FAST
         encode = self._encode if self._encoder_for is None else self._encoder_for(caller, frame)
-        slot = Slot(connection, xid, context.clock.now, encode, observer)
+        slot = Slot(connection, xid, self._clock.now, encode, observer)
         queue.pending.append(slot)
         self._replies.propose(slot, command, slot, operations)
         return FAST
@@ -336,7 +341,7 @@ class WriteDispatcher:
             return
         assert not queue.pending, "later requests wait until this request is decoded"
         queue.longest_write = len(frame)
-        slot = Slot(connection, xid, self._context.clock.now, self._encode, self._observer_for(caller, frame))
+        slot = Slot(connection, xid, self._clock.now, self._encode, self._observer_for(caller, frame))
         queue.pending.append(slot)
         self._replies.propose(slot, command, slot, operations)
 
