@@ -26,7 +26,7 @@ LARGEST_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 16 * 1024 * 
 SHORTEST_OPERATION_BYTES: Final = 16
 """No operation of a multi, and no valid entry of an ACL, is shorter in a request."""
 
-# Size limit of an entry batch. A batch is sent in one piece, and the leader checks it in one turn.
+# Size limit of an entry batch. A batch is sent in one piece, and is split into its commands in one turn.
 MAX_PROPOSAL_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
 
 # Memory limit for the commands of this server that are not applied yet: about 8,000 small commands. Above this limit

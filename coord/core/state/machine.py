@@ -321,7 +321,7 @@ class Machine:
         for zxid, command in enumerate(block.commands[seen:], first + seen):
             try:
                 outcome = self._apply_command(command, zxid)
-                if isinstance(outcome, GeneratorType):
+                if type(outcome) is GeneratorType:
                     outcome = yield from outcome
                 if indexes.quotas is not None:
                     indexes.update_stats()
@@ -465,7 +465,7 @@ class Machine:
         if outcomes.is_overtaken(number):  # it was refused before, and the client has lost that reply
             return Code.THROTTLED_OP
         outcome = self._handlers[type(body)](body, session, zxid)
-        if isinstance(outcome, GeneratorType):
+        if type(outcome) is GeneratorType:
             return self._remember_after(outcome, number, session, zxid)
         return self._remember(outcome, number, session, zxid)  # type: ignore[arg-type]  # all Steps are generators
 

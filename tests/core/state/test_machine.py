@@ -347,3 +347,13 @@ def test_origin_is_compared_by_member_and_incarnation() -> None:
     machine.apply(run, TWO, lambda zxid, outcome: heard.append(zxid))
 
     assert heard == []
+
+
+@pytest.mark.parametrize(("count", "size"), [(5000, 0), (20, 20_000)], ids=["many", "long"])
+def test_machine_pauses_after_many_commands_and_after_long_commands(count: int, size: int) -> None:
+    world = MachineWorld()
+    client = world.session()
+
+    pauses = [*world.steps(*[make.set_data(client.session, client.epoch, "/", bytes(size), -1)] * count)]
+
+    assert 10 <= len(pauses) <= 20

@@ -8,6 +8,7 @@ from coord.core.frontend.handlers.consumers import ConsumerWakeups
 from coord.core.state.log.command_bodies import Settle
 from coord.core.state.queues import queue_index, queue_operations
 from coord.core.state.queues.queue_index import QueueIndex
+from coord.core.state.znodes import multi
 from coord.core.state.znodes.transaction import Transaction
 from coord.core.state.znodes.znode import Znode
 from coord_client.recipes.queue._claims import Claims
@@ -36,7 +37,7 @@ def failed_item_is_deleted(patch: pytest.MonkeyPatch) -> None:
     def always_consume(transaction: Transaction, request: Settle) -> Code | None:
         return settle(transaction, Settle(request.path, Settlement.CONSUME, 0, ""))
 
-    patch.setattr(queue_operations, "settle", always_consume)
+    patch.setitem(multi._OPERATIONS, Settle, always_consume)
 
 
 @bug(scenarios.MAIL, CONSUMED, is_slow=True)
@@ -49,7 +50,7 @@ def consumed_item_returns_once(patch: pytest.MonkeyPatch) -> None:
         is_first = item is not None and item.attempts == 1 and request.how is Settlement.CONSUME
         return settle(transaction, Settle(request.path, Settlement.RETRY, 0, "") if is_first else request)
 
-    patch.setattr(queue_operations, "settle", retry_first)
+    patch.setitem(multi._OPERATIONS, Settle, retry_first)
 
 
 @bug(scenarios.MAIL, CONSUMED, is_slow=True)

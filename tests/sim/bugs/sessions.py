@@ -216,7 +216,7 @@ def gap_in_a_members_commands_is_passed_over(patch: pytest.MonkeyPatch) -> None:
         return take_block(self, member, incarnation, first_seq, count)
 
     def take_without_looking(self: Proposer, block: bytes) -> None:
-        self._blocks.append((block, len(commands.decode_block(block).commands)))
+        self._blocks.append((block, len(commands.split_block(block)[3])))
 
     patch.setattr(Machine, "_take_block", take_any)
     patch.setattr(Proposer, "accept", take_without_looking)

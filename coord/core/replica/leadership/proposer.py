@@ -103,9 +103,8 @@ class Proposer:
 
     def accept(self, block: bytes) -> None:
         """Accept a block if it continues the sequence of its member. Drop repeated blocks and blocks after a gap."""
-        decoded = commands.decode_block(block)
-        member, incarnation = decoded.member, decoded.incarnation
-        first, count = decoded.first_seq, len(decoded.commands)
+        member, incarnation, first, encoded = commands.split_block(block)
+        count = len(encoded)
         known_incarnation, last = self._last_taken.get(member, (0, 0))
         if incarnation > known_incarnation:
             last = 0
@@ -113,7 +112,7 @@ class Proposer:
             return
         self._last_taken[member] = (incarnation, first + count - 1)
         if self.is_disk_full:
-            block = commands.without_growth(decoded)
+            block = commands.without_growth(block)
         self._blocks.append((block, count))
 
     def propose(self, now: float) -> None:

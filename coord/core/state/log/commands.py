@@ -12,8 +12,9 @@ types cannot express: see `check_forwarded`.
 
 import operator
 from collections.abc import Callable, Container, Iterator, Sequence
+from dataclasses import dataclass
 from functools import reduce
-from typing import Annotated, Any, Final, NamedTuple, get_args
+from typing import Annotated, Any, Final, get_args
 
 import msgspec
 from msgspec import Meta, Raw
@@ -163,7 +164,8 @@ class Batch(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unkno
     blocks: list[Block]
 
 
-class BodyDecoders(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class BodyDecoders:
     """The decoders for each place in which a body can be. They raise one of `UNDECODABLE`."""
 
     numbered: Callable[[bytes], Write]
@@ -186,7 +188,9 @@ def decoders_for(tags: Container[int]) -> BodyDecoders:
 _ALL: Final = decoders_for(KINDS)
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_batch: Final = Decoder(Batch).decode
-decode_block: Final = Decoder(Block).decode
+_decode_block: Final = Decoder(Block).decode
+split_block: Final = Decoder(tuple[int, int, int, list[Raw]]).decode
+"""Returns the fields of a valid `Block`, without decoding its commands."""
 
 
 class UnreadableLog(CoordError):
@@ -209,10 +213,10 @@ class CannotApply(CoordError):
 
 
 def encode(body: Body, session: int = 0, epoch: int = 0, number: WriteNumber | None = None) -> bytes:
-    """Return an encoded command. Raises `MarshallingError` if a value is out of range."""
+    """Return an encoded `Command`. Raises `MarshallingError` if a value is out of range."""
     if type(body) not in _ALWAYS_VALID:
         _check(body)
-    return _encode(Command(_encode(body), session, epoch, None if number is None else number[:2]))
+    return _encode((_encode(body), session, epoch, None if number is None else number[:2]))
 
 
 def encode_operation(opcode: int, body: Body) -> bytes:
@@ -313,7 +317,7 @@ def check_forwarded(data: bytes, sender: int, level: int) -> tuple[bytes, str]:
     of the block are applied normally. Raises `MalformedMessage` if `data` is not a block of `sender`.
     """
     try:
-        forwarded = decode_block(data)
+        forwarded = _decode_block(data)
     except UNDECODABLE as error:
         raise _malformed(data, sender, str(error)) from None
     if forwarded.member != sender:
@@ -351,13 +355,14 @@ def _objection(body: Body | None, sender: int, level: int) -> str:
             return ""
 
 
-def without_growth(before: Block) -> bytes:
+def without_growth(data: bytes) -> bytes:
     """Return an encoded block for full disks: `NoSpace` replaces each body that can enlarge the state."""
 
     def limited(command: Command) -> Command:
         grows = command.session and any(isinstance(one, _GROWING) for one in operations_of(body_of(command)))
         return replace(command, body=_encode(bodies.NoSpace())) if grows else command
 
+    before = _decode_block(data)
     return _encode(replace(before, commands=[*map(limited, before.commands)]))
 
 
