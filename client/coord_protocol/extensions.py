@@ -37,9 +37,10 @@ read-only znode EXTENSIONS_PATH.
     1040 turn              TurnRequest              TurnResponse
     1041 checkLease        CheckLeaseRequest        no body; only in a multi
     1042 firstContender    FirstContenderRequest    FirstContenderResponse
+    1043 contend           ContendRequest           TurnResponse
 
 The records of recall are in `numbering.py`, the records of claim, settle and createDelayed are in `queues.py`, and the
-records of turn and firstContender are in `turns.py`.
+records of contend, turn and firstContender are in `turns.py`.
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 """

@@ -79,6 +79,7 @@ class OpCode(IntEnum):
     TURN = 1040
     CHECK_LEASE = 1041
     FIRST_CONTENDER = 1042
+    CONTEND = 1043
 
 
 class CreateMode(IntEnum):

@@ -20,7 +20,8 @@ behind cannot name a holder too early. The data of the lock's znode has no meani
 import re
 from typing import Final
 
-from coord_protocol.jute import Record, boolean, int32, int64, pathname, ustring
+from coord_protocol.jute import Record, boolean, buffer, int32, int64, pathname, ustring
+from coord_protocol.records import RequestAclsField
 
 MAX_PERMITS: Final = 999_999_999
 
@@ -56,11 +57,26 @@ def parse_contender(path: str) -> tuple[int, int] | None:
     return int(found[3]), UNLIMITED if found[1] else int(found[2] or 1)
 
 
+class ContendRequest(Record):
+    """Join the queue of a lock, and then answer like a `TurnRequest` with `watch`.
+
+    The contender is an ephemeral znode with `data` and `acl`, and a sequence number is appended to its `path`. The
+    request creates nothing if the session has such a contender, so the client may repeat it.
+
+    Missing ancestors are created too, and get the same ACL. They are automatic parents, except that `root` and its
+    ancestors are persistent. `root` is the client's chroot, or "". A refused request creates no znode.
+    """
+
+    path: pathname
+    data: buffer
+    acl: RequestAclsField
+    root: pathname
+
+
 class TurnRequest(Record):
     """Find the session's contender whose path is `prefix` and a number, and ask whether it holds its lock.
 
-    The client sends this request directly behind the create, before it knows the number. The errors are NoNode, and
-    NoAuth unless the client may read both the lock's znode and the contender.
+    The errors are NoNode, and NoAuth unless the client may read both the lock's znode and the contender.
 
     With `watch`, the request sets a data watch on the contender. If the contender waits, the request also sets a
     one-shot watch of the type `TURN` on `prefix`. That watch fires when the contender becomes a holder, and ends with

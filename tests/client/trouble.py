@@ -9,7 +9,15 @@ import anyio
 from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer, Once
 
-OF_LOCKS: Final = (OpCode.MULTI, OpCode.DELETE, OpCode.TURN, OpCode.GET_DATA, OpCode.RECALL, OpCode.PING)
+OF_LOCKS: Final = (
+    OpCode.CONTEND,
+    OpCode.MULTI,
+    OpCode.DELETE,
+    OpCode.TURN,
+    OpCode.GET_DATA,
+    OpCode.RECALL,
+    OpCode.PING,
+)
 OF_LEASES: Final = (OpCode.LEASE_KEEP_ALIVE, OpCode.CREATE_WITH_LEASE, OpCode.LEASE_REVOKE)
 
 

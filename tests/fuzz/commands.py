@@ -159,6 +159,10 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
     def claim() -> bytes:
         return make.claim(*issuer, pick(["/a", path()]), word(), delay())
 
+    def contend() -> bytes:
+        prefix = path() + pick(["", "/a__lock__", "/a__rlock__", "-permits=2__lock__"])
+        return make.command(bodies.Contend(prefix, data(), bodies.logged_acl(acl()), pick(["", path()])), *issuer)
+
     def set_acl() -> bytes:
         return make.set_acl(*issuer, path(), acl(), version())
 
@@ -195,6 +199,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         operation,
         *[many, numbered] * 3,
         claim,
+        contend,
         set_acl,
         lambda: make.command(bodies.Recall(number()), *issuer),
         lambda: make.add_auth(*issuer, pick(SCHEMES), text()),

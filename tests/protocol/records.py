@@ -74,7 +74,7 @@ from coord_protocol.requests import (
     SyncResponse,
     WhoAmIResponse,
 )
-from coord_protocol.turns import FirstContenderRequest, TurnRequest
+from coord_protocol.turns import ContendRequest, FirstContenderRequest, TurnRequest
 
 REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CREATE: CreateRequest,
@@ -119,6 +119,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.FRESHNESS: FreshnessRequest,
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
     OpCode.READ_CHILDREN: ReadChildrenRequest,
+    OpCode.CONTEND: ContendRequest,
     OpCode.TURN: TurnRequest,
     OpCode.FIRST_CONTENDER: FirstContenderRequest,
     OpCode.RAISE_SEQUENCE: RaiseSequenceRequest,

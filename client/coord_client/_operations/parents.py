@@ -5,7 +5,6 @@ from typing import NamedTuple
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Committed, Extension, Op, commit, has_ephemeral
-from coord_client._session.request import Request
 from coord_protocol.extensions import EnsurePathRequest
 from coord_protocol.requests import CreateMode, OpCode
 
@@ -22,17 +21,15 @@ class Parent(NamedTuple):
     ttl_ms: int = 0
 
 
-async def commit_below(
-    client: BaseClient, parent: Parent, operations: Sequence[Op | Extension], *, then: Sequence[Request] = ()
-) -> Committed:
+async def commit_below(client: BaseClient, parent: Parent, operations: Sequence[Op | Extension]) -> Committed:
     """Create `parent` if it is missing, and apply `operations`. A missing chroot becomes a persistent znode.
 
-    This is one transaction, which needs coord's servers. `then`: reads to send directly behind it (`Session.call`).
+    This is one transaction, which needs coord's servers.
 
     An ephemeral znode is created in the session of this call or not at all, so that the recipe knows its owner.
     """
     first, is_bound = ensuring(client, parent), has_ephemeral(operations)
-    return await commit(client.session, client.default_acl, operations, first=first, then=then, is_bound=is_bound)
+    return await commit(client.session, client.default_acl, operations, first=first, is_bound=is_bound)
 
 
 def ensuring(client: BaseClient, parent: Parent) -> list[Extension]:

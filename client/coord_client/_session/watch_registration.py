@@ -45,7 +45,7 @@ class WatchRegistration:
                 self._watches.arm_for_connection(EventType.HISTORY_GREW, request.path, request.watch)
             elif request.err == Code.OK and request.opcode == OpCode.CLAIM:
                 self._on_claimed(request, request.watch)
-            elif request.err == Code.OK and request.opcode == OpCode.TURN:
+            elif request.err == Code.OK and request.opcode in (OpCode.CONTEND, OpCode.TURN):
                 with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
                     path = TurnResponse.decode(request.frame, ANSWER_OFFSET).path(request.path)
                     self._watches.arm(WatchKind.DATA, path, request.watch)

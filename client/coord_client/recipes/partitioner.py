@@ -252,10 +252,7 @@ async def _publish(listed: OwnContender) -> None:
 
     The next call then creates a znode with another number. So the first worker needs to read each znode only once.
     """
-    try:
-        await listed.wait_for_turn()
-    except RequestTooLarge as error:  # the error of a transaction names no znode
-        raise RequestTooLarge(listed.prefix, error.size, error.limit) from None
+    await listed.wait_for_turn()
     if listed.version == 0:
         await listed.changed.wait()
     await listed.try_leave()

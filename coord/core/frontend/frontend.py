@@ -29,6 +29,7 @@ from coord.core.frontend.flow.reply_queue import ReplyQueue
 from coord.core.frontend.handlers.authentication import Authentication
 from coord.core.frontend.handlers.claims import claim_handler
 from coord.core.frontend.handlers.consumers import ConsumerWakeups
+from coord.core.frontend.handlers.contending import contend_handler
 from coord.core.frontend.handlers.control import ControlRequests
 from coord.core.frontend.handlers.leases import LeaseWrites
 from coord.core.frontend.handlers.reads import ReadHandler
@@ -147,13 +148,15 @@ class Frontend:
         self._all_reads = [scheduler.reads for scheduler in dict.fromkeys([tree_reads, *mounted.schedulers.values()])]
         control = ControlRequests(clock, reply_context, backlog, keep_alives, router, mounted, tree_reads.reads)
         self._logins = Authentication(config, clock, reply_context, backlog, context.entropy, context.logins)
-        leases, most_operations = LeaseWrites(machine), config.limits.multi_operations
+        leases = LeaseWrites(machine)
+        rules = MultiRules(mounted.check_transactional, leases.proven_id, config.limits.multi_operations)
         handlers = Handlers(
             reads=tree_reads,
             writes={
-                **write_handlers(MultiRules(mounted.check_transactional, leases.proven_id, most_operations)),
+                **write_handlers(rules),
                 **leases.handlers,
                 OpCode.CLAIM: claim_handler(connections),
+                OpCode.CONTEND: contend_handler(rules, tree_reads.reads, connections, replies),
             },
             connection={**control.handlers, **self._logins.handlers},
             external=features.handlers,

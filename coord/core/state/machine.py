@@ -60,7 +60,7 @@ from coord.core.state.sessions.reply_bodies import body_fits, body_of
 from coord.core.state.subtrees.chain import Chain, LeaseRequest
 from coord.core.state.subtrees.merging import HandOver, Merging
 from coord.core.state.znodes.acl import SUPER, Identity
-from coord.core.state.znodes.multi import apply_multi
+from coord.core.state.znodes.multi import apply_contend, apply_multi
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
 from coord.core.state.znodes.tree import CONFIG_PATH, Tree
@@ -431,6 +431,9 @@ class Machine:
     def _multi(self, body: bodies.Multi, session: Session, zxid: int) -> Steps:
         return apply_multi(self._begin(session, zxid), body, self.feature_levels.decode)
 
+    def _contend(self, body: bodies.Contend, session: Session, zxid: int) -> Steps:
+        return apply_contend(self._begin(session, zxid), body)
+
     def _claim(self, body: bodies.Claim, session: Session, zxid: int) -> Outcome:
         transaction = self._begin(session, zxid)
         return transaction.finish(queue_operations.claim(transaction, body))
@@ -703,6 +706,7 @@ class Machine:
             bodies.SetData: self._set_data,
             bodies.SetAcl: self._set_acl,
             bodies.Multi: self._multi,
+            bodies.Contend: self._contend,
             bodies.Claim: self._claim,
             bodies.NoSpace: self._no_space,
             bodies.EraseHistory: self._erase_history,

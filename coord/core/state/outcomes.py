@@ -3,7 +3,7 @@
     Code            the command was refused with this error: nothing changed
     None            success without a result: delete, close_session, keep_alive, add_auth …
     Znode           set_data, set_acl: the new znode
-    Created         create
+    Created         create, contend
     Lease           create_session, attach_session, lease_grant
     list[int]       lease_keep_alive: remaining milliseconds of each requested lease, -1 if it does not exist
     Claimed         claim; None if no item was free

@@ -6,7 +6,7 @@ from anyio.abc import TaskGroup
 from coord_client import Client
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.inline_server import Action, InlineServer
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 
 PATH = "/lock"
@@ -102,16 +102,19 @@ async def test_waiter_learns_after_a_reconnect_whether_it_holds() -> None:
 
 
 @on_both_backends
-async def test_contender_that_is_deleted_before_it_asks_joins_again() -> None:
+async def test_contender_that_is_deleted_before_it_has_the_reply_joins_again() -> None:
     server = InlineServer()
 
-    def delete_first(opcode: OpCode, _: object) -> Action:
-        if opcode == OpCode.TURN and server.count(OpCode.MULTI) == 1:
-            server.remove(f"{PATH}/{server.children(PATH)[0]}")
-        return Action.SERVE
+    async def delete_first() -> None:
+        await anyio.sleep(0.1)
+        server.remove(f"{PATH}/{server.children(PATH)[0]}")
+        server.links[0].release()
 
-    server.on_request = delete_first
-    async with client_of(server) as client, client.lock(PATH) as held:
+    server.on_request = Once(Action.HOLD, OpCode.CONTEND)
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+        tasks.start_soon(delete_first)
+        held = await client.lock(PATH).acquire()
+
         assert held.znode.endswith("0000000001")
         assert held.znode in server.znodes
 

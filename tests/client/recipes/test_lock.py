@@ -14,7 +14,7 @@ from coord_protocol.errors import (
 )
 from coord_protocol.jute import Record
 from coord_protocol.requests import OpCode
-from coord_protocol.turns import TurnRequest
+from coord_protocol.turns import ContendRequest
 from tests.client.backends import on_both_backends
 from tests.client.every_recipe import USES
 from tests.client.inline_server import Action, InlineServer, Once
@@ -259,7 +259,7 @@ async def test_contender_ignores_predecessor_deleted_before_it_asks() -> None:
         server.create(path)
 
     def remove_predecessor(_: OpCode, record: Record | None) -> Action:
-        if isinstance(record, TurnRequest):
+        if isinstance(record, ContendRequest):
             server.remove(predecessor)
         return Action.SERVE
 
@@ -323,7 +323,7 @@ async def test_lock_is_taken_in_the_next_session_if_the_create_reveals_an_expiry
         old = client.session_id
 
         def expire_first(opcode: OpCode, _: object) -> Action:
-            if opcode != OpCode.MULTI or client.session_id != old:
+            if opcode != OpCode.CONTEND or client.session_id != old:
                 return Action.SERVE
             server.expire(old)
             return Action.CUT_BEFORE
@@ -363,7 +363,7 @@ async def test_contender_cancelled_before_create_reply_is_deleted() -> None:
     async with client_of(server, name="a") as a, client_of(server, name="b") as b, a.lock(PATH):
 
         def cut_for_good(opcode: OpCode, _: object) -> Action:
-            if opcode != OpCode.MULTI:
+            if opcode != OpCode.CONTEND:
                 return Action.SERVE
             server.is_reachable = False
             return Action.CUT_AFTER

@@ -269,7 +269,7 @@ async def test_body_is_cancelled_when_znode_is_deleted(server: InlineServer, cas
 @for_every_lock
 async def test_lost_reply_leaves_no_orphan(server: InlineServer, case: Case) -> None:
     """Runs once for each request of the client."""
-    for opcode in (OpCode.MULTI, OpCode.TURN, OpCode.DELETE):
+    for opcode in (OpCode.CONTEND, OpCode.DELETE):
         for action in (Action.CUT_BEFORE, Action.CUT_AFTER):
             async with client_of(server) as client:
                 async with case.lock(client) as held:
@@ -284,7 +284,7 @@ async def test_lost_reply_leaves_no_orphan(server: InlineServer, case: Case) -> 
 @for_every_lock
 async def test_contender_cancelled_before_reply_leaves_no_orphan(server: InlineServer, case: Case) -> None:
     """The server applies the request, while the client is disconnected for some time."""
-    for opcode in (OpCode.CREATE2, OpCode.MULTI):
+    for opcode in (OpCode.CREATE2, OpCode.CONTEND):
         async with client_of(server, timeout=60.0) as client:
             async with case.lock(client):
                 pass

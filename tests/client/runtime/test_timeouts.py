@@ -285,7 +285,7 @@ async def test_free_lock_is_acquired_although_the_server_answers_after_the_timeo
             await anyio.sleep(0.5)
             server.links[0].release()
 
-        server.on_request = Once(Action.HOLD, OpCode.MULTI)
+        server.on_request = Once(Action.HOLD, OpCode.CONTEND)
         tasks.start_soon(answer_late)
         async with client.lock("/lock", timeout=SHORT):
             assert anyio.current_time() >= 0.5

@@ -145,7 +145,7 @@ async def test_write_fails_behind_an_awaited_write_of_unknown_outcome(*, is_give
 async def test_expiry_before_the_claim_does_not_look_like_the_run_of_another_worker() -> None:
     server = InlineServer()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
-        server.on_request = Once(Action.HOLD, OpCode.TURN)
+        server.on_request = Once(Action.HOLD, OpCode.CONTEND)
         tasks.start_soon(CALLS["once_per"], client)
         await anyio.sleep(0.1)
 

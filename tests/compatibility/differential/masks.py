@@ -81,7 +81,8 @@ class Masks:
         except MarshallingError:
             return f"undecodable {body.hex()}"
         listed = ", ".join(
-            f"{opcode.name} {self._record(record) if record is not None else 'ok'}" for opcode, record in results
+            f"{OpCode(opcode).name} {self._record(record) if record is not None else 'ok'}"
+            for opcode, record in results
         )
         return f"[{listed}]" + ("" if encode_multi_response(results) == body else f" encoded as {body.hex()}")
 

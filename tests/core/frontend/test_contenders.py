@@ -8,12 +8,15 @@ import pytest
 from coord.core.state import machine
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY
 from coord_protocol.errors import Code
+from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, EventType, WatcherEvent
-from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetACLRequest
+from coord_protocol.requests import CreateMode, DeleteRequest, OpCode, SetACLRequest
 from coord_protocol.turns import (
     UNLIMITED,
+    ContendRequest,
     FirstContenderRequest,
     FirstContenderResponse,
     TurnRequest,
@@ -35,11 +38,10 @@ FAILS: Final = OpCode.DELETE, DeleteRequest("/missing", -1)
 def join(client: Client, name: str, lock: str = LOCK) -> tuple[str, bool]:
     """Create a contender whose name is `name` and a number. Return its path, and whether it holds."""
     prefix = f"{lock}/{name}"
-    client.request(OpCode.CREATE, CreateRequest(prefix, b"", OPEN, CreateMode.EPHEMERAL_SEQUENTIAL))
-    client.request(OpCode.TURN, TurnRequest(prefix, watch=True))
+    client.request(OpCode.CONTEND, ContendRequest(prefix, b"", OPEN, ""))
     client.world.settle()
-    (_, _, created, _), (_, _, code, body) = client.take(), client.take()
-    assert created == code == Code.OK
+    _, _, code, body = client.take()
+    assert code == Code.OK
     answer = TurnResponse.decode(body)
     return answer.path(prefix), answer.is_holder
 
@@ -153,6 +155,64 @@ def test_snapshot_has_the_queues() -> None:
     assert [loaded.is_holder(place) for place in loaded._queues] == [True, True, False]
 
 
+def test_repeated_contend_creates_nothing() -> None:
+    holder, waiting = start(2)
+    first, _ = join(holder, "a__lock__")
+
+    assert join(waiting, "b__lock__") == join(waiting, "b__lock__") == (f"{LOCK}/b__lock__0000000001", False)
+    assert join(holder, "b__lock__") == (f"{LOCK}/b__lock__0000000002", False)
+
+    holder.request(*deleting(first)[0])
+    assert grants(waiting) == [f"{LOCK}/b__lock__"]
+
+
+def test_contend_creates_a_persistent_root_and_automatic_parents() -> None:
+    (client,) = start(1)
+
+    client.call(OpCode.CONTEND, ContendRequest("/apps/shop/locks/7/a__lock__", b"", OPEN, "/apps/shop"), TurnResponse)
+
+    znodes = client.world.leader.machine.znodes
+    expiries = [znodes[path].expiry for path in ("/apps", "/apps/shop", "/apps/shop/locks", "/apps/shop/locks/7")]
+    assert expiries == [NO_EXPIRY, NO_EXPIRY, AUTOMATIC_EXPIRY, AUTOMATIC_EXPIRY]
+
+
+@pytest.mark.parametrize(
+    ("prefix", "acl", "code"),
+    [
+        pytest.param("/new/lock/a", OPEN, Code.BAD_ARGUMENTS, id="no marker"),
+        pytest.param("/new//a__lock__", OPEN, Code.BAD_ARGUMENTS, id="invalid path"),
+        pytest.param("/new/lock/a__lock__", (ACL(30, "world", "anyone"),), Code.NO_AUTH, id="unreadable"),
+        pytest.param("/new/lock/a__lock__", (), Code.INVALID_ACL, id="empty ACL"),
+        pytest.param("/new" * 900 + "/a__lock__", tuple(OPEN) * 10, Code.BAD_ARGUMENTS, id="too much work"),
+    ],
+)
+def test_refused_contend_creates_no_znode(prefix: str, acl: tuple[ACL, ...], code: Code) -> None:
+    (client,) = start(1)
+
+    assert client.ask(OpCode.CONTEND, ContendRequest(prefix, b"", acl, ""))[0] == code
+    assert "/new" not in client.world.leader.machine.znodes
+
+
+def test_contend_is_refused_at_the_limit_of_watches(monkeypatch: pytest.MonkeyPatch) -> None:
+    (client,) = start(1)
+    monkeypatch.setattr(client.world.leader.machine.watches, "_max_bytes", 0)
+
+    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, ""))[0] == Code.BAD_ARGUMENTS
+    assert client.call(OpCode.TURN, TurnRequest(f"{LOCK}/a__lock__", watch=False), TurnResponse).is_holder
+
+
+def test_contend_of_a_closed_connection_leaves_no_watch() -> None:
+    (client,) = start(1)
+
+    client.request(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, ""))
+    client.leave()
+    client.world.settle()
+
+    state = client.world.leader.machine
+    assert state.znodes[LOCK].child_count == 1
+    assert not state.watches.connections
+
+
 def test_request_finds_only_a_contender_of_its_own_session() -> None:
     owner, other = start(2)
     join(owner, "a__lock__")
@@ -174,7 +234,14 @@ def test_request_needs_the_permission_to_read_the_lock_and_the_contender(*, clos
     assert client.ask(OpCode.FIRST_CONTENDER, FirstContenderRequest(LOCK))[0] == Code.NO_AUTH * closes_lock
 
 
-def test_grant_and_reply_wait_for_the_tail_of_a_chain() -> None:
+@pytest.mark.parametrize(
+    ("opcode", "record"),
+    [
+        (OpCode.TURN, TurnRequest("/c/b__lock__", watch=False)),
+        (OpCode.CONTEND, ContendRequest("/c/b__lock__", b"", OPEN, "")),
+    ],
+)
+def test_grant_and_reply_wait_for_the_tail_of_a_chain(opcode: OpCode, record: Record) -> None:
     world, (head, middle, tail) = chain.start()
     for client, name in (head, "a__lock__"), (middle, "b__lock__"):
         chain.create(client, f"/c/{name}", mode=CreateMode.EPHEMERAL_SEQUENTIAL)
@@ -185,7 +252,7 @@ def test_grant_and_reply_wait_for_the_tail_of_a_chain() -> None:
     head.request(*deleting(f"/c/{first}")[0])
     world.pass_time(0.2)
     assert f"/c/{first}" not in world.replicas[middle.member].machine.znodes
-    middle.request(OpCode.TURN, TurnRequest("/c/b__lock__", watch=False))
+    middle.request(opcode, record)
     world.settle()
     assert not middle.frames
     chain.heal(world)

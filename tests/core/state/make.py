@@ -66,6 +66,10 @@ def set_acl(session: int, epoch: int, path: str, acl: _AclList, version: int) ->
     return encode(bodies.SetAcl(path, logged_acl(acl), version), session, epoch)
 
 
+def contend(session: int, epoch: int, prefix: str, data: bytes | None = b"", root: str = "") -> bytes:
+    return encode(bodies.Contend(prefix, data, None, root), session, epoch)
+
+
 def claim(session: int, epoch: int, directory: str, holder: str = "holder", retry_delay_ms: int = 0) -> bytes:
     return encode(bodies.Claim(directory, holder, retry_delay_ms), session, epoch)
 

@@ -50,6 +50,7 @@ FIELDS: list[tuple[bodies.Body, list[object]]] = [
     (bodies.CreateDelayed(path="/", data=b"d", acl=None, delay_ms=1), [22, "/", b"d", None, 1]),
     (bodies.CheckChildren(path="/", pzxid=1, mzxids={"a": 2}), [23, "/", 1, {"a": 2}]),
     (bodies.CheckLease(lease=1), [24, 1]),
+    (bodies.Contend(path="/a", data=b"d", acl=None, root="/"), [25, "/a", b"d", None, "/"]),
     (bodies.CreateSession(timeout_ms=1, address="a", name="n", scheme="s", subject="i"), [32, 1, "a", "n", "s", "i"]),
     (bodies.AttachSession(session=1, timeout_ms=2, address="a", scheme="s", subject="i"), [33, 1, 2, "a", "s", "i"]),
     (bodies.KeepAlive(touches=[(1, 2)]), [34, [[1, 2]]]),

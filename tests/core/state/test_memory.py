@@ -98,6 +98,10 @@ STORES: dict[str, tuple[type, Store]] = {
         ],
     ),
     "ensured paths": (bodies.EnsurePath, lambda client, path: [multi(client, ensuring(path + "/x" * 20))]),
+    "contenders": (
+        bodies.Contend,
+        lambda client, path: [make.contend(client.session, client.epoch, f"{path}/{32 * 'a'}__rlock__")],
+    ),
     "sums": (bodies.Add, lambda client, path: [multi(client, creating(path), adding(path, "9" * 64))]),
     "items": (bodies.Create, lambda client, path: [multi(client, creating(path), creating(path + ITEM))]),
     "delayed items": (

@@ -1,7 +1,7 @@
 """The ephemeral znode by which this client holds a lock or waits for it, and the queue of such znodes.
 
 The server decides whose turn it is (`coord_protocol.turns`). The client creates its znode and asks for its turn in one
-round trip. If the client must wait, it gets one event, with its grant. That watch ends with its connection, so the
+request. If the client must wait, it gets one event, with its grant. That watch ends with its connection, so the
 client asks again after a reconnect.
 
 The caller may be cancelled before the reply to the create arrives. So the znode's name begins with a unique prefix, by
@@ -19,20 +19,21 @@ import anyio
 
 from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.parents import Parent, commit_below
-from coord_client._operations.transaction import Create, Delete, Set
+from coord_client._operations.transaction import NO_SEQUENCE_NUMBER, Delete, Set, not_creatable
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._session.connection import NO_SESSION
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.watches import Watch, WatchEvent, end_early
 from coord_client.recipes._common.recovery import clean_up
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import ApiError, ClusterReset, NoNode, SessionExpired
+from coord_protocol.errors import ApiError, BadArguments, ClusterReset, NoAuth, NoNode, SessionExpired
+from coord_protocol.jute import Record
 from coord_protocol.paths import join
 from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
 from coord_protocol.turns import (
     UNLIMITED,
+    ContendRequest,
     FirstContenderRequest,
     FirstContenderResponse,
     TurnRequest,
@@ -96,7 +97,7 @@ class OwnContender:
         self.prefix = join(lock, start + kind.marker)
         """Path of the znode without its sequence number."""
         self.session_id = NO_SESSION
-        """Session in which the create was sent; `NO_SESSION` while the znode is known to be absent."""
+        """Session that owns the znode at `path`."""
         self.path = ""
         """Path of the znode; "" until the client knows it."""
         self.token = 0
@@ -105,6 +106,8 @@ class OwnContender:
         """Version of the znode at the grant."""
         self.changed = Watch()
         """Fires when another client changes or deletes the znode. `wait_for_turn` replaces this object."""
+        self._may_exist = False
+        """Whether the client has asked for the znode, and does not know that it is absent."""
         self._client = client
         self._full = client.session.chroot.to_server(self.prefix)
 
@@ -146,35 +149,40 @@ class OwnContender:
                 turn.cancel()
 
     async def _ask(self) -> bool | None:
-        """Create the znode if it is absent, and watch it. Return whether it holds, or None if it was deleted."""
+        """Create the znode if it is absent, and watch it. Return whether it holds, or None to ask again."""
         session = self._client.session
         await session.wait_connected()
         await session.require_extensions(f"{self.lock}: this recipe needs coord's servers")
         self.changed.cancel()
         self.changed = Watch()
-        request = self._new_request(self.changed)
-        if self.session_id == NO_SESSION or self.session_id != session.session_id:
-            # The create is sent in exactly this session or not at all: there is no checkpoint before it is queued.
-            self.session_id, self.path = session.session_id, ""
-            create = Create(self.prefix, self.name.encode(), ephemeral=True, sequence=True)
-            try:
-                results, _ = await commit_below(self._client, Parent(self.lock), [create], then=[request])
-            except ApiError:
-                self._forget()
-                raise
-            self.path = str(results[0])
-        return await self._read(request)
-
-    def _new_request(self, watch: Watch | None) -> Request:
-        body = TurnRequest(self._full, watch is not None).encode()
-        return Request(OpCode.TURN, body, self._full, is_repeatable=True, watch=watch)
-
-    async def _read(self, request: Request) -> bool | None:
+        if self.path and self.session_id == session.session_id:
+            return await self._send(OpCode.TURN, TurnRequest(self._full, watch=True), self.changed)
+        self._may_exist, self.path = True, ""
+        record = ContendRequest(self._full, self.name.encode(), self._client.default_acl, session.chroot.path)
         try:
-            answer = TurnResponse.decode((await self._client.session.call(request)).frame, ANSWER_OFFSET)
+            return await self._send(OpCode.CONTEND, record, self.changed)
+        except BadArguments:
+            raise BadArguments(self.lock, NO_SEQUENCE_NUMBER) from None
+        except NoAuth:
+            for path in "/", self.lock:
+                if await self._client.exists(path) is None:
+                    raise not_creatable(path, session.chroot) from None
+            raise
+
+    async def _send(self, opcode: OpCode, record: Record, watch: Watch | None) -> bool | None:
+        """Send a request whose reply is a `TurnResponse`. Return the same as `_ask`."""
+        session = self._client.session
+        request = Request(opcode, record.encode(), self._full, is_repeatable=True, watch=watch)
+        session_id = session.session_id
+        try:
+            answer = TurnResponse.decode((await session.call(request)).frame, ANSWER_OFFSET)
         except NoNode:
             self._forget()
             return None
+        if session.session_id != session_id:  # the answer may be about either session
+            self.path = ""
+            return None
+        self.session_id = session_id
         self.path, self.token, self.version = answer.path(self.prefix), answer.czxid, answer.version
         return answer.is_holder
 
@@ -195,25 +203,21 @@ class OwnContender:
         `delete` replaces the plain deletion.
         """
         self.changed.cancel()
-        if self.session_id != NO_SESSION:
+        if self._may_exist:
             await clean_up(self._client, partial(self.try_leave, delete))
 
     async def try_leave(self, delete: Deletion | None = None) -> None:
         """Make one attempt to delete the znode, if it exists. Raises the error of any request that fails."""
         self.changed.cancel()
-        if not self.path and self._may_exist:
-            await self._read(self._new_request(None))
-        if self._may_exist:
+        while self._may_exist and not self.path:
+            await self._send(OpCode.TURN, TurnRequest(self._full, watch=False), None)
+        if self.path and self.session_id == self._client.session_id:
             with suppress(NoNode):
                 await (delete or self._client.delete)(self.path)
         self._forget()
 
-    @property
-    def _may_exist(self) -> bool:
-        return self.session_id != NO_SESSION and self.session_id == self._client.session_id
-
     def _forget(self) -> None:
-        self.session_id, self.path = NO_SESSION, ""
+        self._may_exist, self.path = False, ""
 
 
 def loss_mark(znode: str) -> Set:

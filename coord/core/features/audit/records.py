@@ -25,6 +25,7 @@ from coord_protocol.paths import MAX_PATH_LENGTH
 from coord_protocol.queues import ClaimResponse, Settlement, SettleRequest
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import CreateMode, CreateResponse, ErrorResponse, OpCode
+from coord_protocol.turns import TurnResponse
 
 Fields = dict[str, Any]
 
@@ -113,6 +114,8 @@ def _with_arguments(fields: Fields, request: AuditedRequest, success: bytes | No
         fields |= _arguments(decoded)
     if success and fields["operation"] == "create":
         fields["path"] = CreateResponse.decode_from(success, _REPLY_BODY)[0].path  # with its sequence number
+    elif success and request.opcode == OpCode.CONTEND:
+        fields["path"] = TurnResponse.decode(success, _REPLY_BODY).path(str(fields["path"]))
     elif success and request.opcode == OpCode.CLAIM:
         fields["claim"] = ClaimResponse.decode(success, _REPLY_BODY).path
     elif success and request.opcode == OpCode.LEASE_GRANT:

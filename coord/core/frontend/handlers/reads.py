@@ -332,18 +332,23 @@ class ReadHandler:
     # Locks
 
     def _turn(self, caller: Caller, xid: int, frame: bytes) -> bytes:
-        request, contenders = TurnRequest.decode(frame, BODY), self._machine.indexes.contenders
+        request = TurnRequest.decode(frame, BODY)
         if not self._is_tree:
             raise explained(
                 caller, "a lock needs one order of all writes, and CRDT znodes have none: choose another path"
             )
-        if not caller.has_session or (place := contenders.find(caller.session, request.prefix)) is None:
+        return self.answer_turn(caller, xid, request.prefix, watch=request.watch)
+
+    def answer_turn(self, caller: Caller, xid: int, prefix: str, *, watch: bool) -> bytes:
+        """Return the reply to a `TurnRequest` with these fields. Raises `TooManyWatches`."""
+        contenders = self._machine.indexes.contenders
+        if not caller.has_session or (place := contenders.find(caller.session, prefix)) is None:
             return self._error(xid, Code.NO_NODE)
         znode = self._machine.znodes[place.path]
         if not all(permits(each.acl, READ, caller.identities) for each in (znode, self._machine.znodes[place.lock])):
             return self._error(xid, Code.NO_AUTH)
         is_holder = contenders.is_holder(place)
-        if request.watch:
+        if watch:
             self._watches.add_data(caller.connection, place.path)
             if not is_holder:
                 contenders.wait(place, caller.connection)

@@ -41,6 +41,7 @@ from coord_protocol.requests import (
     SetACLRequest,
     SetDataRequest,
 )
+from coord_protocol.turns import ContendRequest
 
 _PATH: Final = BODY + 4
 """Offset of a path's text if the path is the first field of a record."""
@@ -228,6 +229,17 @@ def _add_operations(rules: MultiRules, caller: Caller, frame: bytes, operations:
             what = "a multi that must be split, because it has too many operations or entries of ACLs"
             raise LimitExceeded(what, f"limits.max_multi_operations = {rules.max_operations}")
         yield count
+
+
+def contend(rules: MultiRules, caller: Caller, frame: bytes) -> Proposal:
+    """Return the body of a contend. It counts like a multi that creates the same znodes."""
+    request = ContendRequest.decode(frame, BODY)
+    count = _count_operations(caller, request.acl) * (_weight_of(request.root) + _weight_of(request.path))
+    if count > rules.max_operations:
+        what = "a lock whose path or ACL is too long"
+        raise LimitExceeded(what, f"limits.max_multi_operations = {rules.max_operations}")
+    rules.check_path(caller, request.path)
+    return bodies.Contend(request.path, request.data, logged_acl(request.acl), request.root), count
 
 
 def _ensure_path(caller: Caller, request: EnsurePathRequest) -> Proposal:

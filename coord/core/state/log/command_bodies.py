@@ -119,6 +119,12 @@ class SetAcl(OnPath, frozen=True, tag=3):
     version: Int32
 
 
+class Contend(NewZnode, frozen=True, tag=25):
+    """A contender for a lock, whose path is `path` and a sequence number: see `ContendRequest`."""
+
+    root: str
+
+
 class Claim(OnPath, frozen=True, tag=20):
     """A claim of an item in the directory `path`: see `ClaimRequest`."""
 

@@ -69,6 +69,7 @@ Write = (
 
 InSession = (
     Write
+    | bodies.Contend
     | bodies.AddAuth
     | bodies.NameSession
     | bodies.Recall
@@ -118,7 +119,10 @@ _GROWING: Final = (bodies.NewZnode, bodies.SetData, bodies.SetAcl, bodies.Add, b
 """Bodies that can enlarge the state, and so need disk space beyond their own log entry."""
 
 _ALWAYS_VALID: Final = frozenset(
-    {bodies.Create, bodies.Delete, bodies.SetData, bodies.EnsurePath, bodies.Multi, bodies.KeepAlive, bodies.Merge}
+    {
+        *(bodies.Create, bodies.Delete, bodies.SetData, bodies.EnsurePath, bodies.Contend),
+        *(bodies.Multi, bodies.KeepAlive, bodies.Merge),
+    }
 )
 """Frequent or long bodies whose limits no request can exceed. Their encoder does not check them."""
 

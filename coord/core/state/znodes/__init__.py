@@ -5,7 +5,7 @@ tree               all znodes, and the effect of a create or delete on the paren
 indexes            the values that are derived from the znodes; it holds `sizes`, `quotas` and the other indexes
 znode_operations   create, delete, set_data, set_acl and check: the permissions, and the order of the checks
 transaction        several changes with one zxid, of which all take effect or none
-multi              the operations of a multi
+multi              the operations of a multi, and of a contend
 acl                the permissions of znodes
 system             the rules for /zookeeper and the znodes below it
 sizes              the number of znodes and bytes below each znode

@@ -1,12 +1,23 @@
-"""Multi: several operations as one `Transaction`. Each operation sees the results of the earlier operations."""
+"""The commands that are several operations in one `Transaction`: multi and contend.
+
+Each operation sees the results of the earlier operations.
+"""
 
 from collections.abc import Callable
 from typing import Any, Final
 
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log.command_bodies import requested_acl
-from coord.core.state.log.commands import AUTOMATIC, PERSISTENT, TTL_MODES, UNDECODABLE, BodyDecoders
-from coord.core.state.outcomes import STEP, STEP_BYTES, UNKNOWN_COMMAND, MultiDone, MultiFailed, Outcome, Steps
+from coord.core.state.log.commands import (
+    AUTOMATIC,
+    EPHEMERAL,
+    PERSISTENT,
+    SEQUENTIAL,
+    TTL_MODES,
+    UNDECODABLE,
+    BodyDecoders,
+)
+from coord.core.state.outcomes import STEP, STEP_BYTES, UNKNOWN_COMMAND, Created, MultiDone, MultiFailed, Outcome, Steps
 from coord.core.state.queues import queue_operations
 from coord.core.state.znodes import znode_operations
 from coord.core.state.znodes.acl import LongAcl, fix_up
@@ -40,6 +51,30 @@ def apply_multi(transaction: Transaction, multi: bodies.Multi, decode: BodyDecod
             yield
     yield from transaction.commit()
     return MultiDone(results)
+
+
+def apply_contend(transaction: Transaction, body: bodies.Contend) -> Steps:
+    """Apply contend, with pauses: see `ContendRequest`. The outcome is the session's contender, also an earlier one."""
+    outcome = _contend(transaction, body)
+    yield from transaction.revert() if type(outcome) is Code else transaction.commit()
+    return outcome
+
+
+def _contend(transaction: Transaction, body: bodies.Contend) -> Outcome:
+    tree, session, lock = transaction.tree, transaction.session, parent_of(body.path)
+    if tree.indexes.contenders.find(session.id, body.path) is None:
+        for path, mode in (body.root or "/", PERSISTENT), (lock, AUTOMATIC):
+            if refusal := _ensure_path(transaction, bodies.EnsurePath(path, b"", body.acl, mode, 0)):
+                return refusal
+        created = transaction.create(body.path, body.data, requested_acl(body.acl), EPHEMERAL | SEQUENTIAL)
+        if type(created) is Code:
+            return created
+    if (place := tree.indexes.contenders.find(session.id, body.path)) is None:
+        return Code.BAD_ARGUMENTS  # the path does not end with a marker
+    for path in lock, place.path:
+        if refusal := znode_operations.check(tree, session, path, ANY_VERSION):
+            return refusal
+    return Created(place.path, tree.znodes[place.path])
 
 
 def _create(transaction: Transaction, body: bodies.Create) -> Outcome:
