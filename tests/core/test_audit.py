@@ -29,6 +29,7 @@ from coord_protocol.requests import (
     SetDataRequest,
     SyncRequest,
 )
+from coord_protocol.turns import ContendRequest
 from tests.core.audit_records import take_lines, take_records
 from tests.core.crdt_subtrees import crdt_world, joined
 from tests.core.membership import operator
@@ -175,6 +176,15 @@ def test_raised_counters_are_recorded_with_their_values() -> None:
 
     (record,) = take_records(world)
     assert record["operations"][1] == {"operation": "raise_sequence", "path": "/a", "creates": 9}
+
+
+def test_contender_is_recorded_with_its_sequence_number() -> None:
+    world = World(audit=True)
+
+    joined(world, 1).ask(OpCode.CONTEND, ContendRequest("/lock/a__lock__", b"worker 7", OPEN, ""))
+
+    (record,) = take_records(world)
+    assert (record["operation"], record["path"], record["bytes"]) == ("contend", "/lock/a__lock__0000000000", 8)
 
 
 def test_check_of_a_lease_is_recorded_without_its_secret() -> None:
