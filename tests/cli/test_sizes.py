@@ -17,6 +17,7 @@ def test_each_size_takes_a_unit_everywhere(name: str, tmp_path: Path) -> None:
     key = KEYS[name]
     (file := tmp_path / "coord.toml").write_text(f"{name} = '2MB'")
     flags = serve.make_context("serve", [f"{key.flag}=2000kB"]).params
+    del flags["check"]
 
     assert attrgetter(name)(load_settings(file, {})) == 2_000_000
     assert settings_in({key.variable: "2MiB"}) == {name: 2 << 20}

@@ -16,8 +16,8 @@ from coord.server.storage.files import LOCK_NAME, StoppedFiles, birth_of_entry
 
 
 def is_in_use(directory: str) -> bool:
-    """Return whether another process has locked the directory. The lock is taken only for a moment, so that a server
-    can start during a trial."""
+    """Return whether another process has locked the directory. The lock is taken only for a moment. A server
+    that starts in that moment is refused, but it can start during the rest of the trial."""
     try:
         with suppress(OSError), closing(StoppedFiles(directory)) as files:  # the trial reports such an error
             files.lock()

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.core.raft.types import MemberId
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import EntryBatch, HardState, Index, MemberId, Term
 from coord.server.storage.bootstrap import RESERVED_NAME
 from coord.server.storage.files import RealFiles
 from coord.server.storage.store import Store
@@ -143,6 +144,11 @@ def lost_snapshot(setup: Setup) -> None:
     shutil.rmtree(setup.data / "snapshots")
 
 
+def log_of_another_release(setup: Setup) -> None:
+    with closing(Store.open(RealFiles(str(setup.data)), MemberId(1), segment_bytes=4096)) as store:
+        store.write([Persist(1, HardState(Term(1), None), None, [EntryBatch(Index(1), 1, Term(1), b"other format")])])
+
+
 def audit_log_in_closed_directory(setup: Setup) -> None:
     setup.give(f"--audit-log={setup.root}/audit")
     setup.forbid(setup.root, 0o500)
@@ -173,6 +179,7 @@ BROKEN: dict[str, tuple[Callable[[Setup], object], str]] = {
     "data of a cluster": (Setup.with_member_data, "belongs to a member of a cluster"),
     "identity": (damaged("identity.json", b"?"), "is malformed"),
     "log": (damaged("0000000001.wal", b"?", 50), "damaged after it was acknowledged"),
+    "log of another release": (log_of_another_release, "use the release that wrote it"),
     "snapshot": (lost_snapshot, "needs a snapshot"),
 }
 
@@ -185,8 +192,8 @@ def test_check_fails_like_a_start(case: str, setup: Setup) -> None:
     checked, started = setup.check(), setup.run()
 
     assert words in started.stderr.splitlines()[-1]
-    assert (checked.returncode, checked.stderr.splitlines()[-1]) == (1, started.stderr.splitlines()[-1])
-    assert (started.returncode, checked.stdout) == (1, "")
+    assert (checked.stderr.splitlines()[-1], checked.stdout) == (started.stderr.splitlines()[-1], "")
+    assert checked.returncode == started.returncode != 0
 
 
 def expiring_certificate(setup: Setup) -> None:
