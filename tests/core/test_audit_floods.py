@@ -10,7 +10,13 @@ from coord.core.frontend.connection import SLOT_BYTES
 from coord.core.frontend.flow.backlog import RETRY_PAUSE
 from coord.core.replica.reporting.events import Audited, Event
 from coord.core.state.znodes.acl import MAX_ID_LENGTH, OPEN
-from coord_protocol.extensions import ChangeMembersRequest, JoiningMember, LeaseGrantRequest, NameSessionRequest
+from coord_protocol.extensions import (
+    ChangeMembersRequest,
+    EndLeaseRequest,
+    JoiningMember,
+    LeaseGrantRequest,
+    NameSessionRequest,
+)
 from coord_protocol.frames import PING_XID, REQUEST_HEADER, frame
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
@@ -29,6 +35,7 @@ from coord_protocol.requests import (
 )
 from tests.core.audit_records import take_lines, take_records
 from tests.core.crdt_subtrees import joined
+from tests.core.membership import operator
 from tests.core.world import TIMEOUT_MS, Client, World
 
 JUNK = "\1" * 900_000
@@ -192,6 +199,33 @@ def test_new_requests_do_not_take_the_room_from_waiting_requests() -> None:
     world.pass_time(RETRY_PAUSE)
 
     assert take_lines(world) == ["delete /early no_node", "delete /late no_node"]
+
+
+def test_clients_with_few_requests_do_not_take_all_room_from_a_busy_client() -> None:
+    world = SlowDiskWorld(audit=True)
+    busy, *others = (joined(world, 1) for _ in range(9))
+    world.unwritten_audit_bytes = audit.FULL_BYTES + 1
+    busy.send(REFUSED * 200)
+
+    for _ in range(20):
+        for other in others:
+            other.send(REFUSED)
+        world.settle()
+        world.unwritten_audit_bytes = audit.FULL_BYTES - 1
+        world.pass_time(2 * RETRY_PAUSE)
+
+    assert busy.frames
+
+
+def test_operator_ends_a_session_while_the_audit_log_is_full() -> None:
+    world = World(audit=True)
+    flooding, admin = joined(world, 1), operator(world, 1)
+    session = min(world.leader.machine.leases.table)
+    world.unwritten_audit_bytes = audit.FULL_BYTES + 1
+    flooding.send(REFUSED * 200)
+
+    assert admin.ask(OpCode.END_LEASE, EndLeaseRequest(session))[0] == 0
+    assert session not in world.leader.machine.leases.table
 
 
 def test_records_of_served_requests_wait_while_the_disk_is_behind() -> None:

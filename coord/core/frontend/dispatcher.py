@@ -4,13 +4,13 @@
 
     kind      served by                    handlers
     read      `ReadDispatcher.serve`       `ReadHandler.handlers`
-    write     `WriteDispatcher.serve`      `write_handlers`, `LeaseWrites.handlers` and `claim_handler`
+    write     `WriteDispatcher.serve`      `write_handlers`, `LeaseWrites.handlers`, `Contending`, `claim_handler`
     control   `Dispatcher._serve_control`  `ControlRequests.handlers`, `Authentication.handlers`, `Features.handlers`
 
 A read or write in a subtree with a policy goes to `MountedRequests` instead.
 
 No request is served while the pending requests of its connection weigh more than `MAX_QUEUED_BYTES`, except a ping.
-No audited request is served while the `RequestListener` is full.
+No audited request is served while the `RequestListener` is full, except the requests that only operators may send.
 
 The reply to a request whose body cannot be decoded is MarshallingError. An unknown opcode is answered with
 Unimplemented, and the connection is closed, as ZooKeeper does it.
@@ -159,7 +159,7 @@ class Dispatcher:
         except struct_error:
             self._context.reply.connections.close(connection)
             return FAST
-        if self._listener is not None and self._must_wait_for(self._listener, opcode):
+        if self._listener is not None and self._must_wait_for(self._listener, connection.caller, opcode):
             self._context.touch(connection)  # each retry is a sign of life, because the client's pings may not be read
             return self._context.backlog.postpone(connection, self._context.clock.now)
         connection.inbox.received += 1
@@ -179,11 +179,15 @@ class Dispatcher:
             return self._context.write_to_backend(self._backends[opcode], operation, connection, xid, frame)
         return self._serve_control(operation, connection, xid, frame)
 
-    def _must_wait_for(self, listener: RequestListener, opcode: int) -> bool:
+    def _must_wait_for(self, listener: RequestListener, caller: Caller, opcode: int) -> bool:
         """Return whether a request must wait for room in the listener. A new request also waits behind postponed
         requests, which could otherwise wait for ever."""
-        is_audited = opcode in OPERATIONS and OPERATIONS[opcode].is_audited
-        return is_audited and (bool(self._context.backlog.postponed) or listener.is_full())
+        operation = OPERATIONS.get(opcode)
+        if operation is None or not operation.is_audited:
+            return False
+        if operation.needs_operator and caller.is_operator:  # an operator must be able to end a session that floods
+            return False
+        return bool(self._context.backlog.postponed) or listener.is_full()
 
     def _serve_read_only(self, connection: Connection, opcode: int, xid: int, frame: bytes) -> Served | None:
         """Refuse a request that needs a quorum, unless a backend serves it. Return None for a request that is served

@@ -54,12 +54,15 @@ class Backlog:
         connection.pauses.discard(reason)
         self.schedule(connection)
 
-    def schedule(self, connection: Connection) -> None:
-        """Put a connection at the end of `short` or `long` if it has unread bytes and no pause."""
+    def schedule(self, connection: Connection, queue: deque[Connection] | None = None) -> None:
+        """Put a connection at the end of a queue if it has unread bytes and no pause. By default, the number of these
+        bytes chooses the queue."""
         inbox = connection.inbox
         if inbox.unread and not inbox.is_scheduled and not connection.pauses:
             inbox.is_scheduled = True
-            (self.short if len(inbox.unread) <= SLICE_BYTES else self.long).append(connection)
+            if queue is None:
+                queue = self.short if len(inbox.unread) <= SLICE_BYTES else self.long
+            queue.append(connection)
 
     def postpone(self, connection: Connection, now: float) -> Served:
         """Leave the current request of a connection and all its later requests unserved until `retry_at`."""
@@ -70,10 +73,15 @@ class Backlog:
         return BLOCKED
 
     def retry_postponed(self, now: float) -> None:
-        """Schedule the postponed connections again, if their pause is over."""
+        """Schedule the postponed connections again, if their pause is over.
+
+        All of them enter `short`, and so keep their order. Otherwise the connections with few requests could take all
+        room, each time.
+        """
         if now >= self.retry_at:
             for connection in self.postponed:
-                self.resume(connection, Pause.LISTENER_FULL)
+                connection.pauses.discard(Pause.LISTENER_FULL)
+                self.schedule(connection, self.short)
             self.postponed.clear()
 
     def serve_in_steps(self, connection: Connection, steps: Steps, size: int) -> None:
