@@ -64,7 +64,10 @@ class ContendRequest(Record):
     request creates nothing if the session has such a contender, so the client may repeat it.
 
     Missing ancestors are created too, and get the same ACL. They are automatic parents, except that `root` and its
-    ancestors are persistent. `root` is the client's chroot, or "". A refused request creates no znode.
+    ancestors are persistent. `root` is the client's chroot, or "".
+
+    After a refusal, the session may still have the contender: from an earlier request, or because the server had no
+    room for the watch. A `TurnRequest` without `watch` finds the contender.
     """
 
     path: pathname

@@ -4,9 +4,10 @@
     SUSPENDED  no connection; the session may still be alive, and the client looks for a server to resume it
     LOST       the session has ended, with its ephemeral znodes, locks and watches; a new session is started at once
 
-If a connection is lost, its requests continue on the next connection. Reads are sent again. Writes keep their order,
-and each takes effect once and returns its result (`coord_client._session.writes`). ZooKeeper remembers no results, so
-there a write that was sent raises `ConnectionLost`. No request waits longer than `retry_timeout` for a connection.
+If a connection is lost, its requests continue on the next connection. Reads, and idempotent writes such as contend, are
+sent again. Other writes keep their order, and each takes effect once and returns its result
+(`coord_client._session.writes`). ZooKeeper remembers no results, so there a write that was sent raises
+`ConnectionLost`. No request waits longer than `retry_timeout` for a connection.
 
 When the session is LOST, requests continue in the next session. A write raises `SessionExpired` instead if it was sent,
 or if it is bound to its session. All requests raise that error if the cluster was restored or replaced.

@@ -29,7 +29,7 @@ from coord.core.frontend.flow.reply_queue import ReplyQueue
 from coord.core.frontend.handlers.authentication import Authentication
 from coord.core.frontend.handlers.claims import claim_handler
 from coord.core.frontend.handlers.consumers import ConsumerWakeups
-from coord.core.frontend.handlers.contending import contend_handler
+from coord.core.frontend.handlers.contending import Contending
 from coord.core.frontend.handlers.control import ControlRequests
 from coord.core.frontend.handlers.leases import LeaseWrites
 from coord.core.frontend.handlers.reads import ReadHandler
@@ -156,7 +156,7 @@ class Frontend:
                 **write_handlers(rules),
                 **leases.handlers,
                 OpCode.CLAIM: claim_handler(connections),
-                OpCode.CONTEND: contend_handler(rules, tree_reads.reads, connections, replies),
+                OpCode.CONTEND: Contending(rules, tree_reads.reads, connections, replies).handler,
             },
             connection={**control.handlers, **self._logins.handlers},
             external=features.handlers,

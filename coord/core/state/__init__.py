@@ -1,6 +1,6 @@
 """The replicated state machine: applies the commands in the log, with the same result on every member.
 
-The *replicated* state is changed only by `Machine.apply`, in the order of the log. `Machine.digest` covers all of it.
+The *replicated* state is changed only by the `Machine`, in the order of the log. `Machine.digest` covers all of it.
 The *local* state differs between servers and is never in the log. It consists of the watches, the history, and caches.
 
     machine            apply: entry batches → blocks → commands → outcomes

@@ -190,7 +190,7 @@ async def test_gap_is_reported_and_gives_no_past_state() -> None:
         secret = await client.put("/password", b"hunter2")
         await client.set("/password", b"")
         await Admin(client).erase_history()
-        erased = server.zxid
+        erased = client.session.last_zxid  # a keep-alive follows the erasure in the log
 
         history = await Admin(client).history.changes("/password")
 

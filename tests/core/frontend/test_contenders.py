@@ -193,6 +193,12 @@ def test_refused_contend_creates_no_znode(prefix: str, acl: tuple[ACL, ...], cod
     assert "/new" not in client.world.leader.machine.znodes
 
 
+def test_contend_creates_no_root_beside_its_lock() -> None:
+    (client,) = start(1)
+
+    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "/other"))[0] == Code.BAD_ARGUMENTS
+
+
 def test_contend_is_refused_at_the_limit_of_watches(monkeypatch: pytest.MonkeyPatch) -> None:
     (client,) = start(1)
     monkeypatch.setattr(client.world.leader.machine.watches, "_max_bytes", 0)

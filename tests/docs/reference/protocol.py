@@ -33,6 +33,7 @@ REPLIES: Final = {
     OpCode.FRESHNESS: extensions.Freshness,
     OpCode.CHILDREN_PAGE: extensions.ChildrenPage,
     OpCode.READ_CHILDREN: extensions.ChildrenData,
+    OpCode.CONTEND: turns.TurnResponse,
 }
 """Replies that are not named after their requests, as `SyncResponse` is after `SyncRequest`."""
 

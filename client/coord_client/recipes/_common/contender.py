@@ -4,8 +4,8 @@ The server decides whose turn it is (`coord_protocol.turns`). The client creates
 request. If the client must wait, it gets one event, with its grant. That watch ends with its connection, so the
 client asks again after a reconnect.
 
-The caller may be cancelled before the reply to the create arrives. So the znode's name begins with a unique prefix, by
-which the server finds the znode.
+The caller may be cancelled before the reply to that request arrives. So the znode's name begins with a unique prefix,
+by which the server finds the znode.
 """
 
 import uuid
@@ -26,7 +26,7 @@ from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.watches import Watch, WatchEvent, end_early
 from coord_client.recipes._common.recovery import clean_up
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import ApiError, BadArguments, ClusterReset, NoAuth, NoNode, SessionExpired
+from coord_protocol.errors import ApiError, BadArguments, ClusterReset, NoAuth, NoNode, RequestTooLarge, SessionExpired
 from coord_protocol.jute import Record
 from coord_protocol.paths import join
 from coord_protocol.records import EventType
@@ -107,7 +107,7 @@ class OwnContender:
         self.changed = Watch()
         """Fires when another client changes or deletes the znode. `wait_for_turn` replaces this object."""
         self._may_exist = False
-        """Whether the client has asked for the znode, and does not know that it is absent."""
+        """Whether the client has asked for the znode, and does not know that it is absent. A refusal is no proof."""
         self._client = client
         self._full = client.session.chroot.to_server(self.prefix)
 
@@ -161,6 +161,8 @@ class OwnContender:
         record = ContendRequest(self._full, self.name.encode(), self._client.default_acl, session.chroot.path)
         try:
             return await self._send(OpCode.CONTEND, record, self.changed)
+        except RequestTooLarge:
+            raise
         except BadArguments:
             raise BadArguments(self.lock, NO_SEQUENCE_NUMBER) from None
         except NoAuth:

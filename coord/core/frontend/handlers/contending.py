@@ -1,4 +1,7 @@
-"""Serves a client that joins the queue of a lock (`coord_protocol.turns`)."""
+"""Serves a client that joins the queue of a lock (`coord_protocol.turns`).
+
+The request becomes a command, which `coord.core.state.znodes.multi` applies. The reply is the same as for a turn.
+"""
 
 from functools import partial
 
@@ -6,28 +9,42 @@ from coord.core.frontend import reply_encoding
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.reply_queue import ReplyQueue
 from coord.core.frontend.handlers.reads import ReadHandler
-from coord.core.frontend.handlers.writes import MultiRules, WriteHandler, contend
-from coord.core.frontend.request import Caller
+from coord.core.frontend.handlers.writes import MultiRules, Proposal, WriteHandler, count_operations, weight_of
+from coord.core.frontend.request import BODY, Caller, LimitExceeded
+from coord.core.state.log.command_bodies import Contend, logged_acl
 from coord.core.state.outcomes import Created, Outcome
 from coord.core.state.znodes.watches import TooManyWatches
 from coord_protocol.paths import SEQUENCE_DIGITS
+from coord_protocol.turns import ContendRequest
 
 
-def contend_handler(
-    rules: MultiRules, reads: ReadHandler, connections: Connections, replies: ReplyQueue
-) -> WriteHandler:
-    """Return the handler of contend."""
+class Contending:
+    """The handler of contend."""
 
-    def watch_and_reply(caller: Caller, xid: int, zxid: int, outcome: Outcome) -> bytes:
+    def __init__(self, rules: MultiRules, reads: ReadHandler, connections: Connections, replies: ReplyQueue) -> None:
+        self._rules = rules
+        self._reads = reads
+        self._connections = connections
+        self._replies = replies
+        self.handler = WriteHandler(
+            self._command, reply_encoding.done, encoder_for=lambda caller, _: partial(self._watch_and_reply, caller)
+        )
+
+    def _command(self, caller: Caller, frame: bytes) -> Proposal:
+        """Return the body of a contend. It has the limits of a multi that creates the same znodes."""
+        request, most = ContendRequest.decode(frame, BODY), self._rules.max_operations
+        count = count_operations(caller, request.acl) * (weight_of(request.root) + weight_of(request.path))
+        if count > most:
+            raise LimitExceeded("a lock whose path or ACL is too long", f"limits.max_multi_operations = {most}")
+        self._rules.check_path(caller, request.path)
+        return Contend(request.path, request.data, logged_acl(request.acl), request.root), count
+
+    def _watch_and_reply(self, caller: Caller, xid: int, zxid: int, outcome: Outcome) -> bytes:
         """Set the watches at the moment when the command is applied, so that they miss no change."""
         if not isinstance(outcome, Created):
             return reply_encoding.done(xid, zxid, outcome)
+        is_open = caller.connection in self._connections.table
         try:
-            is_open = caller.connection in connections.table
-            return reads.answer_turn(caller, xid, outcome.path[:-SEQUENCE_DIGITS], watch=is_open)
+            return self._reads.answer_turn(caller, xid, outcome.path[:-SEQUENCE_DIGITS], watch=is_open)
         except TooManyWatches as error:
-            return replies.encode_refusal(caller, error)(xid, zxid)
-
-    return WriteHandler(
-        partial(contend, rules), reply_encoding.done, encoder_for=lambda caller, _: partial(watch_and_reply, caller)
-    )
+            return self._replies.encode_refusal(caller, error)(xid, zxid)

@@ -41,7 +41,6 @@ from coord_protocol.requests import (
     SetACLRequest,
     SetDataRequest,
 )
-from coord_protocol.turns import ContendRequest
 
 _PATH: Final = BODY + 4
 """Offset of a path's text if the path is the first field of a record."""
@@ -107,7 +106,7 @@ def _path_and_data(frame: bytes) -> tuple[str, bytes, int]:
     return "", b"", 0
 
 
-def _count_operations(caller: Caller, acl: Sequence[ACL]) -> int:
+def count_operations(caller: Caller, acl: Sequence[ACL]) -> int:
     """Return the number of operations that a write with this ACL counts as.
 
     Each member replaces an entry of the scheme `auth` by one entry for each identity of the session.
@@ -155,7 +154,7 @@ def create_in_mode(
 ) -> Proposal:
     """Return the create of a request's znode. `mode` replaces the request's flags."""
     body = bodies.Create(request.path, request.data, logged_acl(request.acl), mode, lease, ttl_ms)
-    return body, _count_operations(caller, request.acl)
+    return body, count_operations(caller, request.acl)
 
 
 def _delete(caller: Caller, frame: bytes) -> Proposal:
@@ -176,7 +175,7 @@ def _set_data(caller: Caller, frame: bytes) -> Proposal:
 
 def _set_acl(caller: Caller, frame: bytes) -> Proposal:
     request = SetACLRequest.decode(frame, BODY)
-    return bodies.SetAcl(request.path, logged_acl(request.acl), request.version), _count_operations(caller, request.acl)
+    return bodies.SetAcl(request.path, logged_acl(request.acl), request.version), count_operations(caller, request.acl)
 
 
 def _name_session(caller: Caller, frame: bytes) -> Proposal:
@@ -231,32 +230,21 @@ def _add_operations(rules: MultiRules, caller: Caller, frame: bytes, operations:
         yield count
 
 
-def contend(rules: MultiRules, caller: Caller, frame: bytes) -> Proposal:
-    """Return the body of a contend. It counts like a multi that creates the same znodes."""
-    request = ContendRequest.decode(frame, BODY)
-    count = _count_operations(caller, request.acl) * (_weight_of(request.root) + _weight_of(request.path))
-    if count > rules.max_operations:
-        what = "a lock whose path or ACL is too long"
-        raise LimitExceeded(what, f"limits.max_multi_operations = {rules.max_operations}")
-    rules.check_path(caller, request.path)
-    return bodies.Contend(request.path, request.data, logged_acl(request.acl), request.root), count
-
-
 def _ensure_path(caller: Caller, request: EnsurePathRequest) -> Proposal:
     body = bodies.EnsurePath(request.path, request.data, logged_acl(request.acl), request.flags, request.ttl_ms)
-    return body, _count_operations(caller, request.acl) * _weight_of(request.path)
+    return body, count_operations(caller, request.acl) * weight_of(request.path)
 
 
 def _create_delayed(caller: Caller, request: CreateDelayedRequest) -> Proposal:
     body = bodies.CreateDelayed(request.path, request.data, logged_acl(request.acl), request.delay_ms)
-    return body, _count_operations(caller, request.acl)
+    return body, count_operations(caller, request.acl)
 
 
 def _check_children(caller: Caller, request: CheckChildrenRequest) -> Proposal:
     if not len(set(request.names)) == len(request.names) == len(request.mzxids):
         raise MarshallingError(request.path, "checkChildren needs different names, and one mzxid for each name")
     body = bodies.CheckChildren(request.path, request.pzxid, dict(zip(request.names, request.mzxids, strict=True)))
-    return body, max(1, len(request.names)) * _weight_of(request.path)
+    return body, max(1, len(request.names)) * weight_of(request.path)
 
 
 def _settle(caller: Caller, request: SettleRequest) -> Proposal:
@@ -267,7 +255,7 @@ def _settle(caller: Caller, request: SettleRequest) -> Proposal:
     return bodies.Settle(request.path, how, request.delay_ms, request.error[:MAX_TEXT_LENGTH]), 1
 
 
-def _weight_of(path: str) -> int:
+def weight_of(path: str) -> int:
     """Return the number of operations that work on each ancestor of `path` counts as."""
     return 1 + path.count("/") * (_ANCESTOR_BYTES + len(path)) // _BYTES_PER_OPERATION
 

@@ -1,7 +1,7 @@
 """The queues of all locks, and the clients of this member that wait for their turn (`coord_protocol.turns`).
 
-The queues are derived from the tree, so the log needs no command for locks. Each operation takes logarithmic time,
-however many contenders, permits or other children a lock has.
+The queues are derived from the tree, so they include the contenders that other libraries have created. Each operation
+takes logarithmic time, however many contenders, permits or other children a lock has.
 
 A waiting client gets its grant at the end of an entry batch. So a contender that is deleted together with its
 predecessor gets no grant, also if the machine pauses between the two deletions.

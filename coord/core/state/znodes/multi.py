@@ -24,7 +24,7 @@ from coord.core.state.znodes.acl import LongAcl, fix_up
 from coord.core.state.znodes.transaction import Transaction
 from coord_protocol.errors import Code
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
-from coord_protocol.paths import is_valid_path, parent_of
+from coord_protocol.paths import is_valid_path, is_within, parent_of
 from coord_protocol.requests import ANY_VERSION
 
 
@@ -62,6 +62,8 @@ def apply_contend(transaction: Transaction, body: bodies.Contend) -> Steps:
 
 def _contend(transaction: Transaction, body: bodies.Contend) -> Outcome:
     tree, session, lock = transaction.tree, transaction.session, parent_of(body.path)
+    if body.root and not is_within(lock, body.root):
+        return Code.BAD_ARGUMENTS
     if tree.indexes.contenders.find(session.id, body.path) is None:
         for path, mode in (body.root or "/", PERSISTENT), (lock, AUTOMATIC):
             if refusal := _ensure_path(transaction, bodies.EnsurePath(path, b"", body.acl, mode, 0)):
