@@ -316,11 +316,27 @@ class Machine:
 
     def _apply_block(self, block: Block, first: int, on_outcome: OnOutcome | None) -> Iterator[None]:
         """Apply the new commands of a block whose first command has the index `first`, with pauses."""
-        indexes, watches = self.indexes, self.watches
+        indexes, watches, sessions, handlers = self.indexes, self.watches, self.leases.table, self._handlers
         seen = self._take_block(block.member, block.incarnation, block.first_seq, len(block.commands))
         for zxid, command in enumerate(block.commands[seen:], first + seen):
             try:
-                outcome = self._apply_command(command, zxid)
+                # A method for these branches would make a pipelined write 2 % slower (measured).
+                if not command.session:
+                    outcome = self._apply_without_session(command, zxid)
+                elif (session := sessions.get(command.session)) is None or session.epoch != command.epoch:
+                    outcome = Code.SESSION_MOVED if session is not None and session.epoch else Code.SESSION_EXPIRED
+                else:
+                    session.deadline_ms = self.clock_ms + session.span_ms
+                    if command.numbers is not None:
+                        outcome = self._apply_numbered(command.body, command.numbers, session, zxid)
+                    else:
+                        decode = self.feature_levels.decode.in_session  # an earlier command may have raised the level
+                        try:
+                            body = decode(command.body)
+                        except UNDECODABLE:
+                            outcome = UNKNOWN_COMMAND
+                        else:
+                            outcome = handlers[type(body)](body, session, zxid)
                 if type(outcome) is GeneratorType:
                     outcome = yield from outcome
                 if indexes.quotas is not None:
@@ -341,22 +357,6 @@ class Machine:
             if self._step_bytes > STEP_BYTES:
                 self._step_bytes = 0
                 yield from watches.pause_and_deliver()
-
-    def _apply_command(self, command: Command, zxid: int) -> Outcome | Steps:
-        """Check and renew the session of a command, decode its body, and call its handler."""
-        if not command.session:
-            return self._apply_without_session(command, zxid)
-        session = self.leases.table.get(command.session)
-        if session is None or session.epoch != command.epoch:
-            return Code.SESSION_MOVED if session is not None and session.epoch else Code.SESSION_EXPIRED
-        session.deadline_ms = self.clock_ms + session.span_ms
-        if command.numbers is not None:
-            return self._apply_numbered(command.body, command.numbers, session, zxid)
-        try:
-            body = self.feature_levels.decode.in_session(command.body)
-        except UNDECODABLE:
-            return UNKNOWN_COMMAND
-        return self._handlers[type(body)](body, session, zxid)
 
     def _apply_without_session(self, command: Command, zxid: int) -> Outcome | Steps:
         try:
