@@ -10,7 +10,7 @@ from coord.core.raft.types import MemberId
 from coord.core.replica.disk_requests import ReadHistory, WriteHistory
 from coord.core.state.history import change_history, last_acls
 from coord.core.state.history.files import thinned
-from coord.core.state.history.large_parts import MAX_SMALL_BYTES
+from coord.core.state.history.large_parts import MAX_SMALL_BYTES, split_values
 from coord.server.storage.history_files import HistoryFiles
 from coord_protocol.errors import Code
 from coord_protocol.extensions import DROPPED_ACL, ChangesPage, ReadChangesRequest
@@ -65,6 +65,23 @@ def test_old_large_values_give_way_before_the_changes() -> None:
     assert past.values == [None] * dropped + values[dropped:]
     assert {one.stat.data_length for change in past.changes for one in change.old_znode + change.new_znode} == {LENGTH}
     assert len(stored_bytes(world)) < 1.1 * MAX_BYTES
+
+
+@pytest.mark.parametrize("small_writes", [0, 2], ids=["first write", "repeated write"])
+def test_only_large_value_of_a_segment_is_a_large_part(small_writes: int) -> None:
+    world = World()
+    user, machine, value = User(world), world.leader.machine, NAME + b"!"
+    user.create("/a", b"")
+    for _ in range(small_writes):
+        user.set("/a", b"")
+
+    user.set("/a", value)
+    machine.history.flush(machine.applied_index, machine.time_ms)
+    user.set("/a", b"")
+
+    written, replaced = [split_values(segment)[1] for segment in machine.history.segments][-2:]
+    assert written == [(small_writes + 1, False, value)]
+    assert replaced == [(0, True, value)]
 
 
 def test_thinned_files_are_joined() -> None:

@@ -147,11 +147,12 @@ class ChangeHistory:
         self._rows.append(change)
         self._zxids.append(change.zxid)
         self._paths.append(path)
-        size = CHANGE_BYTES + 4 * len(path)  # a character takes up to four bytes
-        if isinstance(change.data, bytes):
-            size += len(change.data)
+        length = len(change.data) if isinstance(change.data, bytes) else 0
         if replaced is not None and isinstance(replaced[0], bytes):
-            size += len(replaced[0])
+            length += len(replaced[0])
+        if length > self._segment.most_data_bytes:
+            self._segment.most_data_bytes = length
+        size = CHANGE_BYTES + 4 * len(path) + length  # a character takes up to four bytes
         if change.access is not None:
             size += 8 * len(change.ancestor_acls) + self._record_acls(change)
         if change.type == _NEW_ACL:
@@ -172,7 +173,10 @@ class ChangeHistory:
         self._zxids.append(zxid)
         self._paths.append(run.path)
         run.znode, run.last = znode, index
-        self._room -= REPEATED_WRITE_BYTES + 4 * len(path) + len(data or b"")  # a file has each path
+        length = len(data or b"")
+        if length > self._segment.most_data_bytes:
+            self._segment.most_data_bytes = length
+        self._room -= REPEATED_WRITE_BYTES + 4 * len(path) + length  # a file has each path
         if self._room <= 0:
             self._close(self._recorded_until, znode.mtime_ms)
         return True
@@ -180,8 +184,7 @@ class ChangeHistory:
     @property
     def _recorded_until(self) -> Position:
         """Position after the last change of the open segment."""
-        segment = self.segments[-1]
-        return segment.position_after(len(self._zxids) - 1) if self._zxids else segment.start
+        return self._segment.position_after(len(self._zxids) - 1) if self._zxids else self._segment.start
 
     def _record_acls(self, change: RecordedChange) -> int:
         """Keep the last ACL of a deleted znode, and return the room that the change's ACLs take in the open segment.
@@ -204,7 +207,7 @@ class ChangeHistory:
     def flush(self, zxid: int, time_ms: int) -> None:
         """Let the archive store all changes. The arguments are the machine's `applied_index` and `time_ms`."""
         self.flush_until, self.has_work = max(Position(zxid), self._recorded_until), True
-        if self.segments[-1].start < self.flush_until:
+        if self._segment.start < self.flush_until:
             self._close(self.flush_until, time_ms)
 
     def restart(self, zxid: int, time_ms: int) -> None:
@@ -224,12 +227,12 @@ class ChangeHistory:
         self._last_acls: list[LastAcl] = []
         self._segment_bytes: int = min(SEGMENT_BYTES, self.memory_bytes // 8)
         self._room = self._segment_bytes
-        self.segments.append(
-            Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._rows, 0, self._last_acls)
-        )
+        self._segment = Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._rows, 0, self._last_acls)
+        """The open segment."""
+        self.segments.append(self._segment)
 
     def _close(self, end: Position, time_ms: int) -> None:
-        segment = self.segments[-1]
+        segment = self._segment
         segment.end, segment.end_ms, segment.memory = end, time_ms, self._segment_bytes - self._room
         self._closed_bytes += max(segment.memory, CHANGE_BYTES)
         self._open(end, time_ms)

@@ -165,6 +165,9 @@ class Segment:
     last_acls: Sequence[LastAcl] = ()
     """The entries that the changes have added to `LastAcls`; empty in a file, whose head has these entries."""
 
+    most_data_bytes: int = 0
+    """Most bytes that one row had in its value and its replaced value when it was recorded; 0 in a file."""
+
     def paths_of(self, indexes: range) -> Sequence[str]:
         """Return the paths of the changes at consecutive indexes."""
         paths = self.paths.split(SEPARATOR) if isinstance(self.paths, str) else self.paths

@@ -37,8 +37,9 @@ SUFFIX: Final = ".changes"
 
 _ROWS_PER_CHUNK: Final = 64
 
-_COMPRESSION_LEVEL: Final = -1
-"""A fast level of Zstandard, because the event loop compresses. With level 1, small znodes take a fifth more time."""
+_COMPRESSOR: Final = zstd.ZstdCompressor(level=-1)
+"""The level is fast, because the event loop compresses. With level 1, small znodes take a fifth more time. Each chunk
+is a frame of its own, so the compressor keeps only its buffers between two calls."""
 
 MAX_UNPACKED_BYTES: Final = 256 * 1024 * 1024
 """Limit for the unpacked size of a chunk. A real chunk is smaller: it has at most a segment and one longest write."""
@@ -187,7 +188,7 @@ def encode_segment(segment: Segment) -> EncodedSegment:
     def indexes_of(access: Access) -> object:
         return index_of(access.acl), [(length, index_of(acl)) for length, acl in access.ancestor_acls]
 
-    encode, (rows, large) = msgspec.msgpack.Encoder(enc_hook=indexes_of).encode, split_values(segment.rows)
+    encode, (rows, large) = msgspec.msgpack.Encoder(enc_hook=indexes_of).encode, split_values(segment)
     starts = range(0, len(rows), _ROWS_PER_CHUNK)
     chunks = [compress(encode(rows[start : start + _ROWS_PER_CHUNK])) for start in starts]
     values, long = _encode_values(large), long_acls(acls, len(rows))
@@ -211,7 +212,7 @@ def _encode_values(large: Iterable[LargeValue]) -> dict[int, bytes]:
 
 
 def compress(data: bytes) -> bytes:
-    return zstd.compress(data, _COMPRESSION_LEVEL)
+    return _COMPRESSOR.compress(data, zstd.ZstdCompressor.FLUSH_FRAME)
 
 
 def decompress(chunk: memoryview) -> bytes:
