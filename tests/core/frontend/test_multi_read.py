@@ -108,6 +108,17 @@ def test_data_of_crdt_znodes_counts_even_if_only_their_children_are_read() -> No
     assert limit_that_refuses(client, lists(paths)) == f"limits.max_frame_bytes = {MAX_FRAME_BYTES}"
 
 
+@pytest.mark.ci
+def test_small_crdt_znodes_count_for_their_computation() -> None:
+    client = joined(crdt_world("register", 1), 1)
+    paths = [f"/m/{number}" for number in range(3000)]
+    for path in paths:
+        create(client, path)
+
+    assert client.ask(OpCode.MULTI_READ, gets(paths[:2000]))[0] == Code.OK
+    assert limit_that_refuses(client, gets(paths)) == f"limits.max_frame_bytes = {MAX_FRAME_BYTES}"
+
+
 def test_stats_do_not_count_for_the_length_of_the_reply(monkeypatch: pytest.MonkeyPatch) -> None:
     client = connected(World())
     create(client, "/a", bytes(MAX_FRAME_BYTES // 1000))

@@ -1,7 +1,7 @@
 """The request multiRead: several getData and getChildren that show the tree at one moment.
 
-The server answers a multiRead in one piece, so no write comes between its reads. No heartbeat is sent meanwhile. So the
-limits of this module keep each kind of work below 0.2 s. 10,000 reads of small znodes take 45 ms (measured).
+The server answers a multiRead in one piece, so no write comes between its reads. No heartbeat is sent meanwhile. A turn
+may serve two such requests, so the limits of this module keep all work of one request below 0.1 s.
 """
 
 from collections import Counter
@@ -18,13 +18,16 @@ from coord_protocol.multi import END, encode_error_result, encode_result, iterat
 from coord_protocol.requests import OpCode
 
 MAX_MULTI_READS: Final = 10_000
-"""Number of reads in one multiRead."""
+"""Number of reads in one multiRead: 45 ms for small znodes (measured)."""
 
-MAX_MULTI_READ_CHILDREN: Final = 100_000
-"""Number of children that one multiRead lists. More names rarely fit into a reply of the default maximum length."""
+MAX_MULTI_READ_CHILDREN: Final = 10_000
+"""Number of children that one multiRead lists. Their names are sorted for each request, in up to 20 ms."""
 
-MAX_MULTI_READ_ACLS: Final = 1000
+MAX_MULTI_READ_ACLS: Final = 200
 """Number of different ACLs that one multiRead checks. The slowest check, of eight IPv6 networks, takes 0.1 ms."""
+
+_COMPUTED_BYTES: Final = 400
+"""Length of data as which the computation of a backend's znode counts. It takes four times as long as a plain read."""
 
 _RESULT_BYTES: Final = 81
 """Length of the result of a getData without the data. These bytes of each read do not count for the length limit of the
@@ -68,7 +71,7 @@ class MultiRead:
         if znode is None:
             return encode_error_result(Code.NO_NODE)
         if type(self._view) is not TreeView:
-            self._computed_bytes += len(znode.data or b"")
+            self._computed_bytes += _COMPUTED_BYTES + len(znode.data or b"")
             self._check_length(self._computed_bytes)
         if not self._may_read(znode.acl):
             return encode_error_result(Code.NO_AUTH)
