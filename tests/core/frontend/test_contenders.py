@@ -193,6 +193,13 @@ def test_refused_contend_creates_no_znode(prefix: str, acl: tuple[ACL, ...], cod
     assert "/new" not in client.world.leader.machine.znodes
 
 
+def test_contend_cannot_take_the_first_place_with_a_negative_number() -> None:
+    (client,) = start(1)
+    join(client, "a__lock__")
+
+    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/b__lock__-", b"", OPEN, ""))[0] == Code.BAD_ARGUMENTS
+
+
 def test_contend_creates_no_root_beside_its_lock() -> None:
     (client,) = start(1)
 

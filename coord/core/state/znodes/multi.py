@@ -71,8 +71,8 @@ def _contend(transaction: Transaction, body: bodies.Contend) -> Outcome:
         created = transaction.create(body.path, body.data, requested_acl(body.acl), EPHEMERAL | SEQUENTIAL)
         if type(created) is Code:
             return created
-    if (place := tree.indexes.contenders.find(session.id, body.path)) is None:
-        return Code.BAD_ARGUMENTS  # the path does not end with a marker
+    if (place := tree.indexes.contenders.find(session.id, body.path)) is None or place.number < 0:
+        return Code.BAD_ARGUMENTS  # the path does not end with a marker, or has a minus sign behind it
     for path in lock, place.path:
         if refusal := znode_operations.check(tree, session, path, ANY_VERSION):
             return refusal
