@@ -31,11 +31,9 @@ from coord.server.logs.log_lines import timestamp
 
 log = logging.getLogger("coord.server")
 
-MAX_UNWRITTEN_BYTES: Final = (
-    32 * 1024 * 1024
-)  # 100,000 small records; twice `coord.core.features.audit.audit.FULL_BYTES`
-TAKEN_BYTES: Final = 512 * 1024  # length of the lines that the thread writes between two checks of the path
-WRITE_BYTES: Final = 64 * 1024  # length of one write: even a slow disk completes it within `STALL_TIMEOUT`
+MAX_UNWRITTEN_BYTES: Final = 32 * 1024 * 1024  # 100,000 small records; twice the auditor's `FULL_BYTES`
+# Length of one write. Even a slow disk completes it within `STALL_TIMEOUT`, and then the waiting clients get new room.
+WRITE_BYTES: Final = 64 * 1024
 WRITE_PAUSE: Final = 0.05  # seconds for which the thread collects records
 STALL_TIMEOUT: Final = 5.0  # seconds after which the disk counts as failed if one write has not returned
 
@@ -153,7 +151,7 @@ class AuditLog:
 
     def _take_lines(self) -> bytes:
         lines = bytearray()
-        while self._queue and len(lines) < TAKEN_BYTES:
+        while self._queue and len(lines) < WRITE_BYTES:
             lines += self._queue.popleft()
         self._taken_bytes += len(lines)
         if count := self.lost - self._lost_recorded:
@@ -176,7 +174,7 @@ def check_audit_log(path: Path) -> None:
         try:
             os.close(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK))
         except FileNotFoundError:
-            check_writable(path.parent)
+            check_writable(path.resolve().parent)
     except OSError as error:
         raise _unusable(path, error) from error
 

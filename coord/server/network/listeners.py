@@ -103,7 +103,7 @@ async def try_to_listen(settings: Settings, *, skips_used: bool) -> list[Address
             try:
                 resources.enter_context(await _listen(what, address))
             except CannotListen as error:
-                if not (skips_used and error.is_in_use):
+                if not (skips_used and error.is_in_use) or address in used:
                     raise
                 used.append(address)
     return used

@@ -149,6 +149,11 @@ def log_of_another_release(setup: Setup) -> None:
         store.write([Persist(1, HardState(Term(1), None), None, [EntryBatch(Index(1), 1, Term(1), b"other format")])])
 
 
+def audit_log_on_missing_volume(setup: Setup) -> None:
+    (link := setup.root / "audit").symlink_to("/missing/audit")
+    setup.give(f"--audit-log={link}")
+
+
 def audit_log_in_closed_directory(setup: Setup) -> None:
     setup.give(f"--audit-log={setup.root}/audit")
     setup.forbid(setup.root, 0o500)
@@ -167,6 +172,7 @@ BROKEN: dict[str, tuple[Callable[[Setup], object], str]] = {
     "port twice": (lambda setup: setup.give(f"--http={setup.address}"), "cannot listen for HTTP"),
     "foreign address": (lambda setup: setup.give("--http=192.0.2.1:8080"), "check the host and the port"),
     "audit log without directory": (lambda setup: setup.give("--audit-log=/missing/audit"), "No such file"),
+    "audit log on missing volume": (audit_log_on_missing_volume, "No such file"),
     "audit log is a directory": (lambda setup: setup.give(f"--audit-log={setup.root}"), "Is a directory"),
     "audit log in closed directory": (audit_log_in_closed_directory, "give a writable file"),
     "data is a file": (lambda setup: setup.data.touch(), "File exists"),
@@ -264,9 +270,10 @@ def test_check_works_beside_the_running_server(setup: Setup, tmp_path: Path) -> 
     with serving(setup.command, setup.address, tmp_path), connect(setup.address) as client:
         same, other_id = setup.run("--check"), setup.run("--check", "--id=2")
         foreign_address = setup.run("--check", "--http=192.0.2.1:8080")
+        port_twice = setup.run("--check", f"--http={setup.address}")
         client.create("/served")
 
-    assert (same.returncode, other_id.returncode, foreign_address.returncode) == (0, 1, 1)
+    assert (same.returncode, other_id.returncode, foreign_address.returncode, port_twice.returncode) == (0, 1, 1, 1)
     assert f"not checked: whether it is the running server that listens on {setup.address}" in same.stdout
     assert "not checked: the log, the snapshots and the stored members" in same.stdout
     assert "belongs to member 1, not to member 2" in other_id.stderr
