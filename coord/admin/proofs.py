@@ -43,13 +43,14 @@ async def prove(client: Client, old: LogHead | None, zxid: int) -> LogHead:
 
 
 def _check_extension(old: LogHead, head: LogHead, path: list[bytes]) -> None:
+    causes = "the cluster was restored, repaired or rolled back, or its files were changed"
     if head.size < old.size:
         raise ClusterReset(
             f"the log up to zxid {old.zxid} was replaced: it had {old.size} entry batches, and now there are"
-            f" {head.size}"
+            f" {head.size}; {causes}"
         )
     if not is_extension(old.size, old.hash, head.size, head.hash, path) or head.zxid < old.zxid:
-        raise ClusterReset(f"the log up to zxid {old.zxid} is not the same as before")
+        raise ClusterReset(f"the log up to zxid {old.zxid} is not the same as before; {causes}")
 
 
 def _check_write(zxid: int, head: LogHead, proof: LogProof) -> None:

@@ -8,7 +8,8 @@ from coord.backup.bootstrap import SavedState, load
 from coord.backup.errors import NoBackup
 from coord.backup.survivors import Survivor
 from coord.backup.validation import validate
-from coord.server.storage.errors import DamagedFile
+from coord.core.raft.types import Integrity
+from coord.server.storage.errors import DamagedDirectory, DamagedFile
 from coord.server.storage.files import ReadableFiles, StoppedFiles
 from coord.server.storage.identity import IDENTITY_NAME
 from coord.server.storage.recovery import recover
@@ -26,6 +27,8 @@ def verify(path: Path) -> str:
     if IDENTITY_NAME not in files.names():
         raise NoBackup(f"{path} is neither a backup nor a member's data directory: a backup is one file")
     with closing(Survivor(files)) as survivor:
+        if survivor.identity.integrity == Integrity.LOST:
+            raise DamagedDirectory(files.directory, "the server has lost data, and has not restored that data yet")
         _check_rest(files, survivor)
         return _describe(survivor)
 

@@ -93,7 +93,8 @@ OTHER_NAMES = {
     "cat": "get", "stat": "get --stat", "tree": "ls --tree", "set": "put", "create": "put --if-absent",
     "mkdir": "put --if-absent", "del": "rm", "delete": "rm", "deleteall": "rm -r", "getacl": "acl get",
     "setacl": "acl set", "digest": "acl digest", "setquota": "quota set", "listquota": "quota list",
-    "delquota": "quota clear", "reconfig": "member", "recovery": "restore", "prove": "verify --log",
+    "delquota": "quota clear", "reconfig": "member", "transfer": "member transfer", "prove": "verify --log",
+    "recover": "restore", "recovery": "restore", "rebuild": "restore",
     "tour": "demo tour", "completion": "--completion", "exit-codes": "--exit-codes",
     **{name.removeprefix("admin "): name for name in ADMIN_COMMANDS},
 }  # fmt: skip

@@ -121,6 +121,7 @@ def test_unknown_command_gets_suggestion(typed: str, meant: str) -> None:
         ("verify", "give either"),
         ("verify . --log", "give either"),
         ("verify . --zxid 0", "need --log"),
+        ("verify --zxid 0", "need --log"),
     ],
 )
 def test_contradictory_options_are_refused(line: str, message: str) -> None:

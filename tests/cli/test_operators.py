@@ -141,7 +141,7 @@ def test_commands_for_data_need_the_password_also_on_the_servers_machine(tmp_pat
         for command in "put /a x --acl world:anyone:", "ls /a", "get /a", "ls --tree /a", "rm /a":
             refused = shell.ask(*command.split())
             assert refused.code == 4
-            assert "set COORD_AUTH=digest:super:PASSWORD and leave out --profile" in refused.stderr
+            assert "set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile" in refused.stderr
             assert shell.ask(*command.split(), COORD_AUTH="digest:super:admin").code == 0
 
         assert "the form digest:USER:PASSWORD" in shell.ask("ls", "/", COORD_AUTH="super:admin").stderr

@@ -41,7 +41,8 @@ EXIT_CODES: Final = """\
 3    No server could be reached, or the connection was lost. The message says "outcome unknown" if a write may have
      happened, and "it did not happen" only if the whole command has had no effect.
 4    Not permitted: the znode's ACL, credentials that the server refuses, or the user is not an operator.
-5    The server cannot do this: it is a plain ZooKeeper and lacks an extension, or it failed.
+5    The server cannot do this: it is a plain ZooKeeper and lacks an extension, it has deleted the log that a proof
+     needs, or it failed.
 74   The input could not be read, or the output could not be written completely, as on a full disk. A change that the
      command has made is not undone.
 130  Ctrl-C. After SIGTERM, SIGHUP or a closed pipe, the command ends by that signal, which a shell reports as 143, 129
@@ -61,7 +62,7 @@ _KINDS: Final[dict[ExitCode, tuple[type[CoordError] | Code, ...]]] = {
     ExitCode.NO: (
         *(errors.NoNode, errors.NodeExists, errors.BadVersion, errors.NotEmpty, Code.NO_CHILDREN_FOR_EPHEMERALS),
         *(errors.QuotaExceeded, errors.NoLease, errors.ChangeRefused, errors.WaitTimeout),
-        *(errors.ClusterReset, errors.HistoryCompacted, errors.ProofUnavailable),
+        *(errors.ClusterReset, errors.HistoryCompacted),
     ),
     ExitCode.LOST: (errors.LockLost,),
     ExitCode.USAGE: (errors.BadArguments, Code.INVALID_ACL, errors.MarshallingError, errors.InvalidRecord),
@@ -73,10 +74,13 @@ _KINDS: Final[dict[ExitCode, tuple[type[CoordError] | Code, ...]]] = {
 }
 """Errors by exit code. An error gets the first exit code that lists its `code`, or one of its base classes."""
 
-AS_SUPERUSER: Final = "use the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile"
-"""Advice for a user without the needed rights. A command with `--profile` ignores the variable."""
+AS_SUPERUSER: Final = (
+    "use the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile"
+)
+"""Advice for a user without the needed rights. `--profile` turns the variables off, and a profile may have the TLS
+files."""
 
-AUTH_PLACES: Final = "the profile's `auth`, or in COORD_AUTH without --profile"
+AUTH_PLACES: Final = "the profile's `auth`, or in COORD_AUTH, with COORD_PROFILE in place of --profile"
 
 _REMEDIES: Final[dict[Code, str]] = {
     Code.NO_AUTH: f"give credentials that the ACL allows; to pass all ACLs, {AS_SUPERUSER}",
@@ -95,6 +99,8 @@ def exit_code_of(error: CoordError) -> ExitCode:
     (<ExitCode.NO: 1>, <ExitCode.CANNOT: 5>)
     >>> exit_code_of(errors.WaitTimeout("?")), exit_code_of(errors.OperationTimeout("?"))
     (<ExitCode.NO: 1>, <ExitCode.UNREACHABLE: 3>)
+    >>> exit_code_of(errors.ClusterReset("?")), exit_code_of(errors.ProofUnavailable("?"))
+    (<ExitCode.NO: 1>, <ExitCode.CANNOT: 5>)
     """
     own = {error.code, *type(error).__mro__}
     return next((code for code, kinds in _KINDS.items() if own.intersection(kinds)), ExitCode.CANNOT)

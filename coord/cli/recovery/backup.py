@@ -28,7 +28,7 @@ def backup(cluster: ClusterOptions, *, file: Path, as_json: bool) -> None:
 
     A backup contains all znodes, whatever their ACLs, and the cluster's secret: protect it like the servers' own data.
     Only operators may make a backup. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile.
+    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
 
     Exits with 1 if FILE exists or cannot be written.
     """

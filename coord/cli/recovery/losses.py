@@ -39,14 +39,14 @@ def report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machin
         click.echo("This is a single server. Never start it again: it would serve beside the new cluster.", err=True)
     elif lost.is_complete and warnings:
         click.echo(
-            "These directories are a majority, so no recovery is needed: start these members again, and replace the "
-            "others. That keeps their unmerged writes.",
+            "These directories are a majority, so the old cluster could also continue, with their unmerged writes. "
+            "If it does, the new cluster is a separate copy.",
             err=True,
         )
     elif lost.is_complete:
         click.echo(
-            "These directories are a majority, so nothing that was acknowledged is missing, and no recovery is "
-            "needed: start these members again, and replace the others.",
+            "These directories are a majority, so nothing that was acknowledged is missing. The old cluster "
+            "could also continue with these members. If it does, the new cluster is a separate copy.",
             err=True,
         )
     else:

@@ -19,6 +19,8 @@ from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options
 from coord.core.state.machine import Machine
+from coord.server.storage.bootstrap import require_empty
+from coord.server.storage.files import StoppedFiles
 from coord_protocol.address import Address
 from coord_protocol.printable import printable
 
@@ -92,6 +94,7 @@ def migrate(
         raise click.UsageError("give all members the same --bootstrap-time, or they will refuse each other")
     ensemble = Ensemble(list(zip_longest(data_dirs, log_dirs)))
     with errors_as_exit_codes(*DATA_ERRORS):
+        require_empty(StoppedFiles(str(plan.data)))
         with progress_bar("loading"):
             _read_running(ensemble)
         if len(ensemble.peers) > 1 and len(plan.new.members) == 1:

@@ -11,20 +11,18 @@ from coord.backup.survivors import Survivor, losses
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.lines import print_lines
-from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import Integrity, MemberId
+from coord.server.storage.errors import ForeignMember
 from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.store import Store
+from coord.server.storage.trial import TrialFiles
 
 
 @click.command()
 @click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
-@click.option(
-    "--id", "member", type=click.IntRange(1, MAX_MEMBER_ID), default=1, show_default=True, help="Id of the server."
-)
 @yes_option
-def repair(*, directory: Path, member: int, yes: bool) -> None:
+def repair(*, directory: Path, yes: bool) -> None:
     """Let a server without other members continue from the intact beginning of its damaged log.
 
     Everything after the damage is lost, although it was acknowledged to clients. If there is a backup that is newer,
@@ -34,23 +32,40 @@ def repair(*, directory: Path, member: int, yes: bool) -> None:
     from the other members.
     """
     require_terminal_or_yes(yes)
-    files = RealFiles(str(directory))
     with errors_as_exit_codes(*DATA_ERRORS):
-        with closing(Store.open(files, MemberId(member), repairs=True)) as store:
-            integrity, damage = store.stored.integrity, store.damage
-        if integrity is Integrity.INTACT:
-            print_lines([f"{directory} is not damaged"])
-            return
-        print_lines([damage or f"{directory} has lost data, or is a copy that may be older than the original"])
-        with closing(Survivor(StoppedFiles(str(directory)))) as survivor:
-            others = [other for other in losses([survivor], load(survivor)).members if other != member]
-        if others:
-            listed = ", ".join(map(str, others))
-            raise BootstrapError(
-                f"member {member} restores its lost data from members {listed} when it starts; if most of them are "
-                "permanently lost, use `coord restore DIRECTORY`"
-            )
-        if not yes:
-            click.confirm("Continue without the lost data?", abort=True, err=True)
-        with closing(Store.open(files, MemberId(member))) as store:
+        with closing(StoppedFiles(str(directory))) as stopped:
+            stopped.lock()  # the server must not start between the trial and the answer
+            try:
+                member = MemberId(1)
+                is_damaged = _try_repair(directory, member)
+            except ForeignMember as error:  # the log names its member even if the identity file is damaged
+                member = error.owner
+                is_damaged = _try_repair(directory, member)
+            if not is_damaged:
+                print_lines([f"{directory} is not damaged"])
+                return
+            if not yes:
+                click.confirm("Continue without the lost data?", abort=True, err=True)
+        with closing(Store.open(RealFiles(str(directory)), member, repairs=True)) as store:
             store.write([Persist(token=1, hard_state=None, truncate_from=None, batches=[], integrity=Integrity.INTACT)])
+
+
+def _try_repair(directory: Path, member: MemberId) -> bool:
+    """Repair the directory in memory, and print the damage. Return whether the directory needs a repair.
+
+    Raises `BootstrapError` for a damaged member of a larger cluster.
+    """
+    trial = TrialFiles(str(directory))
+    with closing(Store.open(trial, member, repairs=True)) as store:
+        if store.stored.integrity is Integrity.INTACT:
+            return False
+        print_lines([store.damage or f"{directory} has lost data, or is a copy that may be older than the original"])
+    with closing(Survivor(trial)) as survivor:
+        others = [other for other in losses([survivor], load(survivor)).members if other != member]
+    if others:
+        listed = ", ".join(map(str, others))
+        raise BootstrapError(
+            f"member {member} restores its lost data from members {listed} when it starts; if most of them are "
+            "permanently lost, start and stop it once, and then use `coord restore DIRECTORY`"
+        )
+    return True

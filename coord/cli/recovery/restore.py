@@ -7,13 +7,15 @@ import click
 
 from coord.backup.backup_file import Backup
 from coord.backup.bootstrap import load
-from coord.backup.errors import DATA_ERRORS
+from coord.backup.errors import DATA_ERRORS, BootstrapError
 from coord.backup.survivors import Survivor, most_up_to_date
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options, policy_warnings
 from coord.cli.recovery.losses import report_losses
+from coord.server.storage.bootstrap import require_empty
+from coord.server.storage.errors import DamagedDirectory
 from coord.server.storage.files import StoppedFiles
 
 
@@ -49,21 +51,28 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
     paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid.
 
     Exits with 1 if --data is not empty, if a directory is in use, or if the data is damaged or invalid. The message
-    names the damaged place. If a directory cannot be repaired, run the command without it. To keep a cluster whose
-    servers do not start, see `coord admin repair` and `coord admin skip`.
+    names the damaged place. If a directory is damaged, run the command without it. To keep a cluster whose servers
+    do not start, see `coord admin repair` and `coord admin skip`.
     """
     directories = [source for source in sources if source.is_dir()]
     if len(sources) > 1 and (other := next((source for source in sources if source not in directories), None)):
         raise click.UsageError(f"{other} is not a directory: give either one backup, or only data directories")
-    if plan.data.resolve() in [directory.resolve() for directory in directories]:
-        raise click.UsageError(f"--data must be a new directory: the command reads {plan.data}, and does not change it")
+    if source := next((each for each in directories if plan.data.resolve().is_relative_to(each.resolve())), None):
+        raise click.UsageError(f"--data must be a new directory outside of {source}, which the command only reads")
     if directories:
         require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS), ExitStack() as stack:
+        require_empty(StoppedFiles(str(plan.data)))
         survivors = []
         for directory in directories:  # they stay locked, so that their servers cannot start meanwhile
             click.echo(f"reading {directory}", err=True)
-            survivors.append(stack.enter_context(closing(Survivor(StoppedFiles(str(directory))))))
+            try:
+                survivors.append(stack.enter_context(closing(Survivor(StoppedFiles(str(directory))))))
+            except DamagedDirectory as damage:
+                raise BootstrapError(
+                    f"{damage.what}. Leave {directory} out. To use its intact beginning instead, first start and stop"
+                    f" its member once, or for a single server run `coord admin repair {directory}`"
+                ) from None
         saved = most_up_to_date(survivors) if survivors else Backup(sources[0])
         with progress_bar("loading"):
             machine = load(saved)

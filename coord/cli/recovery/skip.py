@@ -10,7 +10,7 @@ from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
 from coord.core.state.log.commands import UnreadableLog, describe
-from coord.server.storage.files import RealFiles
+from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.identity import read_identity
 from coord.server.storage.recovery import LogRecovery
 from coord.server.storage.skipped import command_of, read_skipped, write_skipped
@@ -39,11 +39,11 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
         opened = []
         for directory in directories:
             files = RealFiles(str(directory))
+            if (identity := read_identity(StoppedFiles(str(directory)))) is None:  # before `lock` creates a file
+                raise Failure(f"{directory} is not a member's data directory", ExitCode.NO)
             files.lock()
             stack.callback(files.close)
-            identity = read_identity(files)
-            command = None if identity is None else command_of(LogRecovery(files, identity.member).run().batches, index)
-            if identity is None or command is None:
+            if (command := command_of(LogRecovery(files, identity.member).run().batches, index)) is None:
                 raise Failure(f"{directory}: its log has no command at index {index}", ExitCode.NO)
             print_lines([f"{directory}: member {identity.member}, entry {index}: {describe(command)}"])
             opened.append(files)

@@ -36,15 +36,15 @@ def verify(
     the head outside of the cluster, and pass it as --head the next time. The command then checks that the log still
     begins with everything before that head.
 
-    Exits with 1 if a backup or a directory is damaged, if a directory is in use, or if entries of the log were changed
-    or removed since --head.
+    Exits with 1 if a backup or a directory is damaged, if a directory has lost data or is in use, or if entries of the
+    log were changed or removed since --head. Exits with 5 if the server no longer has the log that the proof needs.
     """
+    if not log and (head is not None or zxid is not None):
+        raise click.UsageError("--head and --zxid need --log")
     if log == bool(paths):
         raise click.UsageError("give either the PATH of a backup or a data directory, or --log for a running cluster")
     if log:
         click.echo(cluster.read(lambda client: Admin(client).prove(head, zxid=zxid or 0)))
-    elif head is not None or zxid is not None:
-        raise click.UsageError("--head and --zxid need --log")
     else:
         _verify_files(paths)
 
@@ -67,4 +67,4 @@ def _verify_files(paths: tuple[Path, ...]) -> None:
             else:
                 print_lines([f"{path}: intact, {found}"])
     if not are_all_intact:
-        raise Failure("not all paths are intact", ExitCode.NO)
+        raise Failure("at least one path is damaged, or could not be checked", ExitCode.NO)

@@ -21,7 +21,7 @@ def erase_history(cluster: ClusterOptions, *, yes: bool) -> None:
     The members' logs and snapshots, and your backups, may still contain the secret.
 
     Only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile.
+    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
     """
     if cluster.chroot:
         raise click.UsageError(f"this erases the history of all znodes; name the servers without {cluster.chroot}")

@@ -64,7 +64,7 @@ def member() -> None:
     A cluster keeps at least two voters, and a single server gets no other members: see `coord restore DIRECTORY`.
 
     Changes are only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile.
+    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
     """
 
 

@@ -110,7 +110,8 @@ def serve(config: Path | None, *, check: bool, **flags: Any) -> None:
             return
         with errors_as_exit_codes(OSError):
             unchecked = trio.run(check_start, settings)
-        click.echo(f"member {settings.id} has passed the checks of a start; nothing was changed")
+        role = "a single server" if settings.is_single else f"member {settings.id} of a cluster"
+        click.echo(f"the settings of {role} have passed the checks of a start; nothing was changed")
         for each in unchecked:
             click.echo(f"not checked: {each}")
 

@@ -18,7 +18,7 @@ def snapshot(cluster: ClusterOptions, *, as_json: bool) -> None:
     large state, raise --timeout.
 
     Only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile.
+    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
     """
     taken = cluster.read(lambda client: Admin(client).snapshot())
     if as_json:

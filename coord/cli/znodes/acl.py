@@ -32,7 +32,8 @@ def acl() -> None:
         digest:ann:HASH:cdrwa     by password
 
     Operators pass every ACL, so they can repair a wrong one. The server's user and root are operators on the server's
-    machine. Elsewhere, use the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile.
+    machine. Elsewhere, use the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place
+    of --profile.
     """
 
 

@@ -100,7 +100,7 @@ def revoke(cluster: ClusterOptions, *, lease_id: int) -> None:
     lease.
 
     Only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile.
+    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
     """
     _end(cluster, lease_id, "lease")
 
@@ -133,7 +133,7 @@ def revoke_session(cluster: ClusterOptions, *, lease_id: int) -> None:
     The session's client learns that the session has expired. Exits with 1 if there is no such session.
 
     Only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and leave out --profile.
+    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
     """
     _end(cluster, lease_id, "session")
 

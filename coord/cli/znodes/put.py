@@ -3,6 +3,7 @@
 import json
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import IO, Final, TypeVar
 
@@ -10,11 +11,13 @@ import click
 
 from coord.cli.common.acl_option import acl_option
 from coord.cli.common.cluster import ClusterOptions, Work, cluster_options, json_option
+from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import znode_path
-from coord_client import ACL, Client, Stat
+from coord.core.state.znodes.acl import digest_of, fix_up, shown_to
+from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
 from coord_client._operations.policies import crdt_type
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import validate_path
@@ -56,6 +59,20 @@ def _write(cluster: ClusterOptions, write: Work[T]) -> T:
 
     written = replace(cluster, needs_quorum=False).write(at_any_server)
     return cluster.write(write) if written is None else written
+
+
+async def _check_acl(cluster: ClusterOptions, client: Client, path: str, acl: tuple[ACL, ...]) -> None:
+    """Raise `Failure` if the znode exists with another ACL than `acl`."""
+    with suppress(NoNode):
+        stored = set((await client.get_acl(path))[0])
+        # Of a digest, the server reports only the user.
+        identities = [(scheme, digest_of(text.encode())) for scheme, text in cluster.auth if scheme == "digest"]
+        if any(entry.scheme == "auth" for entry in acl):
+            identities += [identity for identity in await client.who_am_i() if identity[0] != "digest"]
+        wanted = fix_up(acl, tuple(identities)) or ()
+        if stored not in (set(wanted), set(shown_to(wanted, ()))):
+            remedy = "change it with `coord acl set`, or leave out --acl"
+            raise Failure(f"{path} exists with another ACL, and was not written: {remedy}", ExitCode.NO)
 
 
 def _check_kind(*, sequence: bool, ephemeral: bool, container: bool, ttl: float | None, in_shell: bool) -> None:
@@ -118,7 +135,7 @@ def put(
         coord put /app/jobs/job- --sequence     create /app/jobs/job-0000000000
 
     An existing znode keeps its ACL and its kind. So --sequence, --ephemeral, --container and --ttl imply --if-absent.
-    With --if-absent, VALUE may be left out.
+    With --acl, an existing znode is written only if it has that ACL. With --if-absent, VALUE may be left out.
 
     In a CRDT subtree, no version is printed, because the servers do not agree on one. For a CRDT counter, VALUE is
     added to the count: `coord put PATH +5`, or `coord put PATH -2`. An unwritten counter starts at 0.
@@ -153,6 +170,9 @@ def put(
 
     async def write_and_describe(client: Client) -> list[str]:
         is_crdt = not sequence and await crdt_type(client, path) is not None
+        # In a CRDT subtree, the open ACL only accepts the parent's ACL.
+        if acl and not needs_new and not (is_crdt and acl == OPEN_ACL_UNSAFE):
+            await _check_acl(cluster, client, path, acl)
         written, stat = await write(client)
         if as_json:
             return [json.dumps({"path": written, **stat_document(stat)})]

@@ -7,7 +7,7 @@ from coord.core.raft.ready import NO_TOKEN, Persist
 from coord.core.raft.types import HardState, LogId
 from coord.core.replica.disk_requests import EndSnapshot, WritePiece
 from coord.server.storage.errors import DirectoryNotEmpty, DiskFailed
-from coord.server.storage.files import LOCK_NAME, Files
+from coord.server.storage.files import LOCK_NAME, Files, ReadableFiles
 from coord.server.storage.hash_chain import LogSummary
 from coord.server.storage.identity import Identity, write_identity
 from coord.server.storage.recovery import Recovered
@@ -20,14 +20,14 @@ RESERVED_NAME = "unfinished-import"
 
 def reserve_directory(files: Files) -> None:
     """Create a directory for a later `bootstrap_directory`. Raises `DirectoryNotEmpty` and `OSError`."""
-    _require_empty(files)
+    files.lock()
+    require_empty(files)
     files.create(RESERVED_NAME, 0)
     files.sync_directory()
 
 
-def _require_empty(files: Files) -> None:
-    """Create and lock the directory. Raises `DirectoryNotEmpty` if it contains files, and `OSError`."""
-    files.lock()
+def require_empty(files: ReadableFiles) -> None:
+    """Raise `DirectoryNotEmpty` if the directory contains files."""
     if set(files.names()) - {LOCK_NAME, RESERVED_NAME}:
         raise DirectoryNotEmpty(files.directory)
 
@@ -48,7 +48,8 @@ def bootstrap_directory(
     directory of a new member.
     """
     try:
-        _require_empty(files)
+        files.lock()
+        require_empty(files)
         write_identity(files, identity, is_unused=True)
         snapshots = SnapshotFiles(files.subdirectory(SNAPSHOTS_NAME), identity.cluster)
         snapshots.begin(log_id, identity.cluster, LogSummary(log_hash))

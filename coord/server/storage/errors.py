@@ -3,6 +3,7 @@
     StorageError
     ├── DirectoryInUse      another process holds the lock
     ├── ForeignDirectory    the directory belongs to another member or cluster
+    │   └── ForeignMember   another member; names that member
     ├── DirectoryNotEmpty   a new directory was requested, but the path is not empty
     ├── UnfinishedImport    a migration has reserved the directory, and has not finished
     ├── NewerFormat         written by a newer release
@@ -39,6 +40,17 @@ class ForeignDirectory(StorageError):
     """The directory belongs to another member or cluster. This member would vote based on a wrong log."""
 
 
+class ForeignMember(ForeignDirectory):
+    """The directory belongs to the member `owner`."""
+
+    def __init__(self, directory: str, owner: MemberId, member: MemberId) -> None:
+        super().__init__(
+            f"{directory} belongs to member {owner}, not to member {member}:"
+            f" start with --id {owner}, or give member {member} a directory of its own"
+        )
+        self.owner = owner
+
+
 class DirectoryNotEmpty(StorageError):
     """A new data directory was requested at a path that contains files."""
 
@@ -71,9 +83,9 @@ class DamagedDirectory(StorageError):
 
     def __init__(self, directory: str, what: str) -> None:
         super().__init__(
-            f"{what}. Restore a backup with `coord restore`, or continue without the damaged part: "
-            f"`coord admin repair {directory}`. A member of a larger cluster repairs itself instead, "
-            "if it is started with --peer"
+            f"{what}. A member of a cluster repairs itself when it starts with --members or --join. For a single"
+            " server, restore a backup with `coord restore`, or continue without the damaged part:"
+            f" `coord admin repair {directory}`"
         )
         self.what = what
 
@@ -126,10 +138,3 @@ class DiskFailed(StorageError):
             f"{doing} in {directory} failed: {cause.strerror or cause}. The content of the disk"
             " is now unknown, so the server stops: check the disk and its free space, then start again"
         )
-
-
-def foreign_member(directory: str, owner: MemberId, member: MemberId) -> ForeignDirectory:
-    return ForeignDirectory(
-        f"{directory} belongs to member {owner}, not to member {member}:"
-        f" start with --id {owner}, or give member {member} a directory of its own"
-    )

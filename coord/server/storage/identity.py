@@ -22,7 +22,7 @@ from dataclasses import asdict, dataclass, replace
 from hashlib import sha256
 
 from coord.core.raft.types import Integrity, MemberId
-from coord.server.storage.errors import CorruptIdentity, NewerFormat, foreign_member
+from coord.server.storage.errors import CorruptIdentity, ForeignMember, NewerFormat
 from coord.server.storage.files import Files, ReadableFiles, begin_draft, finish_draft
 from coord.server.storage.records import FORMAT
 from coord.server.storage.snapshot_files import SNAPSHOTS_NAME
@@ -75,7 +75,7 @@ def read_own_identity(files: ReadableFiles, member: MemberId) -> Identity | None
     """Do `read_identity`, and raise `ForeignDirectory` if the directory belongs to another member."""
     identity = read_identity(files)
     if identity is not None and identity.member != member:
-        raise foreign_member(files.directory, identity.member, member)
+        raise ForeignMember(files.directory, identity.member, member)
     return identity
 
 

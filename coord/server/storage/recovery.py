@@ -33,7 +33,7 @@ from typing import Annotated, Final, NamedTuple
 from coord.core.limits import Limit
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import EntryBatch, HardState, Index, LogId, MemberId, Term
-from coord.server.storage.errors import CorruptLog, NewerFormat, foreign_member
+from coord.server.storage.errors import CorruptLog, ForeignMember, NewerFormat
 from coord.server.storage.files import Files, ReadableFiles
 from coord.server.storage.hash_chain import HashChain, LogSummary
 from coord.server.storage.records import (
@@ -323,7 +323,7 @@ class LogRecovery:
         if written_by > FORMAT:
             raise NewerFormat(self._files.directory, written_by, FORMAT)
         if member != self._member:
-            raise foreign_member(self._files.directory, MemberId(member), self._member)
+            raise ForeignMember(self._files.directory, MemberId(member), self._member)
         if record.first != found.hashes.next_index or decode_hard_state(term, vote) != found.hard_state:
             raise self._corrupt(segment.name, 0, f"the segment, number {sequence}, continues from another state")
 

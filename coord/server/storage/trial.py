@@ -1,4 +1,4 @@
-"""A data directory on which a start is tried, for `coord serve --check`.
+"""A data directory on which a start is tried, for `coord serve --check` and `coord admin repair`.
 
 Opening a store changes its directory: it cuts off a torn batch, repairs damage, and writes a new identity. A trial runs
 the same code. It reads the real files, and keeps all changes in memory. A change that this process has no permission to
@@ -48,7 +48,8 @@ class TrialFiles:
 
     def lock(self) -> None:
         self._check_directory()
-        self._find_files()
+        if not self._files:  # a second user of the trial sees the first user's changes
+            self._find_files()
         if LOCK_NAME in self._files:
             check_writable(self._path(LOCK_NAME))
 

@@ -69,7 +69,8 @@ def test_damaged_backup_is_refused_with_file_and_offset(backup: Path, tmp_path: 
     ],
 )
 def test_restore_needs_a_backup_or_data_directories(tmp_path: Path, names: list[str], code: int, message: str) -> None:
-    sources = [str(tmp_path / name) for name in names]
+    (tmp_path / "old").mkdir()
+    sources = [str(tmp_path / "old" / name) for name in names]
 
     ended = Shell("127.0.0.1:1").ask("restore", *sources, "--yes", "--data", str(tmp_path / "new"))
 

@@ -176,6 +176,15 @@ def test_only_a_distant_voter_needs_a_longer_election_timeout(part: Part, verdic
     assert found["round trips"] is verdict
 
 
+def test_round_trip_of_a_silent_member_is_not_reported() -> None:
+    members = {number: replace(known, round_trip_ms=1.0) for number, known in statuses.LEADER.members.items()}
+    members[3] = replace(members[3], round_trip_ms=2.0, silent_ms=60_000)
+
+    findings = check_servers([probe(1, members=members, election_timeout_ms=500.0)])
+
+    assert ["member 3" in each.message for each in findings if each.check == "round trips"] == [False]
+
+
 def test_server_short_of_file_descriptors_is_bad() -> None:
     full = probe(1)
     full.mntr["zk_open_file_descriptor_count"] = "1000"

@@ -275,6 +275,7 @@ def test_check_works_beside_the_running_server(setup: Setup, tmp_path: Path) -> 
 
     assert (same.returncode, other_id.returncode, foreign_address.returncode, port_twice.returncode) == (0, 1, 1, 1)
     assert f"not checked: whether it is the running server that listens on {setup.address}" in same.stdout
+    assert "the settings of a single server have passed" in same.stdout
     assert "not checked: the log, the snapshots and the stored members" in same.stdout
     assert "belongs to member 1, not to member 2" in other_id.stderr
 

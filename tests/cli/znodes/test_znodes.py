@@ -124,6 +124,18 @@ def test_denied_access_exits_with_4(shell: Shell) -> None:
     assert shell.ask("get", "/a", COORD_AUTH="digest:ann:secret").text == "x"
 
 
+@pytest.mark.parametrize("entry", ["auth::cdrwa", "auth::rw"])
+def test_put_with_acl_writes_only_to_a_znode_with_that_acl(shell: Shell, entry: str) -> None:
+    options = ("--acl", entry, "--auth", "digest:ann:secret")
+    shell.ask("put", "/open", "public")
+
+    refused = shell.ask("put", "/open", "secret", *options)
+
+    assert (refused.code, shell.ask("get", "/open").text) == (1, "public")
+    assert "/open exists with another ACL" in refused.stderr
+    assert [shell.ask("put", "/new", "secret", *options).text for _ in range(2)] == ["0\n", "1\n"]
+
+
 def test_acl_is_printed_as_given(shell: Shell) -> None:
     shell.ask("put", "--if-absent", "/a")
     assert shell.ask("acl", "get", "/a").text == "world:anyone:cdrwa\n"

@@ -235,4 +235,5 @@ def test_operator_cannot_transfer_to_an_avoiding_member_by_naming_no_member() ->
     code, text = operator.ask(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(0))
 
     assert code == Code.CHANGE_REFUSED
+    assert b"no other voter is available" in text
     assert b"member 3 avoids the leadership" in text

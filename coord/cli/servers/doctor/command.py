@@ -41,7 +41,8 @@ def doctor(cluster: ClusterOptions, *, data: Path | None, as_json: bool) -> None
     warning. A single server on loopback needs no protection.
 
     Checks of this machine: its cores, and the limit of open files. With --data, also the directory, in which 400 writes
-    of 4 KiB are synced and then removed. Servers are then checked only if --servers or --profile names them.
+    of 4 KiB are synced and then removed. Servers are then checked only if --servers, --profile, COORD_SERVERS or
+    COORD_PROFILE names them.
 
     To check the settings and files of a server before its start, run `coord serve --check`.
 

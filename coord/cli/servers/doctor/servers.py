@@ -312,11 +312,12 @@ def _check_members(leader: ServerStatus, statuses: Sequence[ServerStatus]) -> It
 
 
 def _check_round_trips(leader: ServerStatus) -> Iterator[Finding]:
-    """Compare the election timeout with the round trip of the leader's newest heartbeat to the farthest voter."""
+    """Compare the election timeout with the round trip of the leader's newest heartbeat to the farthest voter that
+    still answers."""
     round_trips = {
         number: known.round_trip_ms
         for number, known in leader.members.items()
-        if known.part is not Part.LEARNER and known.round_trip_ms
+        if known.part is not Part.LEARNER and known.round_trip_ms and (known.silent_ms or 0) <= max_silence_ms(leader)
     }
     if not round_trips or not leader.election_timeout_ms:
         return

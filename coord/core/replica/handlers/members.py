@@ -79,10 +79,11 @@ class MemberRequests(Subsystem):
         successor = MemberId(target) or leader.best_successor(raft)
         announced = None if successor is None else self._machine.members.announced.get(successor)
         if announced is not None and announced.avoids_leadership and not raft.config.avoids_leadership:
+            remedy = "choose another member" if target else "no other voter is available: start one"
             raise RequestRefused(
                 Code.CHANGE_REFUSED,
                 f"member {successor} avoids the leadership, and leads only when no other member can;"
-                " choose another member, or restart it without the setting `avoid_leadership`",
+                f" {remedy}, or restart member {successor} without the setting `avoid_leadership`",
             )
         raft.transfer_leadership(raft.now, successor)
         reply.succeed()
