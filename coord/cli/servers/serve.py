@@ -108,7 +108,7 @@ def serve(config: Path | None, *, check: bool, **flags: Any) -> None:
         if not check:
             trio.run(serve_until_signal, settings)
             return
-        with errors_as_exit_codes(OSError):
+        with errors_as_exit_codes(*EXPECTED_ERRORS, OSError):
             unchecked = trio.run(check_start, settings)
         role = "a single server" if settings.is_single else f"member {settings.id} of a cluster"
         click.echo(f"the settings of {role} have passed the checks of a start; nothing was changed")
