@@ -11,7 +11,9 @@ from coord.backup.validation import DroppedItem, check_possible, validate
 from coord.core.raft.membership import Configuration, MemberInfo
 from coord.core.raft.types import MAX_NUMBER, EntryBatch, LogId, MemberId
 from coord.core.state.log.commands import UnreadableLog
-from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.log.origins import Origin
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Outcome
 from coord.core.state.restore import NoCluster, RestoredCluster, restore_cluster
 from coord.core.state.snapshots import DamagedState, Loader, freeze
 from coord.core.state.znodes.watches import Watches

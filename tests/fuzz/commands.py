@@ -20,8 +20,8 @@ from coord.core.state.cluster.members import Joining, MembersChange
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
-from coord.core.state.log.origins import CLUSTER_SENDER
-from coord.core.state.machine import Machine, Origin
+from coord.core.state.log.origins import CLUSTER_SENDER, Origin
+from coord.core.state.machine import Machine
 from coord.core.state.outcomes import UNKNOWN_COMMAND, MultiFailed, Outcome
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.subtrees.chain import LeaseRequest

@@ -291,7 +291,8 @@ class WriteDispatcher:
 
     def __init__(self, operation: Operation, handler: WriteHandler, context: DispatchContext) -> None:
         self._operation = operation
-        self._command_of, self._encode, self._command_in_steps, self._encoder_for = handler
+        self._command_of, self._command_in_steps = handler.command, handler.command_in_steps
+        self._encode, self._encoder_for = handler.encode, handler.encoder_for
         self._has_conditions = operation.needs_operator or operation.runs_alone
         self._context = context
         self._clock = context.clock

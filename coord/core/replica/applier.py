@@ -10,7 +10,8 @@ from coord.core.frontend.turn.budget import Budget
 from coord.core.limits import Limit
 from coord.core.raft.types import EntryBatch
 from coord.core.replica.integrity.state_comparison import StateComparison
-from coord.core.state.machine import Machine, OnOutcome, Origin
+from coord.core.state.log.origins import Origin
+from coord.core.state.machine import Machine, OnOutcome
 
 MAX_ENDED: Final[Annotated[int, Limit(smallest=1)]] = 500
 """Number of ended sessions and leases that may accumulate within a batch. Handling them takes less than 1 ms."""

@@ -29,8 +29,8 @@ from coord.core.replica.reporting.events import ContentRefused
 from coord.core.replica.subsystem import Schedule
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.log.origins import CLUSTER_SENDER
-from coord.core.state.machine import Machine, Origin
+from coord.core.state.log.origins import CLUSTER_SENDER, Origin
+from coord.core.state.machine import Machine
 
 MAX_EARLY_BLOCKS: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of blocks from other members that a new leader keeps until it can propose. Further blocks are dropped, and

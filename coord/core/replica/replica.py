@@ -58,7 +58,7 @@ from coord.core.replica.messages import REPLICA_MESSAGES, FetchSnapshot, Forward
 from coord.core.replica.reporting.events import PeerRefused
 from coord.core.replica.reporting.status import StatusCollector, role_of
 from coord.core.replica.subsystem import Subsystem, Subsystems
-from coord.core.state.machine import Origin
+from coord.core.state.log.origins import Origin
 from coord.core.status import Role, ServerStatus
 
 Frames = list[tuple[MemberId, Sequence[PeerMessage]]]

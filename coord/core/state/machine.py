@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
 from types import GeneratorType
-from typing import Any
+from typing import Any, get_args
 
 from msgspec.structs import replace
 
@@ -35,7 +35,16 @@ from coord.core.state.history.change_history import MEMORY_BYTES, ChangeHistory
 from coord.core.state.history.recorder import Recorder
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log.command_bodies import requested_acl
-from coord.core.state.log.commands import UNDECODABLE, Batch, Block, CannotApply, Command, decode_batch
+from coord.core.state.log.commands import (
+    UNDECODABLE,
+    Batch,
+    Block,
+    CannotApply,
+    Command,
+    InSession,
+    WithoutSession,
+    decode_batch,
+)
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
 from coord.core.state.log.origins import LastApplied, Origin
 from coord.core.state.outcomes import (
@@ -46,8 +55,6 @@ from coord.core.state.outcomes import (
     STEP_BYTES,
     UNKNOWN_COMMAND,
     Created,
-    MultiDone,
-    MultiFailed,
     Outcome,
     Recalled,
     Steps,
@@ -72,19 +79,9 @@ from coord_protocol.extensions import LEASE_ENDED
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
 
-__all__ = [
-    "ClusterIdentity",
-    "Created",
-    "Machine",
-    "MultiDone",
-    "MultiFailed",
-    "OnOutcome",
-    "Origin",
-    "Outcome",
-]
-
 OnOutcome = Callable[[int, Outcome], None]
-"""Callback that gets the zxid and the outcome of a command, right after the command is applied."""
+"""Callback that gets the zxid and the outcome of a command, right after the command is applied. In a server, this is
+`ReplyQueue.on_outcome`."""
 
 Handler = Callable[[Any, Session, int], Outcome | Steps]
 """Applies a command of a session: (body, session, zxid) → outcome."""
@@ -734,6 +731,7 @@ class Machine:
             bodies.GiveUpChange: self._give_up_change,
             bodies.RaiseFeatureLevel: self._raise_feature_level,
         }
+        assert {*with_session, *without_session} == {*get_args(InSession | WithoutSession)}, "each body has a handler"
         return with_session, without_session
 
 

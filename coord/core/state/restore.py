@@ -27,8 +27,9 @@ from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.types import MAX_NUMBER, EntryBatch, Index, LogId, Term
 from coord.core.state.cluster.members import ClusterIdentity, Members
 from coord.core.state.log import commands
-from coord.core.state.log.origins import CLUSTER_SENDER
-from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.log.origins import CLUSTER_SENDER, Origin
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Outcome
 from coord.core.state.subtrees.chain import Chain
 from coord.core.state.znodes.znode import MAX_INT32, NEAR_OVERFLOW
 from coord_protocol.paths import MAX_SEQUENCE

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.machine import MultiDone, MultiFailed
+from coord.core.state.outcomes import MultiDone, MultiFailed
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import ANY_ZXID, MAX_CHECKED_CHILDREN
 from coord_protocol.records import ACL, Permission

@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 from coord.core.state.cluster.members import Joining, MembersChange
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.machine import Created, Machine
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Created
 from coord.core.state.subtrees.chain import LeaseRequest
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Sum

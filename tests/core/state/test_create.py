@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from coord.core.state.alerts import CounterNearOverflow
-from coord.core.state.machine import Created, Outcome
+from coord.core.state.outcomes import Created, Outcome
 from coord.core.state.znodes.znode import NEAR_OVERFLOW
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH

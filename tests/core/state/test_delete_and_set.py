@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from coord.core.state.machine import Outcome
+from coord.core.state.outcomes import Outcome
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from tests.core.state.world import EPHEMERAL, SEQUENTIAL, AclList, Client, MachineWorld, stat_of

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.core.state.machine import Created
+from coord.core.state.outcomes import Created
 from coord.core.state.znodes.znode import Znode
 from tests.core.state import make
 from tests.core.state.workload import play

@@ -2,7 +2,8 @@
 
 import pytest
 
-from coord.core.state.machine import Created, Machine
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Created
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.znodes.watches import Watches
 from coord_protocol.errors import Code

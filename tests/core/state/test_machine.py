@@ -9,8 +9,9 @@ from coord.core.state.cluster.configuration import Addresses
 from coord.core.state.cluster.members import ClusterIdentity
 from coord.core.state.log import commands
 from coord.core.state.log.commands import UnreadableLog
-from coord.core.state.log.origins import LastApplied
-from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.log.origins import LastApplied, Origin
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Outcome
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.records import EventType

@@ -11,7 +11,9 @@ from hypothesis import strategies as st
 
 from coord.core.raft.types import MemberId
 from coord.core.state.log import commands
-from coord.core.state.machine import Created, Machine, MultiDone, MultiFailed, Origin, Outcome
+from coord.core.state.log.origins import Origin
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Created, MultiDone, MultiFailed, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.acl import Acl
 from coord.core.state.znodes.watches import Watches

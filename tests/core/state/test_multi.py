@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.state.machine import Created, MultiDone, MultiFailed, Outcome
+from coord.core.state.outcomes import Created, MultiDone, MultiFailed, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code

@@ -3,8 +3,7 @@
 import pytest
 
 from coord.core.state.alerts import SoftQuotaPassed
-from coord.core.state.machine import Created
-from coord.core.state.outcomes import MultiFailed
+from coord.core.state.outcomes import Created, MultiFailed
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from tests.core.state.world import EPHEMERAL, Client, MachineWorld, creating, deleting, setting

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.machine import MultiDone, MultiFailed
+from coord.core.state.outcomes import MultiDone, MultiFailed
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_SEQUENCE
 from coord_protocol.records import ACL

@@ -8,8 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.machine import Created
-from coord.core.state.outcomes import STEP
+from coord.core.state.outcomes import STEP, Created
 from coord.core.state.sessions import leases as tree_leases
 from coord.core.state.sessions.leases import MAX_GRACE_MS, Lease, grace_ms
 from coord.core.state.znodes.znode import Znode

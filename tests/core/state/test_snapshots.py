@@ -8,7 +8,9 @@ import pytest
 from coord.core.raft.types import EntryBatch, MemberId
 from coord.core.state import snapshots
 from coord.core.state.log import commands
-from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.log.origins import Origin
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.snapshots import DamagedState, FrozenState, Loader, freeze
 from coord.core.state.znodes.acl import OPEN

@@ -7,7 +7,9 @@ from typing import Final
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.log.origins import Origin
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.znodes.acl import Acl

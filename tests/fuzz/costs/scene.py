@@ -125,7 +125,8 @@ class Scene:
     def attempt(self, encoded: Iterable[bytes]) -> list[Outcome]:
         """Put commands into the log as the server's own, and return their outcomes."""
         outcomes: list[Outcome] = []
-        self.replica.context.command_queue.add_all(list(encoded), lambda zxid, outcome: outcomes.append(outcome))
+        for command in encoded:
+            self.replica.context.command_queue.add(command, lambda zxid, outcome: outcomes.append(outcome))
         self.world.settle()
         return outcomes
 

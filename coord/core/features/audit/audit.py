@@ -66,10 +66,10 @@ class Auditor(RequestListener, Subsystem):
         self._numbers = count()
         self._undecided: OrderedDict[int, _Undecided] = OrderedDict()
         """Requests that wait for their replies, by their number, the oldest first."""
-        self._postponed: deque[Iterator[None]] = deque()
+        self._unfinished: deque[Iterator[None]] = deque()
         """For each decided request whose records are not complete, the steps that make them."""
         self._held_bytes = 0
-        """Memory of the requests in `_undecided` and `_postponed`."""
+        """Memory of the requests in `_undecided` and `_unfinished`."""
 
     def is_full(self) -> bool:
         return self._held_bytes + self._unwritten_bytes() > FULL_BYTES
@@ -116,7 +116,7 @@ class Auditor(RequestListener, Subsystem):
         steps = self._record_in_steps(audited, self._clock.wall_ms)
         is_late = len(request.frame) > SHORT_BYTES and self._budget.is_overspent
         if is_late or _is_long_multi(request.opcode, request.frame) or self._unwritten_bytes() > FULL_BYTES:
-            self._postponed.append(steps)
+            self._unfinished.append(steps)
         else:
             _complete(steps)
 
@@ -138,34 +138,34 @@ class Auditor(RequestListener, Subsystem):
         """Make all remaining records at once, because the server stops."""
         while self._undecided:
             self._report_oldest()
-        while self._postponed:
-            _complete(self._postponed.popleft())
+        while self._unfinished:
+            _complete(self._unfinished.popleft())
 
     # Turns
 
     def tick(self, now: float) -> None:
-        if self._postponed or now >= self._next_timeout():
+        if self._unfinished or now >= self._next_timeout():
             self._budget.begin()  # a flood of requests must not take the time from their records
             while now >= self._next_timeout() and not self._budget.is_spent:
                 self._report_oldest()
-            self._continue_postponed()
-        self.is_idle = not (self._undecided or self._postponed)
+            self._continue_unfinished()
+        self.is_idle = not (self._undecided or self._unfinished)
 
-    def _continue_postponed(self) -> None:
-        while self._postponed and self._unwritten_bytes() <= FULL_BYTES:
-            for _ in self._postponed[0]:
+    def _continue_unfinished(self) -> None:
+        while self._unfinished and self._unwritten_bytes() <= FULL_BYTES:
+            for _ in self._unfinished[0]:
                 if self._budget.is_spent:
                     return
-            self._postponed.popleft()
+            self._unfinished.popleft()
 
     def _next_timeout(self) -> float:
         return next(iter(self._undecided.values())).received_at + UNDECIDED_TIMEOUT if self._undecided else inf
 
     def next_deadline(self) -> float:
         now = self._clock.now
-        if self._postponed and self._unwritten_bytes() <= FULL_BYTES:
+        if self._unfinished and self._unwritten_bytes() <= FULL_BYTES:
             return now
-        return now + DISK_POLL if self._postponed else self._next_timeout()
+        return now + DISK_POLL if self._unfinished else self._next_timeout()
 
 
 def _memory_of(frame: bytes) -> int:

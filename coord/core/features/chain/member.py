@@ -17,8 +17,7 @@ from coord.core.replica.context import ReplicaContext
 from coord.core.replica.messages import ChainReport, RelayedAppend
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.log import commands
-from coord.core.state.machine import Outcome
-from coord.core.state.outcomes import READ_LEASE_REFUSED
+from coord.core.state.outcomes import READ_LEASE_REFUSED, Outcome
 from coord.core.state.subtrees.chain import MAX_DURATION_MS, LeaseRequest
 from coord.core.status import ChainStatus, ServerStatus
 
@@ -158,7 +157,8 @@ class ChainMember(Subsystem):
         duration_ms = ceil(1000 * self._duration / self._slowest_rate) + 1
         request = LeaseRequest(self._raft.member, self._own_index(), self._request_ms, duration_ms)
         on_outcome = partial(self._on_outcome, now)
-        self._request_number = self._command_queue.add_all([commands.encode(request)], on_outcome)
+        self._command_queue.add(commands.encode(request), on_outcome)
+        self._request_number = self._command_queue.last_number
 
     def _on_outcome(self, requested_at: float, zxid: int, outcome: Outcome) -> None:
         assert zxid > self._request_index, "requests are applied in order"

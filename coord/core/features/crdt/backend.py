@@ -33,7 +33,8 @@ from coord.core.frontend.subtrees.view import View
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.integrity.disk_space import DiskSpace
 from coord.core.replica.subsystem import Subsystem
-from coord.core.state.machine import Created, Machine
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Created
 from coord.core.state.subtrees.crdt.entries import MAX_SIBLINGS, Texts, Unsupported, Value
 from coord.core.state.znodes.acl import CREATE, READ, WRITE, permits
 from coord.core.state.znodes.znode import Znode

@@ -137,7 +137,8 @@ class Exchange(Subsystem):
                 receivers.update(self._others())
             if self._raft.is_leader:
                 proposals += self._ended_deltas()
-        self._command_queue.add_all(proposals)
+        for proposal in proposals:
+            self._command_queue.add(proposal)
         for member in sorted(receivers):
             self._outbox.send(member, self._message_for(member))
 

@@ -43,7 +43,8 @@ from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.limits import Limit
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.machine import Machine, OnOutcome, Outcome
+from coord.core.state.machine import Machine, OnOutcome
+from coord.core.state.outcomes import Outcome
 from coord.core.state.znodes.watches import TooManyWatches
 from coord_protocol.errors import Code, MarshallingError, TooManyItems
 

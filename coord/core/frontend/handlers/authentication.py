@@ -23,7 +23,7 @@ from coord.core.frontend.sessions.logins import LoginSecrets
 from coord.core.frontend.turn.clock import TurnClock
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.machine import Outcome
+from coord.core.state.outcomes import Outcome
 from coord.core.state.sessions.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
 from coord.core.state.znodes.acl import MAX_ID_LENGTH, SUPER, Identity, digest_of, is_digest_of
 from coord_protocol import digest_md5

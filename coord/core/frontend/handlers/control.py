@@ -19,7 +19,7 @@ from coord.core.frontend.subtrees.router import Router
 from coord.core.frontend.turn.clock import TurnClock
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.machine import Outcome
+from coord.core.state.outcomes import Outcome
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.frames import PING_XID
 from coord_protocol.requests import OpCode, SyncRequest

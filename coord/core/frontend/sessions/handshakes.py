@@ -27,7 +27,8 @@ from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.machine import Machine, Outcome
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Outcome
 from coord.core.state.sessions.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
 from coord.core.state.znodes.acl import MAX_ID_LENGTH, NO_IDENTITY, SUPER, Identity
 from coord_protocol.errors import Code, MarshallingError

@@ -25,7 +25,9 @@ from coord.core.limits import Limit
 from coord.core.raft.types import EntryBatch, MemberId
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.log.origins import Origin
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Outcome
 from coord_protocol.frames import PING_XID
 
 MAX_PINGS: Final[Annotated[int, Limit(smallest=2)]] = 100

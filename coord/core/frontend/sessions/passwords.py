@@ -9,7 +9,8 @@ other.
 
 import hmac
 
-from coord.core.state.machine import ClusterIdentity, Machine
+from coord.core.state.cluster.members import ClusterIdentity
+from coord.core.state.machine import Machine
 
 PASSWORD_BYTES = 16
 

@@ -20,7 +20,8 @@ import msgspec
 from coord.core.frontend.connection import SLOT_BYTES, Slot
 from coord.core.limits import Limit
 from coord.core.state.log import commands
-from coord.core.state.machine import OnOutcome, Outcome
+from coord.core.state.machine import OnOutcome
+from coord.core.state.outcomes import Outcome
 
 MAX_SEALED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
 """Bytes of commands that one turn passes to the log. Further commands wait for the next turn, so that they delay no
@@ -71,16 +72,12 @@ class CommandQueue:
         """Number of the last applied command."""
 
     def add(self, command: bytes, receiver: Slot | OnOutcome = ignore_outcome) -> None:
-        """Add a command. Its outcome is the reply to the write in a `Slot`, or is passed to a function."""
+        """Add a command, which `CommandSender.send` passes to the leader at the end of the turn.
+
+        Its outcome is the reply to the write in a `Slot`, or is passed to a function.
+        """
         self._fresh.append(command)
         self.receivers.append(receiver)
-
-    def add_all(self, added: list[bytes], receiver: OnOutcome = ignore_outcome) -> int:
-        """Add commands with the same receiver. Return the number of the first command."""
-        first = self.last_number + 1
-        self._fresh += added
-        self.receivers += [receiver] * len(added)
-        return first
 
     @property
     def last_number(self) -> int:

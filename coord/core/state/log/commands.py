@@ -1,12 +1,12 @@
 """The format of the log: an entry batch has blocks, a block has the commands of one member, and a command has a body.
 All four are MessagePack.
 
-A *command* is a client's request as it was sent. The log does not use the records of the client protocol, so the two
-formats can change independently.
+A *command* is one change that a client or a member asks for. The log does not use the records of the client protocol,
+so the two formats can change independently.
 
 The body (`coord.core.state.log.command_bodies`) stays encoded until the command is applied, and decoding is its check.
-Each member refuses a body that the active feature level cannot decode, and continues with the next command. So no body
-can stop a member, also if it comes from a compromised member or from another release. The leader checks only what the
+Each member refuses a body that the active feature level cannot decode, and continues with the next command. So bytes
+that are no valid body cannot stop a member, also if they come from another release. The leader checks only what the
 types cannot express: see `check_forwarded`.
 """
 
