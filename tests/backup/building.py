@@ -9,7 +9,8 @@ from coord.core.raft.membership import Configuration, MemberInfo, encode_configu
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
 from coord.core.replica.disk_requests import BeginSnapshot, EndSnapshot, SnapshotSaved, WritePiece
-from coord.core.state.machine import Machine, OnOutcome, Origin
+from coord.core.state.log.origins import Origin
+from coord.core.state.machine import Machine, OnOutcome
 from coord.core.state.snapshots import freeze
 from coord.server.storage.files import RealFiles
 from coord.server.storage.hash_chain import LogSummary

@@ -16,7 +16,7 @@ from coord.backup.errors import BootstrapError
 from coord.backup.validation import validate
 from coord.backup.verification import verify
 from coord.cli.recovery.restore import restore
-from coord.core.state.machine import Created
+from coord.core.state.outcomes import Created
 from coord.core.state.snapshots import HEAD, LEASES, ZNODES
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Element, Entry, Highest, Sum, Text

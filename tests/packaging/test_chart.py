@@ -374,7 +374,7 @@ def test_closed_root_is_left_to_the_superuser_and_stays_as_the_superuser_sets_it
             first_client.set_acl("/", chosen)
         notes = helm(f"{SINGLE},closedRoot=true", "install", "--dry-run=client").stdout
         (create,) = re.findall(r" -- (sh -c .*)", notes)
-        assert pods.execute(create.replace("USER:DIGEST", digest_of(b"app:password"))) == "/APP\n"
+        assert pods.execute(create.replace("USER:DIGEST", digest_of(b"app:password"))) == "0\n"
         with connect(address, auth=[("digest", f"super:{PASSWORD}")]) as superuser:
             superuser.set_acl("/", chosen)
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
-from functools import partial
 from typing import Any
 
 import pytest
@@ -10,7 +9,7 @@ import trio
 
 from coord_client._grants.grant import Grant
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.parents import Parent, commit_below
+from coord_client._operations.parents import commit_below
 from coord_client._operations.transaction import Committed
 from coord_client._session.lifetime import SessionLifetime
 from coord_client._session.watches import Watches
@@ -22,7 +21,8 @@ from coord_client.recipes.lease import Lease
 from coord_client.recipes.replicated import _mapping
 from coord_client.sync._portal import Call
 from coord_protocol.errors import CoordError
-from coord_protocol.requests import CreateMode
+from coord_protocol.paths import parent_of
+from coord_protocol.turns import ContendRequest
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 
@@ -66,7 +66,9 @@ def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LOCK, "recipes leave nothing behind")
 def parents_are_persistent(patch: pytest.MonkeyPatch) -> None:
     """Each lock that was ever used leaves a znode."""
-    patch.setattr(contender, "Parent", partial(Parent, mode=CreateMode.PERSISTENT))
+    patch.setattr(
+        contender, "ContendRequest", lambda path, data, acl, _: ContendRequest(path, data, acl, parent_of(path))
+    )
 
 
 @bug(scenarios.RECONNECTS, "event before the reply that reveals it")

@@ -42,7 +42,8 @@ from coord.core.replica.replica import Replica
 from coord.core.state.cluster.members import Members
 from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.history.files import FileHead
-from coord.core.state.machine import Machine, OnOutcome, Origin
+from coord.core.state.log.origins import Origin
+from coord.core.state.machine import Machine, OnOutcome
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, Outcome, Steps
 from coord.core.state.replicated_state import ReplicatedState
 from coord.core.state.sessions.leases import EndReason, Lease
