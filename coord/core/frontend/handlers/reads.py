@@ -20,7 +20,7 @@ from coord.core.frontend.handlers.multi_read import MultiRead
 from coord.core.frontend.operations import Operation, ReplySize
 from coord.core.frontend.pages import MAX_PAGE_CHARACTERS, MAX_PAGE_ITEMS, Page, page_by_name
 from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
-from coord.core.frontend.request import BODY, Caller, LimitExceeded, explained
+from coord.core.frontend.request import BODY, Caller, LimitExceeded
 from coord.core.frontend.subtrees.view import TreeView, View
 from coord.core.limits import Limit
 from coord.core.state.history.changes import Position
@@ -333,10 +333,6 @@ class ReadHandler:
 
     def _turn(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = TurnRequest.decode(frame, BODY)
-        if not self._is_tree:
-            raise explained(
-                caller, "a lock needs one order of all writes, and CRDT znodes have none: choose another path"
-            )
         return self.answer_turn(caller, xid, request.prefix, watch=request.watch)
 
     def answer_turn(self, caller: Caller, xid: int, prefix: str, *, watch: bool) -> bytes:

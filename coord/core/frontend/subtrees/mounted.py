@@ -99,8 +99,8 @@ class MountedRequests:
         if self._router.with_own_data and (route := self._router.route(path)) and route.backend.has_own_data:
             raise explained(
                 caller,
-                f"a transaction needs one order of all writes, and {route.name} znodes have none: write to them"
-                " separately",
+                f"a transaction or a lock needs one order of all writes, and {route.name} znodes have none: write to"
+                " them separately, or choose another path",
             )
 
     def write(

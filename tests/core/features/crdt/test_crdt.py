@@ -35,6 +35,7 @@ from coord_protocol.requests import (
     ReconfigRequest,
     SetDataRequest,
 )
+from coord_protocol.turns import ContendRequest
 from tests.core.crdt_subtrees import ADD_ONE, agreed, crdt_world, cut_off, joined, names, read, reconnected, write
 from tests.core.membership import operator
 from tests.core.state import make
@@ -244,8 +245,9 @@ def refusal(client: Client, opcode: OpCode, request: Record | bytes) -> str:
             Code.BAD_ARGUMENTS,
             "write to them separately",
         ),
+        (OpCode.CONTEND, ContendRequest("/m/lock/a__lock__", b"", OPEN, ""), Code.BAD_ARGUMENTS, "choose another path"),
     ],
-    ids=["absolute", "version", "delete", "ephemeral", "multi"],
+    ids=["absolute", "version", "delete", "ephemeral", "multi", "lock"],
 )
 def test_operations_that_cannot_be_merged_are_refused(
     opcode: OpCode, request_: Record | bytes, code: Code, reason: str
