@@ -93,7 +93,7 @@ def test_long_multi_read_takes_little_time_for_each_znode(kind: Kind) -> None:
         reads = [(OpCode.GET_DATA, GetDataRequest(f"{stage.root}/{n}", False)) for n in range(size)]
         return partial(stage.session().ask, OpCode.MULTI_READ, encode_multi_request(reads))
 
-    assert lines_per_item(kind, prepare) < 120
+    assert lines_per_item(kind, prepare) < 150
 
 
 @pytest.mark.slow

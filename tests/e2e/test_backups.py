@@ -235,7 +235,7 @@ async def test_recovery_from_one_of_three_members_refuses_old_ones(tmp_path: Pat
         before = {file: file.read_bytes() for file in left.rglob("*") if file.is_file()}
 
         new = NewCluster(tmp_path / "new")
-        await new.make(old, "recovery", "rebuild", left, "--yes")
+        await new.make(old, "restore", left, "--yes")
         assert {file: file.read_bytes() for file in left.rglob("*") if file.is_file()} == before, "it is only read"
         # A member that was believed lost comes back, and connects to the new members' ports.
         stale = LocalCluster(tmp_path / "old", new.ports[:3], new.ports[3:])
