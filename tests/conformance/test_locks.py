@@ -1,9 +1,10 @@
 """A server tells whose turn it is in each kind of subtree that has sequential znodes."""
 
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
 from coord_protocol.requests import CreateMode, OpCode
-from coord_protocol.turns import FirstContenderRequest, FirstContenderResponse, TurnRequest, TurnResponse
+from coord_protocol.turns import ContendRequest, FirstContenderRequest, FirstContenderResponse, TurnResponse
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
@@ -12,10 +13,9 @@ from tests.conformance.stage import Stage
 def test_waiting_contender_gets_its_turn_at_another_member(kind: Kind, stage: Stage) -> None:
     holder, waiting = stage.session(1), stage.session(2)
     prefixes = [f"{stage.root}/{name}__lock__" for name in "ab"]
-    for client, prefix in zip((holder, waiting), prefixes, strict=True):
-        client.create(prefix, mode=CreateMode.EPHEMERAL_SEQUENTIAL)
+    holder.create(prefixes[0], mode=CreateMode.EPHEMERAL_SEQUENTIAL)
 
-    code, body = waiting.ask(OpCode.TURN, TurnRequest(prefixes[1], watch=True))
+    code, body = waiting.ask(OpCode.CONTEND, ContendRequest(prefixes[1], b"", OPEN, ""))
 
     if Exemption.MODES.covers(kind):
         assert code in (Code.BAD_ARGUMENTS, Code.EXTENSION_ERROR)
