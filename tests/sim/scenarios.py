@@ -125,7 +125,7 @@ UNDISTURBED = Scenario(draw_undisturbed(0, 4.0, Random(0)), []).but(members=1, w
 LEADER_FAILS_ON_SLOW_DISKS = UNDISTURBED.but(
     members=3, duration=2.0, session_timeout=(10.0, 10.0), is_undisturbed=False, must_progress=True
 ).with_faults(*(SlowDisk(1.0, member, FOR_EVER, 1.2) for member in (1, 2, 3)), kill(1.5, LEADER, FOR_EVER))
-LONG_LOG = scenario("pair pair", 3.0, members=1, think=0.01, **SNAPSHOTS).but(
+LONG_LOG = scenario("pair pair", 5.0, members=1, think=0.01, **SNAPSHOTS).but(
     hardware=Hardware(turn=0.005, segment_bytes=2048)  # a server that cannot compact its log never sleeps
 )
 RECONNECTS = scenario(
@@ -269,6 +269,15 @@ SPLIT_VOTES = scenario(
     *[cut(at, LEADER, 0.3) for at in times(0.6, 0.4, 10)],
     members=5,
     network=replace(PACKETS, spike=0.1),
+    hardware=SLOW_DISKS,
+    **FAST_ELECTIONS,
+)
+# Copies of votes arrive several elections later, and one such vote completes a majority of three members.
+LATE_VOTES = scenario(
+    "",
+    12.0,
+    *[cut(at, LEADER, 0.25) for at in times(0.6, 0.4, 28)],
+    network=NetworkProfile(delay=0.01, slowest=0.01, spike=0.3, duplicate=0.9, overtake=1.0),
     hardware=SLOW_DISKS,
     **FAST_ELECTIONS,
 )

@@ -73,7 +73,7 @@ def refusal_counts_as_a_vote(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Candidate, "on_vote_reply", on_vote_reply)
 
 
-@bug(scenarios.SPLIT_VOTES, "Election Safety", is_slow=True)
+@bug(scenarios.LATE_VOTES, "Election Safety", is_slow=True)
 def vote_of_an_earlier_term_counts(patch: pytest.MonkeyPatch) -> None:
     """A late answer to an earlier election counts in the current one."""
     settle = Raft._settle_term

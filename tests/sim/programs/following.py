@@ -35,12 +35,13 @@ async def settings(program: Program) -> None:
 async def services(program: Program) -> None:
     """Keep a record registered and change it, and register a second record again and again."""
     client, path = program.client, "/groups/servers"
-    written = program.new_value().encode()
+    written, is_confirmed = program.new_value().encode(), True
 
     async def update() -> None:
-        nonlocal written
-        written = program.new_value().encode()
+        nonlocal written, is_confirmed
+        written, is_confirmed = program.new_value().encode(), False
         await servers.set(program.name, written)
+        is_confirmed = True
 
     async def step() -> None:
         async with servers.register(f"{program.name}-guest", b""):
@@ -57,7 +58,8 @@ async def services(program: Program) -> None:
         program.entered(lambda: servers.register(program.name, written)),
     ):
         await program.repeat(step)
-        await program.retry(update)
+        if not is_confirmed:  # only then, because an update would also repair a record that was not registered again
+            await program.retry(update)
         await program.expect("a record is registered, and its replica has the others", difference)
 
 
