@@ -26,6 +26,7 @@ import anyio
 from coord_client import Client, Create, Item, Leadership, Set, connect, stop_on_signals
 
 JOBS, RESULTS, REPORT, LEADER = "/pool/jobs", "/pool/results", "/pool/report", "/pool/leader"
+SERVER_TIMEOUT = 120  # seconds for which the worker waits for a server; the default is only the session timeout
 
 
 async def do_job(client: Client, job: Item[bytes]) -> None:
@@ -46,7 +47,16 @@ async def report_progress(client: Client, leadership: Leadership) -> None:
 
 
 async def main(servers: str, name: str, new_jobs: int, session_timeout: float) -> None:
-    async with connect(servers, name=name, session_timeout=session_timeout) as client, stop_on_signals(client):
+    async with (
+        connect(
+            servers,
+            name=name,
+            session_timeout=session_timeout,
+            connect_timeout=SERVER_TIMEOUT,
+            retry_timeout=SERVER_TIMEOUT,
+        ) as client,
+        stop_on_signals(client),
+    ):
         print(name, "has started", flush=True)
         await client.ensure_path(RESULTS)
         await client.ensure_path(REPORT)

@@ -12,6 +12,7 @@ from coord.admin import Admin
 from coord.cli.demo.worker_pool import (
     LEADER,
     RESULTS,
+    SESSION_TIMEOUT,
     WorkerPool,
     add_jobs,
     faulty_jobs,
@@ -103,6 +104,18 @@ async def test_next_worker_leads_when_leader_is_killed(tmp_path: Path) -> None:
 
         await scene.another_leads(leader)
         await scene.all_done_once()
+
+
+@pytest.mark.ci
+async def test_worker_starts_while_the_server_is_silent_for_longer_than_a_session(tmp_path: Path) -> None:
+    async with running(tmp_path, size=1) as cluster, open_pool(cluster.servers) as pool:
+        cluster.pause(1)
+        await pool.start("w1")
+        await trio.sleep(2 * SESSION_TIMEOUT)
+
+        cluster.resume(1)
+
+        await until(lambda: pool.leader == "w1")
 
 
 @pytest.mark.ci

@@ -12,6 +12,7 @@ import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
+from coord.cli.demo.progress import STEP_TIMEOUT, require_progress
 from coord.cli.demo.tour import tour
 from coord.cli.demo.worker_pool import (
     JOBS,
@@ -27,13 +28,12 @@ from coord.cli.demo.worker_pool import (
 )
 from coord.testing.local.cluster import LocalCluster, MemberEnded, NoLeader, running
 from coord.testing.local.ports import NoFreePorts
-from coord_client import Client, connect
+from coord_client import Client, Contender, connect
 from coord_protocol.errors import ConnectionLost
 
 JOB_COUNT: Final = 150
 JOBS_BETWEEN_STEPS: Final = 4  # jobs that the workers do before the next failure
 WORKERS: Final = ("w1", "w2", "w3", "w4")
-DEMO_TIMEOUT: Final = 100.0  # seconds; the demo takes a quarter of this on an idle machine
 POLL_INTERVAL: Final = 0.01  # seconds between two checks of the workers' reports
 
 
@@ -43,8 +43,8 @@ def demo(context: click.Context) -> None:
     """Watch a cluster and a pool of workers survive a deployment, and the failures of their leaders.
 
     Starts three servers and four workers (examples/worker_pool.py) on this machine, and restarts them all in turn. Then
-    kills and stops the leaders, and counts the jobs that were done. Takes half a minute. Exits with 1 if the deployment
-    has repeated a job, or if any job was not done exactly once.
+    kills and stops the leaders, and counts the jobs that were done. Takes half a minute, and longer on a busy machine.
+    Exits with 1 if any job was not done exactly once, or if the demo makes no progress.
     """
     if context.invoked_subcommand is not None:
         return
@@ -57,24 +57,25 @@ def demo(context: click.Context) -> None:
 
 async def _run(directory: Path) -> None:
     async with cancelled_by_signals():
-        with trio.move_on_after(DEMO_TIMEOUT):
-            click.echo("three servers start")
-            async with (
-                running(directory) as cluster,
-                connect(cluster.servers, name="demo") as client,
-                open_pool(cluster.servers) as pool,
-            ):
-                await Demo(cluster, client, pool).play()
-            return
-        raise Failure(
-            f"timed out after {DEMO_TIMEOUT:g} s: the step after the last printed line did not finish", ExitCode.NO
-        )
+        click.echo("three servers start")
+        async with (
+            running(directory, timeout=STEP_TIMEOUT) as cluster,
+            connect(cluster.servers, name="demo", session_timeout=STEP_TIMEOUT) as client,
+            open_pool(cluster.servers) as pool,
+            trio.open_nursery() as nursery,
+        ):
+            script = Demo(cluster, client, pool)
+            nursery.start_soon(require_progress, lambda: script.steps + pool.done)
+            await script.play()
+            nursery.cancel_scope.cancel()
 
 
 class Demo:
     """The script of the demo. `client` is connected to all servers."""
 
     def __init__(self, cluster: LocalCluster, client: Client, pool: WorkerPool) -> None:
+        self.steps = 0
+        """Number of steps that were printed."""
         self._cluster = cluster
         self._client = client
         self._pool = pool
@@ -100,8 +101,7 @@ class Demo:
         self._print(f"{killed} is started again")
 
         await self._let_workers_work()
-        old_leader = await self._client.election(LEADER).leader()
-        assert old_leader is not None, "a pool with workers has a leader"
+        old_leader = await self._reported_leader()
         suspended = await self._end_leading_worker("kill -STOP", SIGSTOP)
         pool.processes[suspended].send_signal(SIGCONT)
         self._print(f"kill -CONT {suspended}, which stops leading and joins the pool again")
@@ -116,7 +116,7 @@ class Demo:
         click.echo(f"{len(jobs)} jobs, {len(jobs)} results, none twice: each was done exactly once.")
 
     async def _deploy(self) -> None:
-        """Restart all workers and all servers in turn. Raises `Failure` if a job begins twice."""
+        """Restart all workers and all servers in turn, and print how many jobs began twice."""
         self._print("a deployment restarts all workers and all servers in turn, with SIGTERM")
         longest = max([await self._restart_worker(name) for name in WORKERS])
         for member in self._cluster.members:
@@ -124,9 +124,13 @@ class Demo:
             await self._cluster.start(member)
             self._print(f"member {member} is restarted")
         begun = self._pool.begun
-        if repeated := [job for job, count in begun.items() if count > 1]:
-            raise Failure(f"jobs that the deployment has repeated: {', '.join(repeated)}", ExitCode.NO)
-        self._print(f"deployed: {len(begun)} jobs began, none twice; longest time without a leader: {longest:.2f} s")
+        repeated = sum(count > 1 for count in begun.values())
+        self._print(
+            f"deployed: {len(begun)} jobs began, {repeated or 'none'} twice; "
+            f"longest time without a leader: {longest:.2f} s"
+        )
+        if repeated:
+            self._print(f"on a busy machine, a worker can lose its session of {SESSION_TIMEOUT:g} s, and its job")
 
     async def _restart_worker(self, name: str) -> float:
         """Restart a worker. Return the seconds from the signal until another worker leads; 0 if it did not lead."""
@@ -142,6 +146,12 @@ class Demo:
         await _until(lambda: name in pool.started)
         self._print(f"{name} is restarted")
         return without_leader
+
+    async def _reported_leader(self) -> Contender:
+        """Wait until the servers and the workers' reports name the same leader of the pool, and return that leader."""
+        while (leader := await self._client.election(LEADER).leader()) is None or leader.token != self._pool.token:
+            await trio.sleep(POLL_INTERVAL)
+        return leader
 
     async def _end_leading_worker(self, how: str, signal: Signals) -> str:
         """Send a signal to the worker that leads the pool, and wait until another worker leads. Return the old leader's
@@ -182,6 +192,7 @@ class Demo:
         self._print(f"{what}, {trio.current_time() - failed_at:.2f} s after the failure")
 
     def _print(self, text: str) -> None:
+        self.steps += 1
         click.echo(f"{trio.current_time() - self._started_at:5.1f} s  {text}")
 
 

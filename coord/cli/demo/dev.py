@@ -11,6 +11,7 @@ from rich.text import Text
 
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.signals import STOP_SIGNALS, on_signals
+from coord.cli.demo.progress import STEP_TIMEOUT
 from coord.testing.local.cluster import LocalCluster, MemberEnded
 from coord.testing.local.processes import lines_of
 from coord_protocol.printable import printable
@@ -42,7 +43,7 @@ def dev(*, first_port: int, members: int, data: Path) -> None:
     if recorded.is_file() and (needed := recorded.read_text().strip()) != options:
         raise click.UsageError(f"the cluster in {data} needs {needed}: use these options, or another --data")
     client_ports = range(first_port, first_port + members)
-    cluster = LocalCluster(data, client_ports, [port + PEER_PORT_OFFSET for port in client_ports])
+    cluster = LocalCluster(data, client_ports, [port + PEER_PORT_OFFSET for port in client_ports], timeout=STEP_TIMEOUT)
     with errors_as_exit_codes(MemberEnded):
         trio.run(_run, cluster, options, Console(highlight=False, soft_wrap=True))
 

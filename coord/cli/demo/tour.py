@@ -10,6 +10,7 @@ import trio
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.tables import PlainTable
+from coord.cli.demo.progress import STEP_TIMEOUT
 from coord.cli.tour.measuring import FULL, QUICK, Plan, Result, Tour
 from coord.cli.tour.plot import plot
 from coord.cli.tour.recommendation import Rows, joined, median_ms, recommend
@@ -47,7 +48,7 @@ def tour(*, quick: bool, svg: Path | None) -> None:
 
 async def _run(directory: Path, plan: Plan) -> Rows:
     """Print the examples, and return the measurements."""
-    async with cancelled_by_signals(), running(directory) as cluster:
+    async with cancelled_by_signals(), running(directory, timeout=STEP_TIMEOUT) as cluster:
         async for title, steps in replay(cluster):
             click.echo("\n    ".join([title, *steps]))
         rows: dict[tuple[str, str], list[Result]] = defaultdict(list)

@@ -34,8 +34,7 @@ NOT_INHERITED: Final = {*VARIABLES, "NOTIFY_SOCKET"} - {"COORD_SUPER_DIGEST"}
 """Environment variables that are emptied for the members. In this process's environment, they are meant for another
 server, or for client commands (such as COORD_TLS_CA)."""
 
-START_TIMEOUT: Final = 30.0  # seconds until a member must accept a session; a start takes about one second
-LEADER_TIMEOUT: Final = 20.0  # seconds; an election takes less than one second, unless the machine is busy
+DEFAULT_TIMEOUT: Final = 30.0  # seconds; a start and an election take about one second, unless the machine is busy
 LEADER_POLL_INTERVAL: Final = 0.02
 LOG_TAIL_LINES: Final = 10  # number of log lines that are shown for a member that has ended
 
@@ -45,20 +44,22 @@ class MemberEnded(Exception):
 
 
 class NoLeader(Exception):
-    """No member was followed by a majority within `LEADER_TIMEOUT`."""
+    """No member was followed by a majority within the cluster's timeout."""
 
 
 @asynccontextmanager
-async def running(directory: Path, size: int = 3, options: Sequence[str] = ()) -> AsyncIterator["LocalCluster"]:
+async def running(
+    directory: Path, size: int = 3, options: Sequence[str] = (), *, timeout: float = DEFAULT_TIMEOUT
+) -> AsyncIterator["LocalCluster"]:
     """Run a cluster on free ports with a network that can be partitioned. Its members are killed at the end.
 
-    `options`: more flags of `coord serve`, for all members.
+    `LocalCluster` explains `options` and `timeout`.
     """
     ports = free_ports(2 * size)
     client_ports, peer_ports = ports[:size], ports[size:]
     async with (
         open_network(dict(enumerate(peer_ports, 1))) as network,
-        LocalCluster(directory, client_ports, peer_ports, network, options) as cluster,
+        LocalCluster(directory, client_ports, peer_ports, network, options, timeout=timeout) as cluster,
     ):
         try:
             await cluster.start()
@@ -85,11 +86,14 @@ class LocalCluster:
         network: Network | None = None,
         options: Sequence[str] = (),
         program: Callable[[int], Sequence[str]] = _coord_serve,
+        *,
+        timeout: float = DEFAULT_TIMEOUT,
     ) -> None:
         """Describe the cluster, without starting a member.
 
         `network` connects the members; with None they connect directly. `options` are more flags of `coord serve`, for
         all members. `program` returns the command that runs a given member, without the flags of `coord serve`.
+        `timeout` is the number of seconds for which a call waits for one member to serve, or for a leader.
         """
         assert len(client_ports) == len(peer_ports), "each member has two ports"
         self.directory = directory
@@ -102,6 +106,7 @@ class LocalCluster:
         self._network = network
         self._options = options
         self._program = program
+        self._timeout = timeout
         self._paused: set[int] = set()
         self._joined: set[int] = set()
         """Members that were added later, not initial members."""
@@ -181,13 +186,13 @@ class LocalCluster:
     async def wait_serving(self, member: int) -> None:
         """Wait until the member accepts sessions, which implies that there is a leader. Raises `MemberEnded`."""
         process, address = self.processes[member], self.address(member)
-        with trio.move_on_after(START_TIMEOUT):
+        with trio.move_on_after(self._timeout):
             while process.poll() is None:
                 # A handshake that times out may leave a session behind until it expires, and a client logs each failed
                 # attempt. So a client connects only when the member knows a leader, and then with long timeouts.
                 if await self._knows_leader(member):
                     with suppress(OperationTimeout):
-                        async with connect(address, session_timeout=START_TIMEOUT, connect_timeout=START_TIMEOUT):
+                        async with connect(address, session_timeout=self._timeout, connect_timeout=self._timeout):
                             return
                 await trio.sleep(LEADER_POLL_INTERVAL)
         raise MemberEnded(self.exit_report(member))
@@ -204,7 +209,7 @@ class LocalCluster:
         Paused members are not asked. A member that has just been isolated or paused may be reported for up to two
         election timeouts.
         """
-        with trio.move_on_after(LEADER_TIMEOUT):
+        with trio.move_on_after(self._timeout):
             while True:
                 terms: dict[int, int] = {}  # by member id; only members that know a leader answer
                 leaders: dict[int, int] = {}  # by term
@@ -218,7 +223,7 @@ class LocalCluster:
                     if 2 * list(terms.values()).count(term) > len(self.members):
                         return leader
                 await trio.sleep(LEADER_POLL_INTERVAL)
-        raise NoLeader(f"no leader was elected by a majority of {len(self.members)} after {LEADER_TIMEOUT:g} s")
+        raise NoLeader(f"no leader was elected by a majority of {len(self.members)} after {self._timeout:g} s")
 
     async def kill(self, member: int) -> None:
         """Kill a member, as a crash would. Data that its disk has acknowledged is kept."""
@@ -271,7 +276,7 @@ class LocalCluster:
     def exit_report(self, member: int) -> str:
         """Return a message that says how the member ended, or that it does not serve, with the end of its log."""
         code = self.processes[member].poll()
-        end = f"does not serve after {START_TIMEOUT:g} s" if code is None else f"ended with exit code {code}"
+        end = f"does not serve after {self._timeout:g} s" if code is None else f"ended with exit code {code}"
         return f"member {member} {end}\n{self.log_tail(member)}".rstrip()
 
     def _command(self, member: int) -> list[str]:
