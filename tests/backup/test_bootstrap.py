@@ -21,7 +21,7 @@ from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.store import Store
 from tests.backup.building import BOOTSTRAP_MS, CLUSTER, MEMBERS, SECRET, OldCluster, new_member
 from tests.core.state.invariants import check_invariants
-from tests.core.state.world import EPHEMERAL
+from tests.core.state.world import EPHEMERAL, TTL
 
 
 @pytest.fixture(scope="module")
@@ -179,3 +179,18 @@ def test_cluster_without_any_entry_cannot_be_restored(tmp_path: Path) -> None:
     nothing = Nothing()
     with pytest.raises(BootstrapError, match="start new members"):
         bootstrap_member(load(nothing), nothing, new_member(), RealFiles(str(tmp_path)))  # type: ignore[arg-type]
+
+
+def test_restore_ends_a_long_lease_without_moving_the_lease_clock(tmp_path: Path) -> None:
+    """The same clock measures the delays of items and the TTLs of znodes."""
+    old = OldCluster()
+    old.world.pass_time(1000)
+    old.client.create("/leased", lease=old.client.grant(ttl_ms=86_400_000))
+    old.client.create("/expiring", mode=TTL, ttl_ms=5000)
+
+    restore_backup(old.save(tmp_path / "backup", old.last), tmp_path / "new")
+
+    machine = started(tmp_path / "new")[1]
+    assert machine.clock_ms == old.world.machine.clock_ms
+    assert not machine.znodes["/expiring"].is_expired(machine.clock_ms)
+    assert "/leased" not in machine.znodes

@@ -173,6 +173,15 @@ class Machine:
             yield
         self.indexes.sizes.propagate_if_many()
 
+    def expire_now(self, leases: Iterable[Lease]) -> None:
+        """End sessions and leases before their deadlines, as a part of the last applied entry. Only a restore may call
+        this: no command in the log repeats the change."""
+        for lease in leases:
+            for _ in self._end(lease, EndReason.EXPIRED, self.applied_index, None):
+                self.indexes.sizes.propagate_if_many()
+        self.indexes.update_stats()
+        self._note_chain_access(self.applied_index)
+
     def request_pause(self) -> None:
         """Pause after the current command. Call this from `on_outcome` after work that the machine cannot see."""
         self._step_bytes = STEP_BYTES

@@ -9,9 +9,12 @@ number their children from 0, as after a delete.
 The new cluster has a new id and secret, so it refuses members and passwords of the old one.
 
 Sessions and leases end, and their znodes are deleted, because their clients have reconnected elsewhere or stopped. The
-end of the leases and the new configuration of members are the last two entries of the log; they are applied like any
-other. A migration is the exception: ZooKeeper's clients come to the new cluster, so the imported sessions continue.
-Each has its whole timeout again, by the lease clock, which stands still until the new cluster has a leader.
+end of the leases and the new configuration of members are the last two entries of the log. A migration is the
+exception: ZooKeeper's clients come to the new cluster, so the imported sessions continue. Each has its whole timeout
+again.
+
+The lease clock keeps its saved value until the new cluster has a leader. So each delay of an item, and each TTL of a
+znode, has the time left that it had when the state was saved.
 
 All members of the new cluster must compute the same state. So everything derives from the saved state, the members and
 `bootstrap_ms`. A member with different input computes a different cluster id, and the other members refuse it.
@@ -94,19 +97,20 @@ def restore_cluster(
     leases = machine.leases
     kept = set(leases.imported) if is_final else set()
     ending = [lease for lease in leases.table.values() if lease.id not in kept]
-    clock_ms = max([machine.clock_ms, *(lease.deadline_ms + 1 for lease in ending)])
+    clock_ms = machine.clock_ms
     for session in sorted(kept):
         leases.renew(leases.table[session], leases.table[session].ttl_ms, clock_ms)
     first, term = first_index(end.index, bootstrap_ms), Term(end.term + 1)
     machine.applied_index = first - 1
     data = commands.batch_data(clock_ms, bootstrap_ms, [], is_jump=bootstrap_ms < machine.time_ms)
     machine.apply(EntryBatch(first, 1, term, data), _NO_ORIGIN, _ignore_outcome)
-    assert machine.clock_ms == clock_ms, "the deadlines of the ending leases have passed"
+    machine.expire_now(ending)
     last = Index(first + 1)
     machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, _ignore_outcome)
     assert machine.applied_index == last, "both entries of the restore are applied"
     assert machine.members.membership.index == last, "the cluster has its new members"
     assert leases.table.keys() == kept, "all other leases of the old cluster have ended"
+    assert machine.clock_ms == clock_ms, "a restore shortens no delay and no TTL"
     return RestoredCluster(
         LogId(last, term), _derived("chain", seed)[: len(log_hash)], machine.cluster, len(ending), near_overflow
     )
