@@ -26,6 +26,7 @@ read-only znode EXTENSIONS_PATH.
     1028 raiseSequence     RaiseSequenceRequest     no body; only in a multi
     1029 readHistory       ReadHistoryRequest       HistoryPage
     1030 eraseHistory      EraseHistoryRequest      no body
+    1031 readQuotas        ReadQuotasRequest        ReadQuotasResponse
     1032 recall            RecallRequest            RecallResponse
     1033 ensurePath        EnsurePathRequest        no body; only in a multi
     1034 add               AddRequest               AddResponse; only in a multi
@@ -238,6 +239,39 @@ class ChildrenData(Record):
     data: list[buffer]
     mzxids: list[int64]
     has_more: boolean
+
+
+class ReadQuotasRequest(Record):
+    """Read one page of the quotas at, above and below `path`. `skip` is `ReadQuotasResponse.next` of the previous page,
+    or 0 for the first page. If quotas are added or removed between two pages, a quota may be repeated or left out."""
+
+    path: pathname
+    skip: int32
+
+
+class QuotaRecord(Record):
+    """The quota of the subtree `path`: its soft limits, its hard limits, and its use. A limit that is not set is -1."""
+
+    path: ustring
+    soft_znodes: int64
+    soft_data_bytes: int64
+    hard_znodes: int64
+    hard_data_bytes: int64
+    znodes: int64
+    data_bytes: int64
+    overhead_bytes: int64
+
+
+class ReadQuotasResponse(Record):
+    """One page of quotas, sorted by path. `next` is the position of the next page, or 0 after the last page.
+
+    `is_filtered`: whether ACLs hide a quota. A client sees a quota if it may read the quota's system znode, or the
+    root of the subtree. A subtree below the request's path also needs ancestors that the client may all list.
+    """
+
+    quotas: list[QuotaRecord]
+    next: int32
+    is_filtered: boolean
 
 
 class ConnectExtension(Record):

@@ -16,6 +16,7 @@ The public names are those in `__all__`. The modules are internal, and serve the
     history/           past changes, past holders, and the znodes at a past moment
     recognition        the rules that recognize the recipes of coord, kazoo and Curator by their znodes
     policies           sets and clears the policies of subtrees
+    quotas             the use of the quotas that a client may see
     proofs             verifies that the log was only appended to
     operators          operator rights without a password, on a server's machine
     server_status      the request for a server's status

@@ -13,6 +13,7 @@ from coord_protocol.extensions import (
     OptionalDataType,
     ReadChildrenRequest,
     ReadHistoryRequest,
+    ReadQuotasRequest,
 )
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request
@@ -27,6 +28,7 @@ _PARTS = {
 
 _FIXED_VALUES: dict[type[Record], dict[str, object]] = {
     ReadChildrenRequest: {"before": "", "omits_data": False},
+    ReadQuotasRequest: {"skip": 0},
     LeaseInfoRequest: {"before": 0, "omits_znodes": False},
     LeaseListRequest: {"after": 0, "omits_znodes": False},
     ReadHistoryRequest: {

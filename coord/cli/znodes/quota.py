@@ -6,37 +6,33 @@ A quota is stored in the same system znodes as zkCli uses; see `coord.core.state
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Final, NamedTuple
+from typing import Final
 
 import click
 
+from coord.admin.quotas import QuotaListing, read_quotas
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Size
 from coord.cli.common.tables import PlainTable
-from coord.cli.common.unfiltered import read_unfiltered
+from coord.cli.common.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
 from coord.cli.common.znode_paths import path_argument
-from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
+from coord.core.state.znodes import sizes
+from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS, QuotaUse, parse_quota
 from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Op, Set
-from coord_protocol.errors import NoAuth, NoNode, NotEmpty
+from coord_protocol.errors import ExtensionUnavailable, NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import parent_of
 
 LIMIT: Final = click.IntRange(0, 2**63 - 1)  # a Java long, as in ZooKeeper
 SIZE: Final = Size(0, LIMIT.max)
-COLUMNS: Final = ("path", "znodes", "warn_znodes", "max_znodes", "bytes", "warn_bytes", "max_bytes")
+COLUMNS: Final = (
+    *("path", "percent"),
+    *("znodes", "warn_znodes", "max_znodes"),
+    *("bytes", "warn_bytes", "max_bytes"),
+    *("overhead", "max_overhead"),
+)
 NO_LIMIT: Final = -1  # ZooKeeper's value for a limit that is not set
 NO_USAGE: Final = b"count=0,bytes=0"  # data of a new stats znode, which the server replaces
-
-
-class QuotaZnodes(NamedTuple):
-    """The quotas of a cluster, as far as the client may read them."""
-
-    rows: list[tuple[str, list[int | None]]]
-    """Each subtree's path and its values for the other `COLUMNS`, sorted by path. None means that a limit is not set,
-    or that the usage is not counted."""
-
-    refusals: list[NoAuth]
-    """One error for each znode of a quota that an ACL hides."""
 
 
 @click.group()
@@ -85,14 +81,20 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
 @json_option
 @cluster_options
 def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
-    """List the subtrees that have a quota, with their use and their limits."""
-    _refuse_chroot(cluster)
-    rows, refusals = cluster.read(
-        or_as_operator(lambda client: read_unfiltered(client, _read_all, lambda found: bool(found.refusals))),
-        is_list=True,
-    )
-    for error in refusals:
-        click.echo(f"warning: {error}", err=True)
+    """List the subtrees that have a quota, with their use and their limits.
+
+    `overhead` is the memory for paths, ACLs and znode records. `percent` is the use of the fullest maximum. With an
+    application's profile, the list has the quotas that apply to its subtree. Paths always begin at the cluster's root.
+    """
+
+    async def read(client: Client) -> QuotaListing:
+        with suppress(ExtensionUnavailable):
+            return await read_quotas(client)
+        _refuse_chroot(cluster)
+        return await _read_from_zookeeper(client)
+
+    listing = cluster.read(lambda client: read_unfiltered(client, read, lambda found: found.is_filtered), is_list=True)
+    rows = [(use.path, _numbers_of(use)) for use in listing.quotas]
     if as_json:
         click.echo(json.dumps([dict(zip(COLUMNS, (path, *numbers), strict=True)) for path, numbers in rows]))
     elif rows:
@@ -100,6 +102,8 @@ def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
         for path, numbers in rows:
             table.add_row(path, *("-" if number is None else f"{number:,}" for number in numbers))
         table.print()
+    if listing.is_filtered:
+        click.echo(HIDDEN_BY_ACLS, err=True)
 
 
 @quota.command()
@@ -155,26 +159,38 @@ def _needing_admin(path: str) -> Iterator[None]:
         raise NoAuth(path, needs) from None
 
 
-async def _read_all(client: Client) -> QuotaZnodes:
-    rows, refusals = {}, []
+def _numbers_of(use: QuotaUse) -> list[int | None]:
+    """Return a quota's values for the `COLUMNS` after the path. None means that a limit is not set, or that the server
+    does not count the use."""
+    quota, used = use.quota, use.used
+    has_overhead = quota.is_hard and used.overhead_bytes >= 0
+    numbers = (
+        int(100 * use.fraction) if quota.is_hard and used.znodes >= 0 else NO_LIMIT,
+        *(used.znodes, quota.znodes, quota.hard_znodes),
+        *(used.data_bytes, quota.data_bytes, quota.hard_data_bytes),
+        *(used.overhead_bytes, quota.max_overhead_bytes if has_overhead else NO_LIMIT),
+    )
+    return [None if number < 0 else number for number in numbers]
+
+
+async def _read_from_zookeeper(client: Client) -> QuotaListing:
+    """Read the quotas from the system znodes. A use that ZooKeeper does not count, such as the overhead, is -1."""
+    quotas, is_filtered = [], False
     directories = [QUOTA_PATH]
     while directories:
         directory = directories.pop()
         try:
-            names = {f"/{name}" for name in await client.get_children(directory, in_pages=True)}
+            names = {f"/{name}" for name in await client.get_children(directory)}
             directories += [directory + name for name in names - {LIMITS, STATS}]
             if LIMITS not in names or directory == QUOTA_PATH:
                 continue
             limits = parse_quota((await client.get(directory + LIMITS)).data)
-            used = parse_quota((await client.get(directory + STATS)).data if STATS in names else None)
+            stats = parse_quota((await client.get(directory + STATS)).data if STATS in names else None)
         except NoNode:
             continue
-        except NoAuth as error:
-            if directory == QUOTA_PATH:
-                raise
-            refusals.append(error)
+        except NoAuth:
+            is_filtered = True
             continue
-        znodes = (used.znodes, limits.znodes, limits.hard_znodes)
-        sizes = (used.data_bytes, limits.data_bytes, limits.hard_data_bytes)
-        rows[directory.removeprefix(QUOTA_PATH)] = [None if number < 0 else number for number in (*znodes, *sizes)]
-    return QuotaZnodes(sorted(rows.items()), refusals)
+        used = sizes.Size(stats.znodes, stats.data_bytes, overhead_bytes=-1)
+        quotas.append(QuotaUse(directory.removeprefix(QUOTA_PATH), limits, used))
+    return QuotaListing(sorted(quotas), is_filtered)

@@ -174,6 +174,7 @@ _ROWS: Final = (
         shows_descendants=True,
     ),
     _read(OpCode.MULTI_READ, None, _paths_of_multi_read),
+    Operation(OpCode.READ_QUOTAS, Kind.READ, extensions.ReadQuotasRequest),
     # Locks. Only a session has contenders, and a read-only connection has no session.
     Operation(
         OpCode.TURN, Kind.READ, turns.TurnRequest, _first_path, reply_size=ReplySize.SMALL, shows_descendants=True

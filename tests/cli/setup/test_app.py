@@ -7,7 +7,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import trio
 
+import coord_client
+from coord.admin.quotas import QuotaListing, read_quotas
 from coord.cli.setup.folder import locked
 from coord_client import ACL, NoAuth, QuotaExceeded
 from coord_client._profiles.file import read_profile
@@ -53,6 +56,24 @@ def test_quota_applies_and_the_application_cannot_remove_it(folder: Path) -> Non
             client.create("/second")
     with connect(address, profile=profile) as client, pytest.raises(NoAuth):
         client.delete("/zookeeper/quota/small/zookeeper_limits")
+
+
+def test_application_sees_only_its_own_quota(folder: Path) -> None:
+    (profile,) = app(folder, "add", "mine", "--max-znodes=4").lines
+    app(folder, "add", "theirs")
+    address = read_profile(profile, pytest.fail)["servers"].removesuffix("/mine")
+
+    own = coord("quota", "list", "--json", "--profile", profile)
+
+    assert [(row["path"], row["percent"]) for row in own.document] == [("/mine", 25)]
+    assert not own.stderr
+
+    async def read_from_root() -> QuotaListing:
+        async with coord_client.connect(address, profile=profile) as client:
+            return await read_quotas(client)
+
+    listing = trio.run(read_from_root)
+    assert ([use.path for use in listing.quotas], listing.is_filtered) == (["/mine"], True)
 
 
 @pytest.mark.parametrize("name", ["", "a/b", "..", "a.pending", "Shop", "a,CN=b", "a b", "zookeeper", "x" * 41])

@@ -20,7 +20,7 @@ def test_maximum_holds_until_it_is_replaced_or_cleared(coord_address: str) -> No
     ask("quota", "set", "/a/b", "--warn-znodes=7")
     ask("quota", "clear", "/a")
     assert ask("put", "/a/c", "long").code == 0
-    assert ask("quota", "list").text.split()[-7:] == ["/a/b", "1", "7", "-", "4", "-", "-"]
+    assert ask("quota", "list").text.split()[-10:] == ["/a/b", "-", "1", "7", "-", "4", "-", "-", "604", "-"]
 
 
 @pytest.mark.parametrize("server", SERVER_KINDS)
@@ -30,7 +30,9 @@ def test_quota_is_counted_and_leaves_no_znodes(server: str, request: pytest.Fixt
 
     ask("quota", "set", "/limited/a", "--warn-znodes=5", "--max-znodes=6", "--warn-bytes=7", "--max-bytes=8")
 
-    assert ["/limited/a", 2, 5, 6, 4, 7, 8] in [list(row.values()) for row in ask("quota", "list", "--json").document]
+    rows = [list(row.values()) for row in ask("quota", "list", "--json").document]
+    overhead = [None, None] if server == "zookeeper" else [1222, 2**20 + 8 + 6 * 2048]
+    assert ["/limited/a", 50, 2, 5, 6, 4, 7, 8, *overhead] in rows
     assert [ask("quota", "clear", "/limited/a").code for _ in range(2)] == [0, 1]
     assert "limited" not in ask("ls", "/zookeeper/quota").lines
 
@@ -42,4 +44,4 @@ def test_quota_without_effect_is_refused(coord_address: str) -> None:
 
     assert {path: ask("quota", "set", path, "--max-znodes=1").code for path in codes} == codes
     assert ask("quota", "set", "/theirs").code == 2
-    assert Shell(f"{coord_address}/theirs").ask("quota", "list").code == 2
+    assert Shell(f"{coord_address}/theirs").ask("quota", "clear", "/").code == 2

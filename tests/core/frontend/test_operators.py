@@ -35,6 +35,7 @@ FOR_ALL: Final = {
     OpCode.CHECK_CHILDREN,
     OpCode.CHECK_LEASE,
     OpCode.READ_CHILDREN,
+    OpCode.READ_QUOTAS,
     OpCode.CONTEND,
     OpCode.TURN,
     OpCode.FIRST_CONTENDER,

@@ -40,6 +40,7 @@ EXEMPTIONS: Final = (
     Exemption("leaseInfo with znodes", ["ephemerals", "contenders"], "the reply is a page of that session's znodes"),
     Exemption("getEphemerals", ["contenders"], "the reply has all znodes of the session, which owns many contenders"),
     Exemption("leaseList", ["leases"], "the reply is a page of these leases"),
+    Exemption("readQuotas", ["quotas", "nested quotas"], "the reply is a page of these quotas, of at most 2,000"),
     Exemption("status", ["connections"], "it adds up two counters of each connection: 1 ms at the limit of 10,000"),
     *(
         Exemption(f"{form}{place} writes", ["nested quotas"], "it changes the usage of each quota above it, at most 16")

@@ -346,6 +346,7 @@ PROBES: Final[dict[str, Probe]] = {
     "readHistory": _asks((OpCode.READ_HISTORY, extensions.ReadHistoryRequest(OWN, 2, False, 0, 0, 0, 0, 0, -1))),
     "eraseHistory": _operator_asks((OpCode.ERASE_HISTORY, extensions.EraseHistoryRequest())),
     "getAllChildrenNumber": _asks((OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest("/"))),
+    "readQuotas": _asks((OpCode.READ_QUOTAS, extensions.ReadQuotasRequest("/", 0))),
     "getEphemerals": _asks((OpCode.GET_EPHEMERALS, requests.GetEphemeralsRequest("/"))),
     "multiRead": _asks((OpCode.MULTI_READ, encode_multi_request([_GET_DATA, *[_GET_CHILDREN] * 5]))),
     "sync": _asks((OpCode.SYNC, requests.SyncRequest(PARENT))),

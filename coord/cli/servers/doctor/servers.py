@@ -28,6 +28,7 @@ from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown
 from coord.cli.servers.doctor.handshake import diagnose_connection
 from coord.cli.servers.doctor.machine import evaluate_median_sync
 from coord.cli.servers.doctor.security import check_security
+from coord.core.state.znodes.quotas import NEARLY_FULL
 from coord.core.status import HistoryCopy, Part, Role, SecuritySetting, ServerStatus
 from coord.version import __version__
 from coord_client import Client
@@ -42,7 +43,6 @@ MIN_ELECTION_ROUND_TRIPS: Final = 4  # a leadership transfer takes two round tri
 SLOW_ROUND_TRIP: Final = 0.1  # seconds; acquiring and releasing a lock takes four round trips
 MAX_CLOCK_SKEW: Final = 1.0  # seconds of clock difference above which logs of two machines cannot be compared
 MAX_LAG: Final = 1000  # log entries; a healthy server is less far behind
-NEARLY_FULL: Final = 0.8
 FULL: Final = 0.99  # fraction of the limit; writes are refused shortly before the state reaches its limit
 
 

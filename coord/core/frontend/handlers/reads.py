@@ -7,6 +7,7 @@ them; a client that needs all these writes sends `sync` first. A watch is set on
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from struct import Struct
 from struct import error as struct_error
 from typing import Annotated, Final
@@ -17,6 +18,7 @@ from coord.core.frontend.events import ClientEvent, ReplyTooLong
 from coord.core.frontend.handlers.changes import ChangesHandler
 from coord.core.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
 from coord.core.frontend.handlers.multi_read import MultiRead
+from coord.core.frontend.handlers.quotas import read_quotas
 from coord.core.frontend.operations import Operation, ReplySize
 from coord.core.frontend.pages import MAX_PAGE_CHARACTERS, MAX_PAGE_ITEMS, Page, page_by_name
 from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
@@ -127,6 +129,7 @@ class ReadHandler:
             OpCode.FIRST_CONTENDER: self._first_contender,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
+            OpCode.READ_QUOTAS: partial(read_quotas, machine),
             OpCode.GET_EPHEMERALS: self._get_ephemerals,
             OpCode.WHO_AM_I: self._who_am_i,
             OpCode.MULTI_READ: self._multi_read,

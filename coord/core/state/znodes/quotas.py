@@ -17,13 +17,16 @@ reach the same decision, so it cannot depend on the settings of one server.
 
 ZooKeeper counts only data. But paths and ACLs take memory too, and so does an empty znode. Therefore a hard limit also
 limits this overhead (`Quota.max_overhead_bytes`). The stats znode does not show the overhead, because ZooKeeper's
-clients parse its data.
+clients parse its data. The request `readQuotas` and the metrics show it.
 
 `Quotas` is an index that is derived from the znodes. Between two commands it has no state of its own.
 """
 
 import re
+import shlex
 from collections.abc import Iterator
+from enum import StrEnum
+from math import ceil
 from typing import Final, NamedTuple
 
 from coord.core.state.alerts import Alert, SoftQuotaPassed
@@ -48,6 +51,9 @@ BASE_OVERHEAD_BYTES: Final = 1024 * 1024
 OVERHEAD_BYTES_PER_ZNODE: Final = 2048
 """Additional overhead that a hard quota allows for each znode of its limit: enough for a path of 200 characters, and
 four ACL entries."""
+
+NEARLY_FULL: Final = 0.8
+"""Fraction of a limit above which `coord doctor`, `coord top` and the alerts warn."""
 
 _PAIR: Final = rb"(count|bytes|countHardLimit|byteHardLimit)=(-?[0-9]{1,19})"
 _find_pairs: Final = re.compile(_PAIR).findall
@@ -78,6 +84,97 @@ class Quota(NamedTuple):
         return (more.znodes > 0 and 0 <= self.hard_znodes < used.znodes + more.znodes) or (
             more.data_bytes > 0 and 0 <= self.hard_data_bytes < used.data_bytes + more.data_bytes - replaced_bytes
         )
+
+
+class Resource(StrEnum):
+    """The quantities that a hard quota limits, in the order of the fields of `Size`."""
+
+    ZNODES = "znodes"
+    DATA = "data_bytes"
+    OVERHEAD = "overhead_bytes"
+
+    @property
+    def unit(self) -> str:
+        """The words that follow a number in a message."""
+        return _UNITS[self]
+
+
+_UNITS: Final = {
+    Resource.ZNODES: "znodes",
+    Resource.DATA: "bytes of data",
+    Resource.OVERHEAD: "bytes of overhead (paths and ACLs)",
+}
+
+
+class LimitUse(NamedTuple):
+    """One hard limit of a quota, and its use."""
+
+    resource: Resource
+    used: int
+    limit: int
+
+    @property
+    def fraction(self) -> float:
+        """Used part of the limit; 1 or more if the limit is reached."""
+        return self.used / self.limit if self.limit else 1.0
+
+    def __str__(self) -> str:
+        return f"{self.used:,} of {self.limit:,} {self.resource.unit}"
+
+
+class QuotaUse(NamedTuple):
+    """The quota of a subtree, and its use.
+
+    >>> use = QuotaUse("/shop", Quota(-1, -1, 40, 1000), Size(36, 100, 30_000))
+    >>> str(use.fullest), use.fraction, use.is_nearly_full
+    ('36 of 40 znodes', 0.9, True)
+    >>> use.raising_command()
+    'coord quota set /shop --max-znodes 72 --max-bytes 1000'
+    """
+
+    path: str
+    """Root of the subtree, as a path on the server, which includes a client's chroot."""
+
+    quota: Quota
+    used: Size
+
+    @property
+    def limits(self) -> list[LimitUse]:
+        """The hard limits that are set."""
+        quota = self.quota
+        limits = quota.hard_znodes, quota.hard_data_bytes, quota.max_overhead_bytes if quota.is_hard else _NONE
+        return [LimitUse(*each) for each in zip(Resource, self.used, limits, strict=True) if each[2] >= 0]
+
+    @property
+    def fullest(self) -> LimitUse | None:
+        """The hard limit of which the largest part is used; None if the quota has only soft limits."""
+        return max(self.limits, key=lambda limit: limit.fraction, default=None)
+
+    @property
+    def fraction(self) -> float:
+        """Used part of the fullest limit; 0 if the quota has only soft limits."""
+        return max((limit.fraction for limit in self.limits), default=0.0)
+
+    @property
+    def is_nearly_full(self) -> bool:
+        return self.fraction > NEARLY_FULL
+
+    def raising_command(self) -> str:
+        """Return the command after which at most half of each hard limit is used. It repeats the other limits, because
+        `coord quota set` replaces all limits."""
+        quota, used = self.quota, self.used
+        if quota.hard_znodes >= 0:
+            quota = quota._replace(hard_znodes=max(quota.hard_znodes, 2 * used.znodes))
+        if quota.hard_data_bytes >= 0:
+            quota = quota._replace(hard_data_bytes=max(quota.hard_data_bytes, 2 * used.data_bytes))
+        missing = max(0, 2 * used.overhead_bytes - quota.max_overhead_bytes)
+        if quota.hard_znodes >= 0:
+            quota = quota._replace(hard_znodes=quota.hard_znodes + ceil(missing / OVERHEAD_BYTES_PER_ZNODE))
+        else:
+            quota = quota._replace(hard_data_bytes=quota.hard_data_bytes + missing)
+        names = "--warn-znodes", "--warn-bytes", "--max-znodes", "--max-bytes"
+        options = [f"{name} {limit}" for name, limit in zip(names, quota, strict=True) if limit >= 0]
+        return " ".join(["coord quota set", shlex.quote(self.path), *options])
 
 
 def is_quota_text(data: bytes) -> bool:
@@ -128,6 +225,10 @@ class Quotas:
         sum of values of `size_of`."""
         root = self._znodes.get(subtree)
         return Size.unpack(unmerged + (0 if root is None else size_of(subtree, root) + self._sizes.sum_below(subtree)))
+
+    def use_of(self, subtree: str) -> QuotaUse:
+        """Return the quota of a subtree in `limits`, and its use without unmerged CRDT writes."""
+        return QuotaUse(subtree, self.limits[subtree], self.usage(subtree))
 
     def changed(self, path: str) -> None:
         """Update the index after the znode `path` was created, written or deleted."""

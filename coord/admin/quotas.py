@@ -1,0 +1,39 @@
+"""The use of quotas, for `coord quota`, `coord doctor` and `coord top`."""
+
+from typing import NamedTuple
+
+from coord.admin.requests import call_extension
+from coord.core.state.znodes.quotas import Quota, QuotaUse
+from coord.core.state.znodes.sizes import Size
+from coord_client import Client
+from coord_protocol.extensions import ReadQuotasRequest, ReadQuotasResponse
+from coord_protocol.requests import OpCode
+
+
+class QuotaListing(NamedTuple):
+    """The quotas that a client may see."""
+
+    quotas: list[QuotaUse]
+    """The quotas, sorted by path."""
+
+    is_filtered: bool
+    """Whether ACLs hide further quotas."""
+
+
+async def read_quotas(client: Client) -> QuotaListing:
+    """Return the quotas at, above and below the client's chroot. Raises `ExtensionUnavailable` on ZooKeeper.
+
+    This takes one request for 200 quotas. The paths are those on the server, so they include the chroot.
+    """
+    found: dict[str, QuotaUse] = {}
+    root, skip, is_filtered = client.session.chroot.to_server("/"), 0, False
+    while True:
+        body = ReadQuotasRequest(root, skip).encode()
+        page = ReadQuotasResponse.decode(await call_extension(client.session, OpCode.READ_QUOTAS, body))
+        for each in page.quotas:
+            quota = Quota(each.soft_znodes, each.soft_data_bytes, each.hard_znodes, each.hard_data_bytes)
+            found[each.path] = QuotaUse(each.path, quota, Size(each.znodes, each.data_bytes, each.overhead_bytes))
+        is_filtered |= page.is_filtered
+        if page.next <= skip:
+            return QuotaListing(sorted(found.values()), is_filtered)
+        skip = page.next
