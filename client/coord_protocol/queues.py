@@ -2,17 +2,24 @@
 
     /jobs/items/item-100-0000000007    an item with the priority 100; a sequential create of any client adds one
         claim-4711                     ephemeral; its session holds the item, with the fencing token 4711
-        delay                          the item is not due before this znode's TTL has passed
         error                          the error of the latest failed attempt
-    /jobs/dead/item-100-0000000000     a dead letter; /jobs/dead is a directory of items, like /jobs/items
+    /jobs/dead/item-100-0000000003     a dead letter; /jobs/dead is a directory of items, like /jobs/items
 
-An item is *free* if it has no child other than `error` and a `delay` without a TTL. Free items are claimed in the order
-of their priorities, and then in the order of their creation. An item that returns after two or more attempts goes
-behind the other items of its priority, so that items which always fail do not block the queue.
+An item is *free* if it has no child other than `error`. A free item is *due* from its creation, or from the end of its
+delay. The servers store that time and the number of attempts with the item; clients cannot write them. Due items are
+claimed in the order of their priorities, and then in the order in which they became due. So an item that has failed
+goes behind the due items of its priority.
+
+Two rules keep items from some consumers:
+
+- An item is *abandoned* if its last claim has ended without a settlement, usually because its holder has died. The item
+  may be the cause. So a session holds at most one abandoned item, and the next crash hits no other abandoned item.
+- An item is *reserved* after the settlement RESERVE. A consumer that may be broken leaves it to other consumers: see
+  `Health`.
 
 The children of an item have the item's ACL. Claiming and settling need the permissions READ and DELETE on the item's
-directory. No quota or limit refuses these children, because a full queue could not be emptied otherwise. An item
-or a child of an item cannot be the root of a CRDT subtree.
+directory. A full quota refuses these children only if their path and ACL take more than 2 KiB, because a full queue
+could not be emptied otherwise. An item or a child of an item cannot be the root of a CRDT subtree.
 """
 
 import re
@@ -25,7 +32,6 @@ from coord_protocol.records import RequestAclsField
 ITEMS: Final = "items"
 DEAD: Final = "dead"
 CLAIM_PREFIX: Final = "claim-"
-DELAY: Final = "delay"
 ERROR: Final = "error"
 ITEM_MARK: Final = "/item-"
 """Text that is part of the path of each item, and of each child of an item."""
@@ -37,6 +43,10 @@ SHORT_TEXT_BYTES: Final = 200
 """Number of bytes to which the log cuts these texts if a quota or the limit of the state has no room for them."""
 
 LONGEST_RETRY_DELAY_MS: Final = 60_000
+
+RESERVATION_MS: Final = 1000
+"""Time for which a reserved item waits for a healthy consumer that is idle, unless the claim's `retry_delay_ms` is
+shorter. In this time, a member wakes 1,000 consumers."""
 
 is_item_name: Final = re.compile(r"item-[0-9]{3}-[0-9]{10}").fullmatch
 
@@ -59,28 +69,40 @@ def retry_delay_ms(first_ms: int, attempt: int) -> int:
     return min(first_ms * ((1 << min(attempt - 1, 32)) - 1), max(LONGEST_RETRY_DELAY_MS, first_ms))
 
 
-class ClaimRequest(Record):
-    """Claim the first free item in the directory `path`, and count the attempt. A missing directory has no items.
+class Health(IntEnum):
+    """What a consumer concludes from its latest attempts. It concerns only the reserved items."""
 
-    `holder`: the data of the claim's znode. `only_new`: whether to skip the items that have had an attempt.
+    HEALTHY = 0
+
+    SUSPECT = 1
+    """The consumer gets a reserved item only when it has been due for a second. So idle consumers get it first."""
+
+    FAILING = 2
+    """Like SUSPECT, and only while no item of the directory is held. So the item also waits for busy consumers."""
+
+
+class ClaimRequest(Record):
+    """Claim the first due item in the directory `path`, and count the attempt. A missing directory has no items.
+
+    `holder`: the data of the claim's znode. `health`: the consumer's `Health`.
 
     `retry_delay_ms`: after attempt n, the item is not due for 2ⁿ⁻¹ - 1 times this delay, up to a minute or up to this
     delay if it is longer. The item's delay begins with the claim, so that it also applies if the consumer dies.
 
-    A claim sets a data watch on its znode. If no item is free and `waits` is true, the request sets a one-shot watch of
-    the type `ITEM_FREE` on the directory. A new free item fires only one such watch at each member. If the item stays
-    free, further watches fire soon. The watch ends with its connection.
+    A claim sets a data watch on its znode. If it gets no item and `waits` is true, it sets a one-shot watch of the type
+    `ITEM_FREE` on the directory. An item that becomes due fires only one such watch at each member. If the item stays
+    due, further watches fire soon. The watch ends with its connection.
     """
 
     path: pathname
     holder: ustring
     retry_delay_ms: int64
     waits: boolean
-    only_new: boolean = False
+    health: int32 = 0
 
 
 class ClaimResponse(Record):
-    """The claimed item. `path` is the claim's znode, or "" if no item was free. The reply's zxid is the fencing token.
+    """The claimed item. `path` is the claim's znode, or "" without an item. The reply's zxid is the fencing token.
 
     `attempt` counts from 1. `data` and `error` are the data of the item and of its child `error`. `data` is null if the
     client must read both itself: in a recalled outcome, behind a megabyte of replies that the client has not read, and
@@ -106,22 +128,27 @@ class Settlement(IntEnum):
     """The item returns to its directory, and is due after a delay."""
 
     UNDO = 2
-    """The item returns to its directory at once, and the attempt does not count."""
+    """The item returns to its directory, and the attempt does not count."""
 
     TO_DEAD = 3
     """The item moves to the directory `dead` beside its directory."""
 
     TO_ITEMS = 4
-    """The item moves to the directory `items` beside its directory."""
+    """The item moves to the directory `items` beside its directory, is due at once, and has no attempts."""
+
+    RESERVE = 5
+    """Like RETRY, and the item is reserved."""
 
 
 class SettleRequest(Record):
     """End the session's claim whose znode is `path`. This is an operation of a multi. `how` is a `Settlement`.
 
-    `delay_ms` is used by RETRY. `error` replaces the item's error, unless it is "".
+    `path` may also name a free item, to delete or move it. That raises `NotEmpty` if the item is held.
 
-    A moved item keeps its data, ACL, priority and error. It gets a new sequence number, and has no attempts. The move
-    needs the permission CREATE on the new directory. If that directory is missing, it gets the old directory's ACL.
+    `delay_ms` is the delay of an item that stays in its directory. `error` replaces the item's error, unless it is "".
+
+    A moved item keeps its name, data, ACL and error. The move needs the permission CREATE on the new directory. If that
+    directory is missing, it gets the old directory's ACL.
     """
 
     path: pathname

@@ -27,7 +27,7 @@ from typing import Final, NamedTuple
 
 from coord_client.recipes._common.marks import CLOCK_DATA, ELECTION_MARK, JOB_MARK, PARTITION_MARK
 from coord_protocol.paths import SEQUENCE_DIGITS, sequence_of
-from coord_protocol.queues import CLAIM_PREFIX, DEAD, DELAY, ERROR, ITEMS
+from coord_protocol.queues import CLAIM_PREFIX, DEAD, ERROR, ITEMS
 from coord_protocol.records import EventType
 from coord_protocol.turns import UNLIMITED, parse_contender
 
@@ -62,7 +62,7 @@ _partition_worker = re.compile(rf"(.*)/(?:workers|lists)/{PARTITION_MARK}[^/]+")
 _job_contender = re.compile(rf"(.*)/lock/{JOB_MARK}[^/]+").fullmatch
 _curator_permit = re.compile(rf"(.*)/{CURATOR_PERMITS}/[^/]*{_WORD}lease-{_NUMBER}").fullmatch
 _claim = re.compile(rf"(.*)/(?:{ITEMS}|{DEAD})/(item-{_ITEM})/{CLAIM_PREFIX}[0-9]+").fullmatch
-_item = re.compile(rf"(.*)/(?:({ITEMS}|{DEAD})/item|entry)-{_ITEM}(?(2)(?:/({DELAY}|{ERROR}))?)").fullmatch
+_item = re.compile(rf"(.*)/(?:({ITEMS}|{DEAD})/item|entry)-{_ITEM}(?(2)(?:/({ERROR}))?)").fullmatch
 
 
 class HoldingKind(StrEnum):

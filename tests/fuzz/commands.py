@@ -78,7 +78,7 @@ ITEMS: Final = "/a/item-100-0000000000", "/a/item-100-0000000001"
 CLAIM: Final = f"{ITEMS[0]}/claim-1"
 """The session of `TwoMachines` holds this claim. The other item is free."""
 PATHS: Final = (
-    *(CLAIM, CLAIM, *ITEMS, f"{ITEMS[1]}/delay", "/a/item-100-"),
+    *(CLAIM, CLAIM, *ITEMS, f"{ITEMS[1]}/error", "/a/item-100-"),
     "/a",
     "/a",
     "/a/b",

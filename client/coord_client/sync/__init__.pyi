@@ -599,8 +599,11 @@ class Item(Grant, Generic[V]):
 
         A dead letter returns to the queue from which it came. Raises `LockLost` if we no longer held the item."""
 
-    def release(self) -> None:
+    def release(self, *, delay: float | None = None) -> None:
         """Return the item to the queue. The body is cancelled without a grace period, as it need not finish the job.
+
+        `delay`: seconds before the next attempt, in place of the queue's growing delay. To store an error with the
+        item, raise the error directly after this call.
 
         The take counts like a failed attempt, except in a planned stop. After the end of the body, the call does
         nothing."""
@@ -734,8 +737,10 @@ class Queue(Generic[V]):
     def dead_letters(self) -> Queue[V]:
         """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
 
-    def put(self, value: V, priority: int = ..., *, delay: float = 0.0, fence: Check | None = None) -> None:
-        """Add an item with `value`. Returns when it is committed. Creates missing parents.
+    def put(self, value: V, priority: int = ..., *, delay: float = 0.0, fence: Check | None = None) -> str:
+        """Add an item with `value`, and return its name when it is committed. Creates missing parents.
+
+        The item keeps its name: see `Item.name`. Logs, `coord queue` and `coord history` show it.
 
         `priority`: 0 is taken first, 999 last. Raises `ValueError` for another number. `delay`: seconds before the
         item is due. Time without a leader does not count. `fence`: see `Held.fence`.
@@ -745,10 +750,10 @@ class Queue(Generic[V]):
 
     def put_all(
         self, values: Iterable[V], priority: int = ..., *, delay: float = 0.0, fence: Check | None = None
-    ) -> None:
+    ) -> list[str]:
         """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
 
-        `put` explains `priority`, `delay` and `fence`."""
+        Returns the names of the items. `put` explains `priority`, `delay` and `fence`."""
 
     def size(self) -> int:
         """Return the number of items, including those that are held or delayed."""
@@ -757,6 +762,16 @@ class Queue(Generic[V]):
         """Move the dead letters back to the queue, with all their attempts again. Return their number.
 
         Dead letters that a client holds stay."""
+
+    def requeue(self, names: Iterable[str]) -> list[str]:
+        """Move the named items and dead letters to the end of the queue. They are due at once, with all attempts again.
+
+        Returns the names of the moved items. An item that is missing, or that a client holds, is skipped."""
+
+    def drop(self, names: Iterable[str]) -> list[str]:
+        """Delete the named items and dead letters.
+
+        Returns the names of the deleted items. An item that is missing, or that a client holds, is skipped."""
 
     def run(self, work: Callable[[Item[V]], object]) -> NoReturn:
         """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.

@@ -155,7 +155,7 @@ class Frontend:
             writes={
                 **write_handlers(rules),
                 **leases.handlers,
-                OpCode.CLAIM: claim_handler(connections),
+                OpCode.CLAIM: claim_handler(connections, self._consumers),
                 OpCode.CONTEND: Contending(rules, tree_reads.reads, connections, replies).handler,
             },
             connection={**control.handlers, **self._logins.handlers},
@@ -243,7 +243,7 @@ class Frontend:
             if self._backlog.has_work:
                 self._intake.serve_scheduled()
             self._fair_queue.admit()
-            if self._consumers.checks:
+            if self._consumers.has_work:
                 self._consumers.tick()
         if self._keep_alives.touched:
             self._keep_alives.propose()
@@ -265,7 +265,7 @@ class Frontend:
         deadline = min(self._keep_alives.next_deadline(), self._deadlines.next_deadline())
         if may_serve and self._backlog.postponed:
             deadline = min(deadline, self._backlog.retry_at)
-        if may_serve and self._consumers.checks:
+        if may_serve and self._consumers.has_work:
             deadline = min(deadline, self._consumers.next_deadline())
         if connections.without_handshake:
             deadline = min(deadline, self._handshakes.next_deadline())
@@ -295,7 +295,7 @@ class Frontend:
         if self._context.machine.departed:
             self.connections.close_departed()
         self._router.update()
-        if self._context.machine.indexes.queues.freed:
+        if self._context.machine.indexes.queues.directories:
             self._consumers.on_applied()
         if self.connections.without_leader:
             self._handshakes.continue_waiting()

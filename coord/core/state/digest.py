@@ -50,7 +50,9 @@ class StateDigest:
                 znode.expiry,
                 znode.child_count,
                 znode.renewed_ms,
+                znode.due_ms,
                 znode.attempts,
+                znode.standing,
                 *(() if znode.siblings is None else (znode.siblings,)),
             )
         )

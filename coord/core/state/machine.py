@@ -1,6 +1,6 @@
 """Apply committed log entries to the replicated state. The result is the same on every member.
 
-    for each entry batch:  advance the lease clock; end the sessions, leases and delays whose time has passed
+    for each entry batch:  advance the lease clock; end the sessions and leases whose time has passed
       each block:          skip commands that are already applied, so a member may safely send commands again
         each command:      check its session and its connection, decode its body, and apply the body
 
@@ -19,7 +19,6 @@ its handler is a generator that yields at each pause and returns the outcome.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from itertools import islice
 from types import GeneratorType
 from typing import Any, get_args
@@ -210,14 +209,15 @@ class Machine:
         self.applied_index = batch.first + batch.count - 1
 
     def _advance_clocks(self, batch: Batch, zxid: int) -> bool:
-        """Take the times of the entry batch at `zxid`. Return whether a session, a lease or a delay may have ended."""
+        """Take the times of the entry batch at `zxid`. Return whether a session or a lease may have ended."""
         self.time_ms = self._recorder.time_ms = batch.time_ms
         if batch.is_jump:
             self.jump_zxid, self.jump_ms = zxid - 1, self.time_ms
         if batch.clock_ms <= self.clock_ms:
             return False
-        self.clock_ms = self.tree.clock_ms = batch.clock_ms
-        return self.clock_ms > self.leases.bound_ms or self.clock_ms > self.indexes.queues.next_end_ms
+        self.clock_ms = batch.clock_ms
+        self.tree.set_clock(self.clock_ms)
+        return self.clock_ms > self.leases.bound_ms
 
     def _grant_turns(self, zxid: int) -> Iterator[None]:
         """Tell the waiting clients of this member that the entry batch has made them holders of their locks."""
@@ -228,18 +228,18 @@ class Machine:
                 yield from self.watches.pause_and_deliver()
 
     def _expire(self, zxid: int) -> Iterator[None]:
-        """End the sessions, leases and delays whose time has passed by the lease clock."""
+        """End the sessions and leases whose time has passed by the lease clock."""
         for lease in (yield from self.leases.overdue(self.clock_ms)):
             yield from self._end(lease, EndReason.EXPIRED, zxid, None)
-        delays = iter(partial(self.indexes.queues.first_ended_delay, self.clock_ms), None)
-        yield from self._remove_all(delays, zxid, None, None, EndReason.EXPIRED)
         self.indexes.update_stats()
         self._note_chain_access(zxid)
 
     @property
     def next_deadline_ms(self) -> int | None:
         """Lease clock after which a session, a lease or a delay may have ended; None if nothing can end."""
-        deadline_ms = min(self.leases.bound_ms if self.leases.table else NEVER_MS, self.indexes.queues.next_end_ms)
+        due_ms = self.indexes.queues.next_due_ms
+        delay_ms = NEVER_MS if due_ms == NEVER_MS else due_ms - 1
+        deadline_ms = min(self.leases.bound_ms if self.leases.table else NEVER_MS, delay_ms)
         return None if deadline_ms == NEVER_MS else deadline_ms
 
     def adopt(self, state: ReplicatedState) -> None:
@@ -249,7 +249,7 @@ class Machine:
         self.cluster, self.members, self.origins = state.cluster, state.members, state.origins
         self.applied_index, self.clock_ms, self.time_ms = state.applied_index, state.clock_ms, state.time_ms
         self.jump_zxid, self.jump_ms = state.jump_zxid, state.jump_ms
-        self.tree.clock_ms = self.clock_ms
+        self.tree.set_clock(self.clock_ms)
         self.feature_levels = FeatureLevels(self.feature_levels.known)
         self.feature_levels.activate(state.level, f"the snapshot at index {state.applied_index}")
         self.tree.modes = self.feature_levels.modes

@@ -52,6 +52,7 @@ from coord.core.state.znodes.znode import (
     MIN_INT32,
     NEAR_OVERFLOW,
     ROOT,
+    Standing,
     Znode,
 )
 from coord_protocol.errors import CoordError
@@ -108,7 +109,9 @@ _NUMBERS: Final = {
     "expiry": _Expiry,
     "child_count": _Count,
     "renewed_ms": _Count,
+    "due_ms": _Count,
     "attempts": Annotated[int, msgspec.Meta(ge=0, le=MAX_INT32)],
+    "standing": Annotated[int, msgspec.Meta(ge=0, le=max(Standing).value)],
 }
 """The columns of numbers in a piece of znodes, and their types."""
 
@@ -369,6 +372,7 @@ class Loader:
         state = self._state
         state.level = head.level
         state.applied_index, state.clock_ms, state.time_ms = head.applied_index, head.clock_ms, head.time_ms
+        state.tree.set_clock(head.clock_ms)
         state.jump_zxid, state.jump_ms = head.jump_zxid, head.jump_ms
         state.cluster = None if head.cluster is None else ClusterIdentity(*head.cluster)
         state.members = decode_members(head.members)

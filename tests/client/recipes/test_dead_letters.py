@@ -1,7 +1,7 @@
 """An item that always fails does not block a `Queue`, and a consumer that always fails makes no dead letters."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 
 import anyio
 import pytest
@@ -31,15 +31,15 @@ async def test_other_items_pass_a_bad_item_until_it_moves_to_the_dead_letters(au
     server = InlineServer()
     async with server.expiring_in_time(), client_of(server) as client:
         queue = client.queue("/jobs", max_attempts=4, retry_delay=10)
-        await queue.put_all([b"bad", b"good"], priority=7)
+        name, _ = await queue.put_all([b"bad", b"good"], priority=7)
 
         takes = await consume_for(60, queue)
 
-        assert takes == [(0, b"bad", 1), (0, b"bad", 2), (0, b"good", 1), (10, b"bad", 3), (40, b"bad", 4)]
+        assert takes == [(0, b"bad", 1), (0, b"good", 1), (0, b"bad", 2), (11, b"bad", 3), (42, b"bad", 4)]
         assert await queue.size() == 0
         async with queue.dead_letters.take(timeout=0) as dead:
-            assert (dead.value, dead.attempt, dead.last_error) == (b"bad", 1, "KeyError: 'bug'")
-            assert dead.name.startswith("item-007-")
+            assert (dead.value, dead.attempt, dead.last_error) == (b"bad", 5, "KeyError: 'bug'")
+            assert dead.name == name
 
 
 @pytest.mark.ci
@@ -91,14 +91,155 @@ async def test_bad_items_do_not_hold_up_the_only_worker(bad_every: int, autojump
         assert [value for _, value, _ in takes].count(b"good") == values.count(b"good")
 
 
-async def test_success_ends_the_pauses_of_a_consumer(autojump_clock: object) -> None:
+@pytest.mark.ci
+@pytest.mark.parametrize("broken", [1, 4])
+async def test_nearer_broken_workers_leave_the_last_attempts_to_an_idle_worker(broken: int) -> None:
+    """Each member wakes a consumer, and the claim of the nearest consumer wins."""
+    done = []
+
+    async def work(item: Item[bytes]) -> None:
+        done.append(item.name)
+
+    async def fail(item: Item[bytes]) -> None:
+        raise PermissionError("the database has refused the password")
+
+    async with coord.simulated() as world, AsyncExitStack() as stack:
+        client = await world.connect()
+        queue = client.queue("/jobs")
+        world.delay(client, 0.1)
+        for _ in range(broken):
+            await stack.enter_async_context((await world.connect()).queue("/jobs").running(fail))
+        await stack.enter_async_context(queue.running(work))
+
+        for _ in range(5):
+            name = await queue.put(b"job")
+            await anyio.sleep(40)
+            assert done.pop() == name
+
+
+@pytest.mark.parametrize("max_attempts", [1, 2, 10])
+@pytest.mark.parametrize("retry_delay", [1, 60])
+async def test_bad_items_in_a_row_delay_no_new_item(
+    max_attempts: int, retry_delay: int, autojump_clock: object
+) -> None:
+    async with client_of(InlineServer()) as client:
+        queue = client.queue("/jobs", max_attempts=max_attempts, retry_delay=retry_delay)
+        await queue.put_all([*[b"bad"] * 20, b"good", b"bad", b"bad", b"good"])
+
+        takes = await consume_for(0.01, queue)
+
+        assert [value for _, value, _ in takes].count(b"good") == 2
+
+
+async def test_bad_items_and_a_hung_job_delay_no_job_that_fails_twice(autojump_clock: object) -> None:
+    server, done = InlineServer(), anyio.Event()
+
+    async def work(item: Item[bytes]) -> None:
+        if item.value == b"bad" or item.attempt < 3:
+            raise KeyError("bug")
+        done.set()
+
+    async with server.expiring_in_time(), client_of(server) as client:
+        queue = client.queue("/jobs")
+        await queue.put_all([b"hung", *[b"bad"] * 20, b"unlucky"])
+        async with queue.take(), queue.running(work):
+            with anyio.fail_after(2):
+                await done.wait()
+
+
+@pytest.mark.ci
+async def test_many_bad_items_become_dead_letters_as_fast_as_one(autojump_clock: object) -> None:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server, timeout=600) as client:
+        queue = client.queue("/jobs")
+        await queue.put_all([b"bad"] * 30)
+
+        await consume_for(260, queue)
+
+        assert await queue.dead_letters.size() == 30
+
+
+@pytest.mark.parametrize("how", ["release", "error", "stop"])
+async def test_job_names_the_delay_of_its_next_attempt(how: str, autojump_clock: object) -> None:
+    server, hours = InlineServer(), 3 * 3600
+
+    async def work(item: Item[bytes]) -> None:
+        started.set()
+        while how == "stop" and not item.should_stop():
+            await item.sleep(1)
+        item.release(delay=hours)
+        if how == "error":
+            raise TimeoutError("too many requests")
+
+    async with server.expiring_in_time(), client_of(server, timeout=hours) as client:
+        queue, started = client.queue("/jobs"), anyio.Event()
+        await queue.put(b"job")
+        async with queue.running(work):
+            await started.wait()
+
+        async with queue.take() as item:
+            assert hours <= anyio.current_time() < hours + 3
+            assert item.attempt == (1 if how == "stop" else 2)
+            assert item.last_error == ("TimeoutError: too many requests" if how == "error" else None)
+            with pytest.raises(ValueError, match="delay"):
+                item.release(delay=-1)
+            assert not item.is_over
+
+
+async def test_job_that_kills_its_client_takes_no_neighbour_with_it(autojump_clock: object) -> None:
+    server, done = InlineServer(), list[bytes]()
+
+    async def work(item: Item[bytes]) -> None:
+        await anyio.sleep(0.5 if item.value == b"fatal" else 3)
+        if item.value == b"fatal":
+            server.expire(client.session_id)
+            await anyio.sleep_forever()
+        done.append(item.value)
+
+    async with server.expiring_in_time(), client_of(server) as client:
+        queue = client.queue("/jobs", max_attempts=2)
+        await queue.put_all([b"1", b"fatal", b"2", b"3"])
+        with anyio.move_on_after(60):
+            async with anyio.create_task_group() as tasks:
+                for _ in range(4):
+                    tasks.start_soon(queue.run, work)
+
+        assert (sorted(done), await queue.dead_letters.size()) == ([b"1", b"2", b"3"], 1)
+
+
+async def test_item_has_one_name_in_the_log_and_among_the_dead_letters(
+    autojump_clock: object, caplog: pytest.LogCaptureFixture
+) -> None:
     async with client_of(InlineServer()) as client:
         queue = client.queue("/jobs", max_attempts=1)
-        await queue.put_all([*[b"bad"] * 7, b"good", b"bad", b"good"])
+        await queue.put(b"good")
+        name = await queue.put(b"bad")
 
-        takes = await consume_for(100, queue)
+        await consume_for(1, queue)
 
-        assert [second for second, _, _ in takes] == [0, 0, 1, 4, 11, 26, 56, 86, 86, 86]
+        assert f"/jobs/items/{name}: moved to /jobs/dead/{name}" in caplog.text
+        assert (await client.get(f"/jobs/dead/{name}")).data == b"bad"
+        assert await queue.requeue([name]) == [name]
+        async with queue.take() as item:
+            assert item.name == name
+        with pytest.raises(ValueError, match="put the value into /jobs"):
+            await queue.dead_letters.put(b"")
+
+
+@pytest.mark.parametrize("action", ["requeue", "drop"])
+async def test_named_items_are_requeued_or_dropped_unless_they_are_held(action: str, autojump_clock: object) -> None:
+    async with client_of(InlineServer()) as client:
+        queue = client.queue("/jobs", max_attempts=1)
+        dead, _ = await queue.put_all([b"bad"] * 2)
+        await consume_for(1, queue)
+        held, delayed = await queue.put(b"held"), await queue.put_all([b"delayed"] * 150, delay=3600)
+
+        async with queue.take():
+            names = await getattr(queue, action)([held, *delayed, dead, "item-100-9999999999", "../dead"])
+
+        assert (names, await queue.dead_letters.size()) == ([dead, *delayed], 1)
+        assert await queue.size() == (151 if action == "requeue" else 0)
+        assert len(await consume_for(1, queue)) == (151 if action == "requeue" else 0)
 
 
 @pytest.mark.ci
@@ -122,31 +263,16 @@ async def test_bad_items_in_a_row_delay_no_later_good_item(bad: int, autojump_cl
         assert max(waits) < 1
 
 
-async def test_dead_letter_that_was_given_back_repeatedly_is_requeued(autojump_clock: object) -> None:
+async def test_dead_letter_that_was_given_back_is_requeued(autojump_clock: object) -> None:
     async with client_of(InlineServer()) as client:
-        queue = client.queue("/jobs")
-        await queue.dead_letters.put(b"1")
-        for _ in range(2):
-            async with queue.dead_letters.take() as item:
-                item.release()
+        queue = client.queue("/jobs", max_attempts=1)
+        await queue.put(b"bad")
+        await consume_for(1, queue)
+        async with queue.dead_letters.take() as item:
+            item.release(delay=3600)
 
         assert await queue.requeue_dead_letters() == 1
         assert await queue.size() == 1
-
-
-async def test_failing_consumer_of_the_dead_letters_pauses(autojump_clock: object) -> None:
-    """Each take reads the attribute `dead_letters` again, and the consumer's failures still add up."""
-    async with client_of(InlineServer()) as client:
-        queue, seconds = client.queue("/jobs"), []
-        await queue.dead_letters.put_all([b"bad"] * 20)
-
-        for _ in range(6):
-            async with queue.dead_letters.take() as item:
-                seconds.append(int(anyio.current_time()))
-                item.release()
-
-        assert seconds == [0, 0, 0, 1, 1, 4]
-        assert queue.dead_letters is queue.dead_letters
 
 
 async def test_requeued_dead_letters_get_all_attempts_behind_the_other_items(autojump_clock: object) -> None:
@@ -164,7 +290,7 @@ async def test_requeued_dead_letters_get_all_attempts_behind_the_other_items(aut
 
         assert await queue.dead_letters.size() == 0
         takes = [(value, attempt) for _, value, attempt in await consume_for(1, queue)]
-        assert takes == [(b"good", 1), *[(b"bad", 1), (b"bad", 2)] * 3]
+        assert takes == [(b"good", 1), *[(b"bad", 1)] * 3, *[(b"bad", 2)] * 3]
 
 
 @pytest.mark.parametrize("message", ["x" * 2_000_000, "\udc80 \0"], ids=["long", "not UTF-8"])

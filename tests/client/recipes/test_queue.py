@@ -85,10 +85,22 @@ async def test_item_is_returned_when_body_fails(world: ClientWorld) -> None:
         with pytest.raises(ZeroDivisionError):
             async with queue.take():
                 raise ZeroDivisionError
-        async with queue.take() as item:
-            assert item.value == b"1"
 
-        assert await queue.size() == 1
+        assert [await take_one(queue) for _ in range(2)] == [b"2", b"1"]
+
+
+@in_every_way(extensions=True)
+async def test_error_after_a_release_is_stored(world: ClientWorld) -> None:
+    async with world.connect() as client:
+        queue = client.queue(PATH)
+        await queue.put(b"1")
+        with suppress(TimeoutError):
+            async with queue.take() as item:
+                item.release(delay=0.01)
+                raise TimeoutError("too many requests")
+
+        async with queue.take() as item:
+            assert item.last_error == "TimeoutError: too many requests"
 
 
 @in_every_way(extensions=True, cancels_body=True)
@@ -99,10 +111,8 @@ async def test_release_returns_the_item(world: ClientWorld) -> None:
         async with queue.take() as item:
             item.release()
             await anyio.sleep_forever()
-        async with queue.take() as item:
-            assert item.value == b"1"
 
-        assert await queue.size() == 1
+        assert [await take_one(queue) for _ in range(2)] == [b"2", b"1"]
 
 
 @in_every_way(extensions=True)
@@ -236,7 +246,8 @@ async def test_queue_at_its_quota_is_drained(autojump_clock: object) -> None:
     server = InlineServer()
     async with client_of(server) as client:
         queue = client.queue(PATH, max_attempts=2)
-        await queue.put_all([b"bad", b"result", b"plain"])
+        await queue.put(b"bad", priority=0)
+        await queue.put_all([b"result", b"plain"])
         limits = b"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=%d" % (len(server.znodes) - 1)
         await client.put("/zookeeper/quota/a/zookeeper_limits", limits, make_parents=True)
         with pytest.raises(QuotaExceeded):

@@ -6,7 +6,7 @@ from typing import Final
 import pytest
 
 from coord.core.frontend.connection import MAX_LARGE_BYTES
-from coord.core.frontend.handlers.consumers import CLAIM_TIMEOUT
+from coord.core.frontend.handlers.consumers import CLAIM_TIMEOUT, MAX_WOKEN
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import AddRequest, CheckChildrenRequest
@@ -121,6 +121,33 @@ def test_delay_ends_on_time_in_an_idle_cluster() -> None:
     world.pass_time(0.02)
     assert woken(consumers) == [0]
     assert len({replica.machine.digest() for replica in world.replicas.values()}) == 1
+
+
+def test_delay_behind_many_delays_of_another_queue_wakes_its_consumer() -> None:
+    world = World()
+    consumers, producer = waiting(world, 1), producer_of(world)
+    crowd = [(OpCode.CREATE_DELAYED, CreateDelayedRequest("/a/item-100-", b"", OPEN, 130))] * 3 * MAX_WOKEN
+    own = OpCode.CREATE_DELAYED, CreateDelayedRequest(f"{ITEMS}/item-100-", b"", OPEN, 130)
+    producer.ask(*multi(ensuring("/a"), *crowd, own))
+
+    world.pass_time(0.14)
+
+    assert woken(consumers) == [0]
+
+
+def test_consumer_that_had_to_leave_an_item_is_woken_again() -> None:
+    """No change of the queue tells that the consumer may now take the item."""
+    world = World()
+    producer, dying, consumer = producer_of(world), SdkSession(world), SdkSession(world)
+    producer.ask(*multi(putting(ITEMS), putting(ITEMS)))
+    claims = [dying.claim(ITEMS).path for _ in range(2)]
+    producer.ask(*multi(*[(OpCode.DELETE, DeleteRequest(claim, -1)) for claim in claims]))
+    consumer.claim(ITEMS)
+
+    assert not consumer.claim(ITEMS, waits=True).path
+    world.pass_time(2 * CLAIM_TIMEOUT)
+
+    assert woken([consumer]) == [0]
 
 
 def test_consumer_without_permission_is_not_woken_and_is_passed_over() -> None:

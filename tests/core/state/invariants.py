@@ -62,11 +62,20 @@ def _check_policies(machine: Machine) -> None:
 
 def _check_queues(machine: Machine) -> None:
     """A member that loads a snapshot builds the index anew, and must give out the same items at the same time."""
-    queues, index = machine.indexes.queues, QueueIndex()
+    index = QueueIndex()
+    index.advance(machine.clock_ms)
     for path in machine.znodes:
         if ITEM_MARK in path:
             index.update(machine.znodes, path)
-    assert vars(queues) | {"freed": index.freed} == vars(index), "the index of queues is outdated"
+    assert _contents(machine.indexes.queues) == _contents(index), "the index of queues is outdated"
+    assert machine.clock_ms < machine.indexes.queues.next_due_ms <= index.next_due_ms, "a delay would end late"
+
+
+def _contents(index: QueueIndex) -> object:
+    return index.holders_of_abandoned, {
+        path: (items.held, {standing: (free.places, free.first_due_ms) for standing, free in items.free.items()})
+        for path, items in index.directories.items()
+    }
 
 
 def _check_znode(machine: Machine, path: str, znode: Znode, children: set[str]) -> None:

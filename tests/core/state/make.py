@@ -14,6 +14,7 @@ from coord.core.state.log.command_bodies import Body, logged_acl
 from coord.core.state.log.commands import Command, InMulti, InSession, encode
 from coord.core.state.subtrees.crdt.delta import Delta
 from coord.core.state.znodes.acl import NO_IDENTITY, Identity
+from coord_protocol.queues import Health
 
 _AclList = Sequence[tuple[int, str, str]]
 
@@ -70,8 +71,15 @@ def contend(session: int, epoch: int, prefix: str, data: bytes | None = b"", roo
     return encode(bodies.Contend(prefix, data, None, root), session, epoch)
 
 
-def claim(session: int, epoch: int, directory: str, holder: str = "holder", retry_delay_ms: int = 0) -> bytes:
-    return encode(bodies.Claim(directory, holder, retry_delay_ms), session, epoch)
+def claim(
+    session: int,
+    epoch: int,
+    directory: str,
+    holder: str = "holder",
+    retry_delay_ms: int = 0,
+    health: Health = Health.HEALTHY,
+) -> bytes:
+    return encode(bodies.Claim(directory, holder, retry_delay_ms, health), session, epoch)
 
 
 def prune(paths: Sequence[str]) -> bytes:

@@ -9,12 +9,13 @@ import pytest
 from coord.core.state import snapshots
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.outcomes import Claimed, Created, MultiDone, MultiFailed, Outcome
+from coord.core.state.queues.queue_index import ItemCounts
 from coord.core.state.znodes.acl import CREATE, DELETE, READ
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH
 from coord_protocol.errors import Code
-from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, MAX_SEQUENCE, parent_of
+from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
 from coord_protocol.policies import policy_path
-from coord_protocol.queues import MAX_TEXT_LENGTH, SHORT_TEXT_BYTES, Settlement, item_prefix
+from coord_protocol.queues import MAX_TEXT_LENGTH, RESERVATION_MS, SHORT_TEXT_BYTES, Health, Settlement, item_prefix
 from coord_protocol.records import EventType
 from tests.core.state import make
 from tests.core.state.world import (
@@ -136,12 +137,11 @@ def test_attempts_are_part_of_the_digest() -> None:
     ("settlements", "attempt", "order"),
     [
         ([Settlement.UNDO] * 3, 1, [b"first", b"second"]),
-        ([Settlement.RETRY], 2, [b"first", b"second"]),
-        ([Settlement.RETRY, Settlement.UNDO], 2, [b"first", b"second"]),
-        ([Settlement.RETRY] * 2, 3, [b"second", b"first"]),
+        ([Settlement.RETRY], 2, [b"second", b"first"]),
+        ([Settlement.RESERVE], 2, [b"second", b"first"]),
     ],
 )
-def test_item_loses_its_place_after_two_attempts(
+def test_item_loses_its_place_with_a_failed_attempt(
     client: Client, settlements: list[Settlement], attempt: int, order: list[bytes]
 ) -> None:
     put(client, b"first")
@@ -154,11 +154,108 @@ def test_item_loses_its_place_after_two_attempts(
     assert (list(attempts), attempts[b"first"]) == (order, attempt)
 
 
+def test_item_of_a_dead_consumer_keeps_its_place(world: MachineWorld, client: Client) -> None:
+    put(client, b"first")
+    put(client, b"second")
+    consumer = world.session()
+    world.pass_time(10)
+    take(consumer, retry_delay_ms=1000)
+
+    consumer.close()
+
+    assert drain(client) == [b"first", b"second"]
+
+
+# Items that some consumers do not get
+
+
+def abandon(world: MachineWorld, directory: str, count: int) -> None:
+    consumer = world.session()
+    for _ in range(count):
+        take(consumer, directory)
+    consumer.close()
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "from a snapshot"])
+@pytest.mark.parametrize("how", list(Settlement))
+def test_session_holds_one_abandoned_item_of_all_queues(
+    world: MachineWorld, client: Client, how: Settlement, *, restarts: bool
+) -> None:
+    client.multi(ensuring("/r/items"), creating(f"/r/items/{item_prefix(100)}", mode=SEQUENTIAL))
+    for data in b"1", b"2", b"new":
+        put(client, data)
+    abandon(world, ITEMS, 2)
+    abandon(world, "/r/items", 1)
+    first = take(client)
+    if restarts:
+        world.restart_from_snapshot()
+
+    assert (first.data, take(client).data) == (b"1", b"new")
+    assert client.claim(ITEMS) is client.claim("/r/items") is None
+    assert take(world.session()).data == b"2"
+    settle(client, first, how)
+    assert take(client, "/r/items").attempt == 2
+
+
+@pytest.mark.parametrize(("how", "is_abandoned"), [(Settlement.UNDO, True), (Settlement.RETRY, False)])
+def test_item_is_abandoned_until_an_attempt_has_ended(
+    world: MachineWorld, client: Client, how: Settlement, *, is_abandoned: bool
+) -> None:
+    put(client)
+    put(client)
+    abandon(world, ITEMS, 2)
+    other = world.session()
+    claimed, _ = take(other), take(client)
+
+    settle(other, claimed, how)
+
+    assert (client.claim(ITEMS) is None) == is_abandoned
+
+
+@pytest.mark.parametrize(
+    ("health", "waited_ms", "is_busy", "is_claimed"),
+    [
+        (Health.HEALTHY, 0, True, True),
+        (Health.SUSPECT, RESERVATION_MS - 1, False, False),
+        (Health.SUSPECT, RESERVATION_MS, True, True),
+        (Health.FAILING, RESERVATION_MS - 1, False, False),
+        (Health.FAILING, RESERVATION_MS, False, True),
+        (Health.FAILING, 100 * RESERVATION_MS, True, False),
+    ],
+)
+def test_reserved_item_waits_for_healthy_consumers(
+    world: MachineWorld, client: Client, health: Health, waited_ms: int, *, is_busy: bool, is_claimed: bool
+) -> None:
+    if is_busy:
+        put(client)
+        take(client)
+    put(client)
+    settle(client, take(client), Settlement.RESERVE)
+    settle(client, take(client), Settlement.UNDO)
+    world.restart_from_snapshot()
+    world.pass_time(waited_ms)
+
+    assert isinstance(client.claim(ITEMS, retry_delay_ms=5000, health=health), Claimed) == is_claimed
+
+
+def test_failing_consumer_gets_the_items_behind_a_reserved_item(client: Client) -> None:
+    for data in b"held", b"reserved", b"failed":
+        put(client, data)
+    _, reserved, failed = take(client), take(client), take(client)
+    settle(client, reserved, Settlement.RESERVE)
+    settle(client, failed, Settlement.RETRY)
+    put(client, b"new")
+
+    claims = [client.claim(ITEMS, health=Health.FAILING) for _ in range(3)]
+
+    assert [claimed.data for claimed in claims if isinstance(claimed, Claimed)] == [b"failed", b"new"]
+
+
 # Delays
 
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "from a snapshot"])
-@pytest.mark.parametrize("cause", ["put", "retry", "dead consumer", "write to the delay"])
+@pytest.mark.parametrize("cause", ["put", "retry", "dead consumer", "undo"])
 def test_delay_ends_at_its_time(world: MachineWorld, client: Client, cause: str, *, restarts: bool) -> None:
     if cause == "put":
         client.multi(delaying(PREFIX, 500, b"job"))
@@ -172,9 +269,8 @@ def test_delay_ends_at_its_time(world: MachineWorld, client: Client, cause: str,
         take(consumer, retry_delay_ms=500)
         consumer.close()
     else:
-        client.multi(delaying(PREFIX, 500, b"job"))
-        world.pass_time(300)
-        client.set_data(f"{PREFIX}0000000000/delay")
+        put(client)
+        settle(client, take(client), Settlement.UNDO, 500)
     if restarts:
         world.restart_from_snapshot()
     put(client, b"later")
@@ -185,24 +281,27 @@ def test_delay_ends_at_its_time(world: MachineWorld, client: Client, cause: str,
     assert drain(client) == [b"job"]
 
 
-def test_refused_multi_does_not_move_the_end_of_a_delay(world: MachineWorld, client: Client) -> None:
-    """Otherwise a member that has loaded a snapshot would end the delay at another entry."""
-    client.multi(delaying(PREFIX, 500, b"job"))
-    delay = f"{PREFIX}0000000000/delay"
-    world.pass_time(300)
+def test_due_items_are_claimed_by_priority_and_then_by_the_end_of_their_delays(
+    world: MachineWorld, client: Client
+) -> None:
+    for data, priority, delay_ms in (b"c", 100, 30), (b"b", 100, 20), (b"later", 0, 99), (b"a", 7, 40), (b"d", 101, 1):
+        client.multi(delaying(f"{ITEMS}/{item_prefix(priority)}", delay_ms, data))
+    began_ms = world.clock_ms
+    world.pass_time(50)
 
-    assert code_of(client.multi(setting(delay, b""), deleting(delay), deleting("/none"))) == Code.NO_NODE
-
-    world.pass_time(201)
-    assert drain(client) == [b"job"]
+    assert world.machine.indexes.queues.directories[ITEMS].counts(world.clock_ms) == ItemCounts(4, 1, 0, began_ms + 2)
+    assert drain(client) == [b"a", b"b", b"c", b"d"]
 
 
-def test_many_delays_end_in_steps(world: MachineWorld, client: Client) -> None:
+def test_end_of_many_delays_changes_nothing(world: MachineWorld, client: Client) -> None:
+    """All writes would wait for that work."""
     client.multi(*[delaying(PREFIX, 1)] * 500)
+    znodes = dict(world.machine.znodes)
     world.clock_ms += 2
 
-    assert sum(1 for _ in world.steps()) > 10
-    assert world.machine.indexes.queues.count_free(ITEMS) == 500
+    assert sum(1 for _ in world.steps()) == 0
+    assert world.machine.znodes == znodes
+    assert world.machine.indexes.queues.directories[ITEMS].counts(world.clock_ms).due == 500
 
 
 # Settlements
@@ -234,19 +333,37 @@ def test_item_keeps_its_latest_error(client: Client) -> None:
     assert seen == ["", "first", "first", "second"]
 
 
-def test_dead_letter_keeps_data_acl_priority_and_error_and_can_return(world: MachineWorld, client: Client) -> None:
+def test_dead_letter_keeps_name_data_acl_and_error_and_can_return(world: MachineWorld, client: Client) -> None:
     client.set_acl(ITEMS, [OWNER, (READ, "world", "anyone")])
+    put(client)
+    drain(client)
     put(client, priority=7, acl=[OWNER])
     settle(client, take(client), Settlement.RETRY, error="broken")
 
     assert settle(client, take(client, retry_delay_ms=1000), Settlement.TO_DEAD) == Code.OK
 
-    letter = f"{DEAD}/item-007-0000000000"
+    letter = f"{DEAD}/item-007-0000000001"
     assert (world.children(ITEMS), world.children(letter)) == ([], ["error"])
     assert world.znode(letter).acl == world.znode(f"{letter}/error").acl == (OWNER,)
     assert world.znode(DEAD).acl == world.znode(ITEMS).acl
+    assert world.znode(letter).attempts == 2
     assert settle(client, take(client, DEAD), Settlement.TO_ITEMS) == Code.OK
     assert take(client) == Claimed(f"{ITEMS}/item-007-0000000001/claim-{world.zxid}", 1, b"job", "broken")
+
+
+def test_free_items_move_and_are_deleted_without_a_claim(world: MachineWorld, client: Client) -> None:
+    held, delayed, dropped = put(client, b"held"), put(client, b"delayed"), put(client, b"dropped")
+    take(client)
+    for _ in range(2):
+        settle(client, take(client), Settlement.RESERVE, 60_000, "broken")
+
+    assert code_of(client.multi(settling(held))) == Code.NOT_EMPTY
+    assert code_of(client.multi(settling(delayed, Settlement.RETRY))) == Code.BAD_ARGUMENTS
+    assert code_of(client.multi(*[settling(delayed, Settlement.TO_ITEMS)] * 2)) == Code.BAD_ARGUMENTS
+    assert code_of(client.multi(settling(delayed, Settlement.TO_ITEMS), settling(dropped))) == Code.OK
+
+    assert take(client) == Claimed(f"{delayed}/claim-{world.zxid}", 1, b"delayed", "broken")
+    assert not world.exists(dropped)
 
 
 def test_multi_cannot_settle_a_claim_that_it_has_created(client: Client) -> None:
@@ -264,7 +381,7 @@ def test_only_the_holder_settles_a_claim(world: MachineWorld, client: Client) ->
     client.multi(creating("/q/claim-1", mode=EPHEMERAL), creating(f"{item}/other", mode=EPHEMERAL))
 
     assert {settle(other, claimed, how) for how in Settlement} == {Code.NO_AUTH}
-    for path in "/", "/q/claim-1", item, f"{item}/other":
+    for path in "/", "/q/claim-1", f"{item}/other":
         assert code_of(client.multi(settling(path))) == Code.BAD_ARGUMENTS
 
 
@@ -273,12 +390,10 @@ def test_only_the_holder_settles_a_claim(world: MachineWorld, client: Client) ->
     [
         ([creating(DEAD, mode=EPHEMERAL)], Code.NO_CHILDREN_FOR_EPHEMERALS),
         ([creating(DEAD, acl=[(31 - CREATE, "world", "anyone")])], Code.NO_AUTH),
-        ([ensuring(f"{DEAD}/item-100-0000000001")], Code.NODE_EXISTS),
-        ([creating(DEAD), make.command(bodies.RaiseSequence(DEAD, MAX_SEQUENCE))], Code.BAD_ARGUMENTS),
+        ([ensuring(f"{DEAD}/item-100-0000000000")], Code.NODE_EXISTS),
         ([creating(DEAD), creating(policy_path(DEAD), b"kind=crdt type=set")], Code.BAD_ARGUMENTS),
         ([creating(f"{PREFIX}0000000000/other")], Code.NOT_EMPTY),
         ([ensuring(f"{PREFIX}0000000000/error/child")], Code.NOT_EMPTY),
-        ([ensuring(f"{PREFIX}0000000000/delay/child")], Code.NOT_EMPTY),
     ],
 )
 def test_refused_move_changes_nothing(world: MachineWorld, client: Client, obstacle: list[bytes], code: Code) -> None:
@@ -309,13 +424,13 @@ def test_claim_and_settlement_fire_watches(world: MachineWorld, client: Client) 
 @pytest.mark.parametrize("missing", [READ, DELETE], ids=["read", "delete"])
 def test_consumer_needs_read_and_delete_on_the_directory(world: MachineWorld, client: Client, missing: int) -> None:
     put(client)
-    put(client)
+    free = put(client)
     stranger = world.session(address=STRANGER)
     claimed = take(stranger)
 
     client.set_acl(ITEMS, [OWNER, (31 - missing, "world", "anyone")])
 
-    assert stranger.claim(ITEMS) == Code.NO_AUTH
+    assert stranger.claim(ITEMS) == code_of(stranger.multi(settling(free))) == Code.NO_AUTH
     assert {settle(stranger, claimed, how) for how in Settlement} == {Code.NO_AUTH}
 
 
@@ -349,7 +464,7 @@ def test_claim_is_refused_where_its_znode_could_not_exist(client: Client, direct
     assert client.claim(directory) == Code.BAD_ARGUMENTS
 
 
-@pytest.mark.parametrize("child", ["", "/error", "/delay"], ids=["item", "error", "delay"])
+@pytest.mark.parametrize("child", ["", "/error"], ids=["item", "error"])
 def test_item_cannot_become_a_crdt_subtree(client: Client, child: str) -> None:
     """Claims would create and delete znodes in that subtree. A merge into an ephemeral znode stops all members."""
     root = put(client, b"") + child
@@ -370,7 +485,7 @@ def reach_limit(client: Client, limit: str) -> None:
 
 @pytest.mark.parametrize("limit", ["countHardLimit", "byteHardLimit", "state"])
 def test_full_queue_refuses_producers_and_can_be_emptied(world: MachineWorld, client: Client, limit: str) -> None:
-    put(client)
+    put(client, priority=0)
     put(client)
     reach_limit(client, limit)
 
@@ -395,6 +510,23 @@ def test_claims_and_errors_exceed_a_limit_only_by_short_znodes(world: MachineWor
 
     assert all(claimed.error and text.startswith(claimed.error) for claimed in claims)
     assert world.machine.state_bytes < 5 * limit
+
+
+@pytest.mark.parametrize("long", ["acl", "path"])
+def test_long_inner_znodes_stay_within_a_limit(world: MachineWorld, client: Client, long: str) -> None:
+    """Each inner znode counts a copy of its item's path and ACL."""
+    directory = f"/q/{'q' * 3000}/items" if long == "path" else ITEMS
+    acl = [*ANYONE, *[(READ, "digest", f"{number:0100}:x") for number in range(100 * (long == "acl"))]]
+    client.multi(ensuring(directory), *[creating(f"{directory}/{item_prefix(0)}", acl=acl, mode=SEQUENTIAL)] * 20)
+    limit = world.machine.state_bytes * 11 // 10
+    world.do(make.command(bodies.LimitState(limit)))
+
+    for _ in range(20):
+        if isinstance(claimed := client.claim(directory), Claimed):
+            assert settle(client, claimed, Settlement.RETRY, error="broken") == Code.OK
+
+    assert claimed == Code.QUOTA_EXCEEDED
+    assert world.machine.state_bytes <= limit + 100
 
 
 @pytest.mark.parametrize("limits", [b"countHardLimit=1", b"byteHardLimit=2"])
@@ -422,9 +554,11 @@ def random_operation(random: Random, world: MachineWorld) -> bytes:
     paths = [path for path in world.machine.znodes if path.startswith("/q/")] or [ITEMS]
     path, claims = random.choice(paths), [path for path in paths if "/claim-" in path] or paths
     prefix, delay_ms = f"{random.choice([ITEMS, ITEMS, DEAD])}/{item_prefix(random.randrange(2))}", random.randrange(30)
-    child = f"{path}/{random.choice(['delay', 'delay', 'error', 'claim-1', 'item-000-0000000000'])}"
+    child = f"{path}/{random.choice(['other', 'error', 'claim-1', 'item-000-0000000000'])}"
     mode = random.choice([0, EPHEMERAL, CONTAINER, TTL, TTL])
-    settlement = settling(random.choice(claims), random.choice(list(Settlement)), delay_ms, random.choice(["", "e"]))
+    settlement = settling(
+        random.choice([*claims, path]), random.choice(list(Settlement)), delay_ms, random.choice(["", "e"])
+    )
     return random.choice(
         [
             *[settlement] * 3,
@@ -455,7 +589,9 @@ def test_member_that_loads_snapshots_agrees_with_a_running_member(seed: int, mon
             sessions.append(running.session(timeout_ms=100))
         ids = (session := random.choice(sessions)).session, session.epoch
         operations = [random_operation(random, running) for _ in range(random.choice([1, 1, 1, 2, 4]))]
-        claim = make.claim(*ids, random.choice([ITEMS, ITEMS, DEAD]), "", random.randrange(20))
+        claim = make.claim(
+            *ids, random.choice([ITEMS, ITEMS, DEAD]), "", random.randrange(20), random.choice(list(Health))
+        )
         multi = make.multi(*ids, [(0, operation) for operation in operations])
         undone = make.multi(*ids, [(0, operation) for operation in (*operations, deleting("/none"))])
         command = random.choices([claim, multi, undone, make.close_session(*ids)], [8, 16, 5, 1])[0]

@@ -15,7 +15,7 @@ from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.znodes.acl import Acl
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
-from coord_protocol.queues import Settlement
+from coord_protocol.queues import Health, Settlement
 from coord_protocol.records import STAT_STRUCT, EventType, Stat
 from tests.core.state import make
 from tests.core.state.invariants import check_invariants
@@ -148,8 +148,10 @@ class Client:
     def multi(self, *operations: bytes) -> Outcome:
         return self.world.do(make.multi(self.session, self.epoch, [(0, operation) for operation in operations]))
 
-    def claim(self, directory: str, holder: str = "holder", retry_delay_ms: int = 0) -> Outcome:
-        return self.world.do(make.claim(self.session, self.epoch, directory, holder, retry_delay_ms))
+    def claim(
+        self, directory: str, holder: str = "holder", retry_delay_ms: int = 0, health: Health = Health.HEALTHY
+    ) -> Outcome:
+        return self.world.do(make.claim(self.session, self.epoch, directory, holder, retry_delay_ms, health))
 
     def grant(self, ttl_ms: int = 5_000, name: str = "", meta: bytes = b"") -> int:
         lease = self.world.do(make.lease_grant(self.session, self.epoch, ttl_ms, name, meta))

@@ -1,16 +1,12 @@
 """Bugs of the queue, in the server and in the client."""
 
-from collections.abc import Mapping
-
 import pytest
 
 from coord.core.frontend.handlers.consumers import ConsumerWakeups
-from coord.core.state.log.command_bodies import Settle
-from coord.core.state.queues import queue_index, queue_operations
-from coord.core.state.queues.queue_index import QueueIndex
+from coord.core.state.log.command_bodies import Claim, Settle
+from coord.core.state.queues import queue_operations
 from coord.core.state.znodes import multi
 from coord.core.state.znodes.transaction import Transaction
-from coord.core.state.znodes.znode import Znode
 from coord_client.recipes.queue._claims import Claims
 from coord_protocol.errors import Code
 from coord_protocol.queues import Settlement
@@ -22,11 +18,13 @@ from tests.sim.programs.once import CONSUMED, ONE_CLAIM
 @bug(scenarios.JOBS, "never too many believers of one lock", ONE_CLAIM, is_slow=True)
 def claim_gives_a_held_item(patch: pytest.MonkeyPatch) -> None:
     """Two consumers work on one item."""
+    choose = queue_operations._choose
 
-    def always_free(znodes: Mapping[str, Znode], path: str) -> tuple[int, int, str, bool] | None:
-        return (0, znodes[path].czxid, path, True) if path in znodes else None
+    def held_first(transaction: Transaction, request: Claim) -> str | None:
+        items = transaction.tree.indexes.queues.directories.get(request.path)
+        return min(items.held) if items is not None and items.held else choose(transaction, request)
 
-    patch.setattr(queue_index, "_place_of", always_free)
+    patch.setattr(queue_operations, "_choose", held_first)
 
 
 @bug(scenarios.JOBS, CONSUMED, is_slow=True)
@@ -62,8 +60,7 @@ def consumers_are_not_woken(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.MAIL, CONSUMED, is_slow=True)
 def delay_never_ends(patch: pytest.MonkeyPatch) -> None:
     """A delayed item is never due."""
-    patch.setattr(QueueIndex, "_update_delay", lambda self, path, znode: None)
-    patch.setattr(Znode, "is_expired", lambda self, clock_ms: False)
+    patch.setattr(queue_operations, "_due_after", lambda tree, delay_ms: tree.clock_ms + delay_ms * 10**6)
 
 
 @bug(scenarios.JOBS, CONSUMED, is_slow=True)

@@ -1,7 +1,7 @@
 """A queue whose consumers hold an item while they process it, so that no item is lost if a consumer dies.
 
     queue = client.queue("/jobs")
-    await queue.put(b"resize 7.jpg", priority=50)     # 0 is taken first, 999 last
+    await queue.put(b"resize 7.jpg", priority=50)     # 0 is taken first, 999 last; returns the item's name
 
     async with queue.take() as item:                  # waits for an item that is free and due
         print(item.value)                             # deleted when the body ends; returned to the queue if it raises
@@ -20,8 +20,8 @@ Attempts: each take counts as an attempt, also if its consumer dies. Only a take
 released in a planned stop, does not count. After a failed attempt, the item is not due for a growing delay, and other
 items are taken meanwhile. After the last attempt, the item moves to the dead letters, with its last error.
 
-Failing consumers: if different items fail in a row, the cause may be the consumer. So a `Queue` object then pauses
-before its next take, and healthy consumers get the items. It pauses only briefly for items that have no attempt yet.
+Failing consumers: if different items fail in a row, the cause may be the consumer. A `Queue` object then leaves the
+items that have failed often to other consumers. It takes all other items without a pause.
 
     _queue      the class `Queue`
     _claims     the requests that claim an item, and the wait for an item

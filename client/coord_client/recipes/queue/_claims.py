@@ -1,8 +1,9 @@
 """Claims the items of one directory, and waits for a free item."""
 
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import anyio
 
@@ -13,11 +14,22 @@ from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.watches import Watch
 from coord_client.recipes._common.contender import loss_mark
 from coord_client.recipes._common.recovery import clean_up
-from coord_client.recipes.queue._retries import Verdict
-from coord_protocol.errors import NoAuth, NoNode, SessionExpired
-from coord_protocol.paths import join, parent_of
-from coord_protocol.queues import DELAY, ERROR, MAX_TEXT_LENGTH, ClaimRequest, ClaimResponse, Settlement, SettleRequest
+from coord_client.recipes.queue._retries import ConsumerHealth, Verdict
+from coord_protocol.errors import NoAuth, NoNode, NotEmpty, SessionExpired
+from coord_protocol.paths import join, parent_of, split
+from coord_protocol.queues import (
+    ERROR,
+    MAX_TEXT_LENGTH,
+    ClaimRequest,
+    ClaimResponse,
+    Settlement,
+    SettleRequest,
+    is_item_name,
+)
 from coord_protocol.requests import OpCode
+
+SETTLED_AT_ONCE: Final = 100
+"""Number of free items in one transaction. If another client takes one of them, the transaction is repeated."""
 
 
 class ItemClaim(NamedTuple):
@@ -36,7 +48,7 @@ class ItemClaim(NamedTuple):
 
 
 def settlement(claim: str, verdict: Verdict) -> Extension:
-    """Return the operation that ends the claim whose znode is `claim`."""
+    """Return the operation that ends the claim whose znode is `claim`: see `SettleRequest`."""
     # The text of an exception can have lone surrogates, which UTF-8 cannot encode.
     error = verdict.error[:MAX_TEXT_LENGTH].encode(errors="replace").decode()
     return Extension(claim, OpCode.SETTLE, lambda full: SettleRequest(full, verdict.how, verdict.delay_ms, error))
@@ -49,6 +61,7 @@ class Claims:
         self._client = client
         self.directory = directory
         self._retry_delay_ms = retry_delay_ms
+        self.health = ConsumerHealth(retry_delay_ms / 1000)
         self._first_waiter = anyio.Lock(fast_acquire=True)
         """A connection gets one event for a free item. So only one task waits for it, and the others wait behind."""
 
@@ -64,34 +77,38 @@ class Claims:
                 return
         await send(first=[end])
 
-    async def requeue_due(self, limit: int) -> int:
-        """Move up to `limit` free items to the end of the queue, and return their number."""
-        count = 0
-        while count < limit and (claim := await self.claim_now()):
-            claim.watch.cancel()
-            try:
-                await self.settle(claim.path, Verdict(Settlement.TO_ITEMS))
-            except BaseException:
-                await clean_up(self._client, partial(self.settle, claim.path, Verdict(Settlement.UNDO)))
-                raise
-            count += 1
-        return count
+    async def settle_free(self, names: Collection[str] | None, how: Settlement) -> list[str]:
+        """Move or delete the named items, or else all items. Skip held items, and return the other names."""
+        client, settled = self._client, []
+        await self.require_coord()
+        await client.sync(self.directory)
+        try:
+            children = await client.get_children(self.directory, in_pages=True)
+        except NoNode:
+            return []
+        found = sorted(name for name in children if is_item_name(name) and (names is None or name in names))
+        for start in range(0, len(found), SETTLED_AT_ONCE):
+            batch = found[start : start + SETTLED_AT_ONCE]
+            while batch:
+                operations = [settlement(join(self.directory, name), Verdict(how)) for name in batch]
+                try:
+                    await commit(client.session, client.default_acl, operations)
+                except (NoNode, NotEmpty) as error:
+                    batch.remove(split(error.path)[1])
+                else:
+                    settled += batch
+                    break
+        return settled
 
-    async def end_delays(self) -> None:
-        """Make all items due that this client may change."""
-        for name in await self._client.get_children(self.directory):
-            with suppress(NoNode, NoAuth):
-                await self._client.delete(join(join(self.directory, name), DELAY))
-
-    async def claim_now(self, *, only_new: bool = False) -> ItemClaim | None:
-        """Claim the first free item, or return None. `only_new`: see `ClaimRequest`."""
+    async def claim_now(self) -> ItemClaim | None:
+        """Claim the first due item, or return None."""
         while True:
             with suppress(SessionExpired):  # a claim ends with its session, so even a sent claim can be repeated
-                found = await self._request(waits=False, only_new=only_new)
+                found = await self._request(waits=False)
                 return found if isinstance(found, ItemClaim) else None
 
     async def claim(self, deadline: float) -> ItemClaim | None:
-        """Claim the first free item, or wait for one until `deadline`. The deadline does not end a request."""
+        """Claim the first due item, or wait for one until `deadline`. The deadline does not end a request."""
         found = await self._request(waits=True)
         if isinstance(found, ItemClaim):
             return found
@@ -112,11 +129,12 @@ class Claims:
             if isinstance(found, Watch):
                 found.cancel()
 
-    async def _request(self, *, waits: bool, only_new: bool = False) -> ItemClaim | Watch | None:
+    async def _request(self, *, waits: bool) -> ItemClaim | Watch | None:
         """Send one claim. If no item is free, return the watch for a free item, or None if the server has set none."""
         session, watch = self._client.session, Watch()
         full = session.chroot.to_server(self.directory)
-        record = ClaimRequest(full, self._client.name[:MAX_TEXT_LENGTH], self._retry_delay_ms, waits, only_new)
+        health = self.health.at(anyio.current_time())
+        record = ClaimRequest(full, self._client.name[:MAX_TEXT_LENGTH], self._retry_delay_ms, waits, health)
         request = Request(OpCode.CLAIM, record.encode(), full, watch=watch)
         await session.wait_connected()
         await self.require_coord()

@@ -15,6 +15,7 @@ from coord_client._runtime.callbacks import call_application
 from coord_client._session.watches import WatchEvent
 from coord_client.recipes._codec import Codec
 from coord_client.recipes.queue._claims import ItemClaim, settlement
+from coord_client.recipes.queue._producer import milliseconds
 from coord_client.recipes.queue._retries import Verdict
 from coord_protocol.errors import CoordError, LockLost, NoNode, SessionExpired
 from coord_protocol.paths import parent_of, split
@@ -73,17 +74,19 @@ class Item(Grant, Generic[V]):
         self.path: str = path
         """Path of the item's znode."""
         self.name: str = split(path)[1]
-        """Znode name `item-<priority>-<number>`; the name stays the same if the item is returned and taken again."""
+        """Znode name `item-<priority>-<number>`, which `put` has returned. The item keeps it, also as a dead letter."""
         self.data: bytes = claim.data
         """Data of the item, as it is stored."""
         self.attempt: int = claim.attempt
-        """Number of times that the item was taken, including this time. A dead letter counts from 1 again."""
+        """Number of times that the item was taken, including this time. A requeued item counts from 1 again."""
         self.last_error: str | None = claim.error or None
         """Type and message of the error that has ended the latest failed attempt; None if no attempt had an error."""
         self._client = client
         self._claim = claim
         self._codec = codec
         self._state = ItemState.TAKEN
+        self._delay_ms: int | None = None
+        """The delay that `release` has named."""
         session.grants.add(self)
         if claim.session_id != session.session_id:
             self._lose(SESSION_EXPIRED)
@@ -118,16 +121,21 @@ class Item(Grant, Generic[V]):
         """
         await self._settle(Settlement.TO_ITEMS, [])
 
-    def release(self) -> None:
+    def release(self, *, delay: float | None = None) -> None:
         """Return the item to the queue. The body is cancelled without a grace period, as it need not finish the job.
+
+        `delay`: seconds before the next attempt, in place of the queue's growing delay. To store an error with the
+        item, raise the error directly after this call.
 
         The take counts like a failed attempt, except in a planned stop. After the end of the body, the call does
         nothing.
         """
         self._client.session.require_own_loop()
+        delay_ms = self._delay_ms if delay is None else milliseconds(self.path, delay=delay)
         if self._phase is not Phase.RELEASED:
             if self._state is not ItemState.SETTLED:
                 self._state = ItemState.HANDED_OVER if self._phase is Phase.STOPPING else ItemState.GIVEN_BACK
+                self._delay_ms = delay_ms
             self._finish()
 
     @property

@@ -10,15 +10,15 @@ from coord_client._operations.parents import Parent, ensuring
 from coord_client._operations.transaction import Create, Extension, Op
 from coord_client.recipes._codec import Codec
 from coord_protocol.arguments import require_seconds, require_type
-from coord_protocol.paths import join, parent_of
-from coord_protocol.queues import CreateDelayedRequest, item_prefix
+from coord_protocol.paths import join, parent_of, split
+from coord_protocol.queues import DEAD, CreateDelayedRequest, item_prefix
 from coord_protocol.requests import CreateMode, OpCode
 
 V = TypeVar("V")
 
 DEFAULT_PRIORITY: Final = 100  # as in kazoo
 LAST_PRIORITY: Final = 999  # three digits, so that names sort in numeric order
-LONGEST_DELAY: Final = 1e9  # seconds: 31 years, which is less than the longest TTL of a znode
+LONGEST_DELAY: Final = 1e9  # seconds: 31 years, which is less than the longest delay of the servers
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +32,8 @@ class Producer(Generic[V]):
     def operations(self, values: Iterable[V], priority: int, delay: float) -> list[Op | Extension]:
         """Return the operations that create the missing parents and an item for each value; none without values."""
         path = parent_of(self.directory)
+        if split(self.directory)[1] == DEAD:  # its own sequence numbers would repeat the names of items
+            raise ValueError(f"{self.directory}: only failed items become dead letters; put the value into {path}")
         require_type("priority", priority, int)
         if not 0 <= priority <= LAST_PRIORITY:
             raise ValueError(f"{path}: the priority must be a number from 0 to {LAST_PRIORITY}, not {priority}")

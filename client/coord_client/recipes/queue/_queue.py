@@ -20,7 +20,7 @@ from coord_client._operations.transaction import commit, fencing
 from coord_client._runtime.event_loop import is_cancelled_by_asyncio
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import made_by, scope_function
-from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY, retry_forever
+from coord_client._runtime.retry import TEMPORARY, retry_forever
 from coord_client._runtime.timeouts import asking
 from coord_client.recipes._codec import Codec
 from coord_client.recipes._common.background import in_background, in_foreground
@@ -28,10 +28,10 @@ from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.queue._claims import Claims, ItemClaim
 from coord_client.recipes.queue._item import Item, ItemState
 from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer, milliseconds
-from coord_client.recipes.queue._retries import ConsumerHealth, RetryPolicy, Verdict
+from coord_client.recipes.queue._retries import RetryPolicy, Verdict
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import ApiError, NoAuth, NoNode, WaitTimeout
-from coord_protocol.paths import join, parent_of, validate_path
+from coord_protocol.errors import ApiError, LockLost, NoAuth, NoNode, WaitTimeout
+from coord_protocol.paths import join, parent_of, split, validate_path
 from coord_protocol.queues import DEAD, ITEMS, LONGEST_RETRY_DELAY_MS, Settlement
 
 V = TypeVar("V")
@@ -74,7 +74,6 @@ class Queue(Generic[V]):
         self.producer: Producer[V] = Producer(client, join(path, ITEMS), codec)
         """Internal: the part of the queue that `Draft.put` uses. It may change in any release."""
         self._policy = RetryPolicy(max_attempts, milliseconds(path, retry_delay=retry_delay))
-        self._health = ConsumerHealth(retry_delay)
         self._claims = Claims(client, join(path, ITEMS), self._policy.first_delay_ms)
 
     @cached_property
@@ -96,8 +95,10 @@ class Queue(Generic[V]):
 
     async def put(
         self, value: V, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0, fence: Check | None = None
-    ) -> None:
-        """Add an item with `value`. Returns when it is committed. Creates missing parents.
+    ) -> str:
+        """Add an item with `value`, and return its name when it is committed. Creates missing parents.
+
+        The item keeps its name: see `Item.name`. Logs, `coord queue` and `coord history` show it.
 
         `priority`: 0 is taken first, 999 last. Raises `ValueError` for another number. `delay`: seconds before the
         item is due. Time without a leader does not count. `fence`: see `Held.fence`.
@@ -105,21 +106,24 @@ class Queue(Generic[V]):
         A value that a consumer could not read again is not sent: it raises `InvalidRecord`, or `TypeError` in a queue
         of bytes.
         """
-        await self.put_all([value], priority, delay=delay, fence=fence)
+        [name] = await self.put_all([value], priority, delay=delay, fence=fence)
+        return name
 
     async def put_all(
         self, values: Iterable[V], priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0, fence: Check | None = None
-    ) -> None:
+    ) -> list[str]:
         """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
 
-        `put` explains `priority`, `delay` and `fence`.
+        Returns the names of the items. `put` explains `priority`, `delay` and `fence`.
         """
         if isinstance(values, str | bytes | bytearray | memoryview | Mapping):
             name = type(values).__name__
             raise TypeError(f"{self.path}: put_all takes several values, not one {name}; pass a list, or call `put`")
-        if operations := self.producer.operations(values, priority, delay):
-            await self._claims.require_coord()
-            await commit(self._client.session, self._client.default_acl, [*operations, *fencing(fence)])
+        if not (operations := self.producer.operations(values, priority, delay)):
+            return []
+        await self._claims.require_coord()
+        committed = await commit(self._client.session, self._client.default_acl, [*operations, *fencing(fence)])
+        return [split(result)[1] for result in committed.results if isinstance(result, str)]
 
     async def size(self) -> int:
         """Return the number of items, including those that are held or delayed."""
@@ -133,13 +137,30 @@ class Queue(Generic[V]):
 
         Dead letters that a client holds stay.
         """
-        await self._client.sync(self.path)
-        dead, size = self.dead_letters._claims, await self.dead_letters.size()
-        count = await dead.requeue_due(size)  # consumers may add dead letters as fast as they are requeued
-        if count < size:  # a dead letter has a delay if it was given back repeatedly
-            await dead.end_delays()
-            count += await dead.requeue_due(size - count)
-        return count
+        return len(await self.dead_letters._claims.settle_free(None, Settlement.TO_ITEMS))
+
+    async def requeue(self, names: Iterable[str]) -> list[str]:
+        """Move the named items and dead letters to the end of the queue. They are due at once, with all attempts again.
+
+        Returns the names of the moved items. An item that is missing, or that a client holds, is skipped.
+        """
+        return await self._settle_named(names, Settlement.TO_ITEMS)
+
+    async def drop(self, names: Iterable[str]) -> list[str]:
+        """Delete the named items and dead letters.
+
+        Returns the names of the deleted items. An item that is missing, or that a client holds, is skipped.
+        """
+        return await self._settle_named(names, Settlement.CONSUME)
+
+    async def _settle_named(self, names: Iterable[str], how: Settlement) -> list[str]:
+        if isinstance(names, str):
+            raise TypeError(f"{self.path}: pass a list of names, not one str")
+        wanted = set(names)
+        settled = await self.dead_letters._claims.settle_free(wanted, how)
+        if rest := wanted.difference(settled):
+            settled += await self._claims.settle_free(rest, how)
+        return settled
 
     # Consumers.
 
@@ -188,7 +209,8 @@ class Queue(Generic[V]):
                 try:
                     yield item
                 except Exception as error:
-                    failure = error if item.lost is None else None
+                    is_given_back = item._state is ItemState.GIVEN_BACK and not isinstance(error, LockLost)
+                    failure = error if item.lost is None or is_given_back else None
                     raise
             if not item.is_over and grants.are_all_tasks_cancelled and is_cancelled_by_asyncio():
                 raise anyio.get_cancelled_exc_class()  # the body has swallowed it, and so is not finished
@@ -201,18 +223,18 @@ class Queue(Generic[V]):
             grants.remove(item)
             claim.watch.cancel()
             if item._state is ItemState.SETTLED:
-                self._health.on_success()
+                self._claims.health.on_success()
             else:
-                verdict = self._verdict(claim, item._state, failure)._replace(is_lost=is_lost)
+                verdict = self._verdict(item, failure)._replace(is_lost=is_lost)
                 await clean_up(self._client, partial(self._return, claim, verdict))
 
-    def _verdict(self, claim: ItemClaim, state: ItemState, failure: Exception | None) -> Verdict:
+    def _verdict(self, item: Item[V], failure: Exception | None) -> Verdict:
         """Decide what follows a body that has not consumed its item. `failure`: the error that it has raised."""
-        if state in (ItemState.TAKEN, ItemState.HANDED_OVER):
-            return Verdict(Settlement.UNDO)
-        if state is ItemState.GIVEN_BACK or failure is not None:
-            return self._on_failure(claim, failure)
-        return self._policy.verdict(claim.attempt, "")  # a cancellation or a loss says nothing about this consumer
+        if item._state in (ItemState.TAKEN, ItemState.HANDED_OVER):
+            return Verdict(Settlement.UNDO, item._delay_ms or 0)
+        if item._state is ItemState.GIVEN_BACK or failure is not None:
+            return self._on_failure(item._claim, failure, item._delay_ms)
+        return self._policy.verdict(item.attempt, "")  # a cancellation or a loss says nothing about this consumer
 
     async def _consume(self, work: Callable[[Item[V]], Awaitable[object]], runner: Runner) -> NoReturn:
         taken: list[Item[V]] = []
@@ -242,8 +264,8 @@ class Queue(Generic[V]):
     async def _next_claim(self, timeout: float | None) -> ItemClaim:
         """Claim an item that this client can read, and that has an attempt left. Raises `WaitTimeout` and `NoAuth`."""
         with asking(timeout, self.path) as until, self._client.session.grants.waiting_for_work():
-            find = partial(retry_forever, partial(self._claim_after_pause, until))
-            while claim := await (self._claim_now() if timeout == 0 else find()):
+            find = partial(retry_forever, partial(self._claims.claim, until))
+            while claim := await (self._claims.claim_now() if timeout == 0 else find()):
                 if not self._client.session.grants.admits_job(current_blocks()):
                     claim.watch.cancel()
                     await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.UNDO)))
@@ -273,29 +295,10 @@ class Queue(Generic[V]):
             await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.UNDO)))
             raise
 
-    async def _claim_now(self) -> ItemClaim | None:
-        """Claim a free item. A failing consumer leaves the items that have failed before to other consumers."""
-        return await self._claims.claim_now(only_new=anyio.current_time() < self._health.takes_all_at)
-
-    async def _claim_after_pause(self, deadline: float) -> ItemClaim | None:
-        """Wait for an item until `deadline`. A failing consumer first pauses; at the deadline, it takes a new item."""
-        health = self._health
-        while (now := anyio.current_time()) < health.takes_all_at:
-            if now >= deadline:
-                return await self._claim_now()
-            if now >= health.takes_new_at and (claim := await self._claim_now()):
-                return claim
-            # A watch would also fire for the items that this consumer leaves to other consumers.
-            next_try = health.takes_new_at if now < health.takes_new_at else now + RETRY_PAUSE
-            with self._client.session.states.until_closed():
-                await anyio.sleep_until(min(next_try, health.takes_all_at, deadline))
-        return await self._claims.claim(deadline)
-
-    def _on_failure(self, claim: ItemClaim, error: Exception | None) -> Verdict:
+    def _on_failure(self, claim: ItemClaim, error: Exception | None, delay_ms: int | None = None) -> Verdict:
+        self._claims.health.on_failure(parent_of(claim.path), anyio.current_time())
         text = "" if error is None else "".join(format_exception_only(error)).strip()
-        verdict = self._policy.verdict(claim.attempt, text)
-        self._health.on_failure(parent_of(claim.path), claim.attempt, verdict, anyio.current_time())
-        return verdict
+        return self._policy.verdict(claim.attempt, text, delay_ms)
 
     async def _return(self, claim: ItemClaim, verdict: Verdict) -> None:
         """End the claim of an item that was not consumed. If the item cannot move, it stays for a minute."""
@@ -315,4 +318,4 @@ class Queue(Generic[V]):
             await self._claims.settle(claim.path, Verdict(Settlement.RETRY, LONGEST_RETRY_DELAY_MS, verdict.error))
         else:
             if verdict.how is Settlement.TO_DEAD:
-                log.warning("%s: moved to %s after %d attempts", item, dead, self.max_attempts)
+                log.warning("%s: moved to %s after %d attempts", item, join(dead, split(item)[1]), self.max_attempts)

@@ -2,13 +2,14 @@
 
 from typing import Final, NamedTuple
 
-from coord_protocol.queues import Settlement, retry_delay_ms
+from coord_protocol.queues import Health, Settlement, retry_delay_ms
 
 LONGEST_PAUSE: Final = 30
-"""Longest pause of a failing consumer, as a multiple of `retry_delay`."""
+"""Longest time between two reserved items of a failing consumer, as a multiple of `retry_delay`."""
 
-LONGEST_PAUSE_FOR_NEW: Final = 3
-"""Longest pause before the take of a new item. A failure costs such an item little, and the consumer may be healthy."""
+OPEN_ATTEMPTS: Final = 3
+"""Number of attempts that a failing consumer may make at an item, if that is at most half of all attempts. A good item
+seldom needs more, so it does not wait if bad items make its consumers look broken."""
 
 
 class Verdict(NamedTuple):
@@ -31,22 +32,26 @@ class RetryPolicy(NamedTuple):
     def is_exhausted_by(self, attempts: int) -> bool:
         return self.max_attempts is not None and attempts >= self.max_attempts
 
-    def verdict(self, attempt: int, error: str) -> Verdict:
+    def verdict(self, attempt: int, error: str, delay_ms: int | None = None) -> Verdict:
         """Return what becomes of an item whose attempt has ended without success. `error` is "" if there was none.
 
-        >>> [RetryPolicy(3, 1000).verdict(attempt, "KeyError")[:2] for attempt in (1, 2, 3)]
-        [(<Settlement.RETRY: 1>, 0), (<Settlement.RETRY: 1>, 1000), (<Settlement.TO_DEAD: 3>, 0)]
+        `delay_ms`: the delay that the job has named.
+
+        >>> [RetryPolicy(4, 1000).verdict(attempt, "KeyError")[:2] for attempt in (1, 2, 4)]
+        [(<Settlement.RETRY: 1>, 0), (<Settlement.RESERVE: 5>, 1000), (<Settlement.TO_DEAD: 3>, 0)]
         """
         if self.is_exhausted_by(attempt):
             return Verdict(Settlement.TO_DEAD, error=error)
-        return Verdict(Settlement.RETRY, retry_delay_ms(self.first_delay_ms, attempt), error)
+        is_open = attempt < OPEN_ATTEMPTS and not self.is_exhausted_by(2 * attempt + 1)
+        delay_ms = retry_delay_ms(self.first_delay_ms, attempt) if delay_ms is None else delay_ms
+        return Verdict(Settlement.RETRY if is_open else Settlement.RESERVE, delay_ms, error)
 
 
 class ConsumerHealth:
-    """Slows down a consumer whose attempts all fail, so that it does not use up the attempts of a whole backlog.
+    """Decides a consumer's `Health`, so that a broken consumer does not use up the attempts of good items.
 
-    The cause may also be a few bad items, which must not delay the good items. So the pause grows only if different
-    items fail, and the consumer takes new items earlier than items that have failed before.
+    The cause of the failures may also be bad items, or an outage that is over. So a consumer is FAILING only for a
+    pause after its latest failure, and may then try one more reserved item. The pause grows while different items fail.
     """
 
     def __init__(self, first_pause: float) -> None:
@@ -54,21 +59,20 @@ class ConsumerHealth:
         self._failures = 0
         """Number of failures since the last success, without those of the item that had failed just before."""
         self._last_failed = ""
-        self.takes_new_at = 0.0
-        """Time from which the consumer may take items without an attempt."""
-        self.takes_all_at = 0.0
-        """Time from which the consumer may take any item. It is never earlier than `takes_new_at`."""
+        self._failing_until = 0.0
+        self._is_suspect = False
+        """Whether the last two attempts have failed, also if they were attempts of one item."""
+
+    def at(self, now: float) -> Health:
+        if now < self._failing_until:
+            return Health.FAILING
+        return Health.SUSPECT if self._is_suspect else Health.HEALTHY
 
     def on_success(self) -> None:
-        self._failures, self._last_failed, self.takes_new_at, self.takes_all_at = 0, "", 0.0, 0.0
+        self._failures, self._last_failed, self._failing_until, self._is_suspect = 0, "", 0.0, False
 
-    def on_failure(self, item: str, attempt: int, verdict: Verdict, now: float) -> None:
+    def on_failure(self, item: str, now: float) -> None:
+        self._is_suspect = self._failures > 0
         self._failures += item != self._last_failed
         self._last_failed = item
-        pauses = min(2 ** min(self._failures - 1, 32) - 1, LONGEST_PAUSE)
-        self.takes_all_at = now + self._first_pause * pauses
-        if attempt == 1:
-            has_one_attempt = verdict.how is Settlement.TO_DEAD
-            self.takes_new_at = now + self._first_pause * (
-                pauses if has_one_attempt else min(pauses, LONGEST_PAUSE_FOR_NEW)
-            )
+        self._failing_until = now + self._first_pause * min(2 ** min(self._failures - 1, 32) - 1, LONGEST_PAUSE)

@@ -5,30 +5,41 @@ from functools import partial
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import Pause
 from coord.core.frontend.connections import Connections
+from coord.core.frontend.handlers.consumers import ConsumerWakeups
 from coord.core.frontend.handlers.writes import Proposal, WriteHandler
 from coord.core.frontend.reply_encoding import EncodeOutcome
 from coord.core.frontend.request import BODY, Caller
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.outcomes import Claimed, Outcome
 from coord.core.state.znodes.watches import TooManyWatches
-from coord_protocol.errors import Code
-from coord_protocol.queues import MAX_TEXT_LENGTH, ClaimRequest, ClaimResponse
+from coord_protocol.errors import Code, MarshallingError
+from coord_protocol.queues import MAX_TEXT_LENGTH, ClaimRequest, ClaimResponse, Health
 
 
-def claim_handler(connections: Connections) -> WriteHandler:
+def claim_handler(connections: Connections, wakeups: ConsumerWakeups) -> WriteHandler:
     def encoder_for(caller: Caller, frame: bytes) -> EncodeOutcome:
-        return partial(_watch_and_reply, connections, caller, ClaimRequest.decode(frame, BODY))
+        return partial(_watch_and_reply, connections, wakeups, caller, ClaimRequest.decode(frame, BODY))
 
     return WriteHandler(_command, reply_encoding.done, encoder_for=encoder_for)
 
 
 def _command(caller: Caller, frame: bytes) -> Proposal:
     request = ClaimRequest.decode(frame, BODY)
-    return bodies.Claim(request.path, request.holder[:MAX_TEXT_LENGTH], request.retry_delay_ms, request.only_new), 1
+    try:
+        health = Health(request.health)
+    except ValueError as error:
+        raise MarshallingError(request.path, str(error)) from None
+    return bodies.Claim(request.path, request.holder[:MAX_TEXT_LENGTH], request.retry_delay_ms, health), 1
 
 
 def _watch_and_reply(
-    connections: Connections, caller: Caller, request: ClaimRequest, xid: int, zxid: int, outcome: Outcome
+    connections: Connections,
+    wakeups: ConsumerWakeups,
+    caller: Caller,
+    request: ClaimRequest,
+    xid: int,
+    zxid: int,
+    outcome: Outcome,
 ) -> bytes:
     """Set the watch at the moment when the claim is applied, so that it misses no change, and return the reply."""
     if type(outcome) is Code:
@@ -45,5 +56,7 @@ def _watch_and_reply(
             add(caller.connection, claimed.path or request.path)
         except TooManyWatches:
             is_watched = False
+    if is_watched and not claimed.path:
+        wakeups.on_refused(request.path)
     response = ClaimResponse(claimed.path, claimed.attempt, claimed.data, claimed.error, is_watched)
     return reply_encoding.ok(xid, zxid, response.encode())

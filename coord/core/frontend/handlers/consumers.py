@@ -1,11 +1,12 @@
-"""Wakes the consumers that wait for an item of a queue: one consumer for each item that becomes free.
+"""Wakes the consumers that wait for an item of a queue: one consumer for each item that becomes due.
 
 Waking all consumers would make each item cost as many claims as there are idle consumers. But a woken consumer may be
-frozen, or may have stopped waiting. So while an item stays free, twice as many consumers are woken after each
-`CLAIM_TIMEOUT`. Only the log decides which claim gets an item, so a consumer that is woken in vain loses nothing.
+frozen, may have stopped waiting, or may have to leave the item to others. So while an item stays due, twice as many
+consumers are woken after each `CLAIM_TIMEOUT`. Only the log decides which claim gets an item, so a consumer that is
+woken in vain loses nothing.
 """
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from math import inf
 from typing import Annotated, Final, NamedTuple
 
@@ -13,12 +14,13 @@ from coord.core.frontend.turn.clock import TurnClock
 from coord.core.limits import Limit
 from coord.core.state.machine import Machine
 from coord.core.state.znodes.watches import Watches
+from coord_protocol.paths import parent_of
 
 CLAIM_TIMEOUT: Final = 0.1
 """Seconds for which woken consumers get to claim an item: a round trip and a commit between regions."""
 
 MAX_WOKEN: Final[Annotated[int, Limit(smallest=1)]] = 256
-"""Number of consumers of one queue that are woken at once, and number of queues that are checked in one turn."""
+"""Number of consumers of one queue that are woken at once, and number of queues or delays that a turn checks."""
 
 
 class _Check(NamedTuple):
@@ -26,7 +28,7 @@ class _Check(NamedTuple):
 
     deadline: float
     consumers: int
-    """Number of consumers to wake if an item is still free."""
+    """Number of consumers to wake if an item is still due."""
 
 
 class ConsumerWakeups:
@@ -36,30 +38,60 @@ class ConsumerWakeups:
         self._machine = machine
         self._watches = watches
         self._clock = clock
-        self.checks: OrderedDict[str, _Check] = OrderedDict()
+        self._checks: OrderedDict[str, _Check] = OrderedDict()
         """The next check of each directory, the earliest first."""
+        self._last_delay = 0, ""
+        """The last of the ended delays for which a consumer was woken: see `QueueIndex.ended_delays`."""
+        self._has_more_delays = False
+
+    @property
+    def has_work(self) -> bool:
+        return self._has_more_delays or bool(self._checks)
 
     def next_deadline(self) -> float:
-        return next(iter(self.checks.values())).deadline if self.checks else inf
+        return self._clock.now if self._has_more_delays else self._next_check()
 
     def on_applied(self) -> None:
-        """Wake a consumer for each item that the latest entry batch has left free."""
-        queues = self._machine.indexes.queues
-        for directory, count in queues.freed.items():
-            self._wake(directory, min(count, queues.count_free(directory)))
-        queues.freed.clear()
+        """Wake a consumer for each item that the latest entry batch has made due."""
+        freed = self._machine.indexes.queues.freed
+        for directory, count in freed.items():
+            self._wake(directory, count)
+        freed.clear()
+        if not self._has_more_delays:
+            self._wake_for_delays()
 
     def tick(self) -> None:
-        """Wake further consumers for the items that are still free. No entry batch may be partly applied."""
+        """Wake further consumers for the items that are still due. No entry batch may be partly applied."""
+        if self._has_more_delays:
+            self._wake_for_delays()
         for _ in range(MAX_WOKEN):
-            if self.next_deadline() > self._clock.now:
+            if self._next_check() > self._clock.now:
                 return
-            directory, check = self.checks.popitem(last=False)
-            if self._machine.indexes.queues.count_free(directory):
-                self._wake(directory, check.consumers)
+            directory, check = self._checks.popitem(last=False)
+            self._wake(directory, check.consumers)
+
+    def on_refused(self, directory: str) -> None:
+        """Check a directory soon in which a claim has got no item. Its due items may be left to other consumers now,
+        and nothing reports when that ends."""
+        items = self._machine.indexes.queues.directories.get(directory)
+        if items is not None and items.has_due(self._machine.clock_ms):
+            self._checks.setdefault(directory, _Check(self._clock.now + CLAIM_TIMEOUT, 1))
+
+    def _next_check(self) -> float:
+        return next(iter(self._checks.values())).deadline if self._checks else inf
+
+    def _wake_for_delays(self) -> None:
+        ended = list(self._machine.indexes.queues.ended_delays(self._last_delay, MAX_WOKEN))
+        self._has_more_delays = len(ended) == MAX_WOKEN
+        if ended:
+            self._last_delay = ended[-1]
+            for directory, count in Counter(parent_of(item) for _, item in ended).items():
+                self._wake(directory, count)
 
     def _wake(self, directory: str, count: int) -> None:
-        if count and self._watches.has_consumers(directory):
-            count, machine = min(count, MAX_WOKEN), self._machine
+        machine = self._machine
+        items = machine.indexes.queues.directories.get(directory)
+        if self._watches.has_consumers(directory) and items is not None and items.has_due(machine.clock_ms):
+            count = min(count, MAX_WOKEN)
             self._watches.wake_consumers(directory, count, machine.applied_index, machine.znodes[directory].acl)
-            self.checks.setdefault(directory, _Check(self._clock.now + CLAIM_TIMEOUT, 2 * count))
+            self._checks.setdefault(directory, _Check(self._clock.now + CLAIM_TIMEOUT, 2 * count))

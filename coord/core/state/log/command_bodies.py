@@ -17,7 +17,7 @@ from coord.core.state.subtrees.crdt.delta import Delta
 from coord.core.state.znodes.acl import MAX_ID_LENGTH, OPEN, Acl, is_admissible, without_passwords
 from coord.core.state.znodes.znode import MAX_ZNODE_TTL_MS
 from coord_protocol.extensions import MAX_CHECKED_CHILDREN, MAX_NUMBER_LENGTH
-from coord_protocol.queues import MAX_TEXT_LENGTH, Settlement
+from coord_protocol.queues import MAX_TEXT_LENGTH, Health, Settlement
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES
 
 # Limits of what clients may store besides znodes: every member holds these values in memory, and the lists of leases
@@ -130,7 +130,7 @@ class Claim(OnPath, frozen=True, tag=20):
 
     holder: _Text
     retry_delay_ms: _Delay
-    only_new: bool = False
+    health: Health = Health.HEALTHY
 
 
 class Multi(Body, frozen=True, tag=5):
@@ -185,9 +185,9 @@ class EnsurePath(NewZnode, frozen=True, tag=18):
 
 
 class CreateDelayed(NewZnode, frozen=True, tag=22):
-    """An item of a queue that is free after a delay: see `CreateDelayedRequest`."""
+    """An item of a queue that is due after a delay: see `CreateDelayedRequest`."""
 
-    delay_ms: Int64
+    delay_ms: _Delay
 
 
 class Add(OnPath, frozen=True, tag=19):
@@ -199,7 +199,7 @@ class Add(OnPath, frozen=True, tag=19):
 
 
 class Settle(OnPath, frozen=True, tag=21):
-    """The end of the claim whose znode is `path`: see `SettleRequest`."""
+    """The end of a claim, or a move or deletion of a free item: see `SettleRequest`."""
 
     how: Settlement
     delay_ms: _Delay

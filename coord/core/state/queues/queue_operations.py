@@ -2,32 +2,33 @@
 
 Each function returns an error `Code` or its result. The caller reverts the transaction after an error.
 
-These operations add znodes at a full quota too, so that a full queue can be emptied. The excess is bounded: an item has
-at most three short children, and a move replaces an item by its copy.
+These operations add short znodes at a full quota too, so that a full queue can be emptied. The excess is bounded: an
+item has at most two children, and a move replaces an item by its copy.
 """
 
 from typing import Final
 
 from coord.core.state.log.command_bodies import Claim, CreateDelayed, Settle, requested_acl
-from coord.core.state.log.commands import SEQUENTIAL, TTL_MODES
+from coord.core.state.log.commands import SEQUENTIAL
 from coord.core.state.outcomes import Claimed, Created
-from coord.core.state.queues.queue_index import priority_of
-from coord.core.state.znodes.acl import CREATE, DELETE, READ, permits
+from coord.core.state.znodes.acl import CREATE, DELETE, READ, Acl, permits
+from coord.core.state.znodes.quotas import OVERHEAD_BYTES_PER_ZNODE
 from coord.core.state.znodes.sizes import overhead_of
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
 from coord.core.state.znodes.tree import Tree
-from coord.core.state.znodes.znode import MAX_INT32, Expiry, Znode
+from coord.core.state.znodes.znode import MAX_INT32, Standing, Znode
 from coord_protocol.errors import Code
-from coord_protocol.paths import is_valid_path, join, parent_of, split, with_sequence
+from coord_protocol.paths import is_valid_path, join, parent_of, split
 from coord_protocol.queues import (
     CLAIM_PREFIX,
     DEAD,
-    DELAY,
     ERROR,
     ITEMS,
     MAX_TEXT_LENGTH,
+    RESERVATION_MS,
     SHORT_TEXT_BYTES,
+    Health,
     Settlement,
     is_item_name,
     item_prefix,
@@ -38,73 +39,121 @@ _LONGEST_SUFFIX: Final = f"/{item_prefix(0)}{0:010}/{CLAIM_PREFIX}{2**63}"
 """The longest path of a claim below its directory. A directory without room for this suffix is refused, because its
 claims would have invalid paths."""
 
-_TARGETS: Final = {Settlement.TO_DEAD: DEAD, Settlement.TO_ITEMS: ITEMS}
+_REMOVALS: Final = Settlement.CONSUME, Settlement.TO_DEAD, Settlement.TO_ITEMS
+"""The settlements that remove an item from its place."""
 
 
 def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
-    """Give the first free item of a directory to the transaction's session. Return None if no item is free."""
+    """Give the first due item of a directory to the transaction's session. Return None if there is no such item."""
     tree, directory = transaction.tree, request.path
     if refusal := _directory_refusal(tree, directory) or _consumer_refusal(transaction, directory):
         return refusal
-    path = tree.indexes.queues.first_free(directory, only_new=request.only_new)
+    path = _choose(transaction, request)
     if path is None:
         return None
     item = tree.znodes[path]
     attempt, claim_path = min(item.attempts + 1, MAX_INT32), f"{path}/{CLAIM_PREFIX}{transaction.zxid}"
+    if not _has_room(transaction, claim_path, item.acl):
+        return Code.QUOTA_EXCEEDED
     transaction.add(claim_path, _data_of(transaction, claim_path, request.holder), item.acl, is_ephemeral=True)
-    transaction.set_attempts(path, attempt)
-    _delay(transaction, path, retry_delay_ms(request.retry_delay_ms, attempt))
+    if item.standing:
+        transaction.schedule(claim_path, 0, 0, item.standing)
+    # This schedule applies if the holder dies. A settlement replaces it.
+    due_ms = _due_after(tree, retry_delay_ms(request.retry_delay_ms, attempt)) if item.attempts else item.due_ms
+    transaction.schedule(path, attempt, due_ms, Standing.ABANDONED.value)
     error = tree.znodes.get(f"{path}/{ERROR}")
     if not _may(transaction, READ, item) or (error is not None and not _may(transaction, READ, error)):
         return Claimed(claim_path, attempt, None, "")
     return Claimed(claim_path, attempt, item.data or b"", _text_of(error))
 
 
+def _choose(transaction: Transaction, request: Claim) -> str | None:
+    """Return the path of the first due item that this consumer may take, or None."""
+    queues, clock_ms = transaction.tree.indexes.queues, transaction.tree.clock_ms
+    items = queues.directories.get(request.path)
+    if items is None:
+        return None
+    firsts = [items.first_due(clock_ms, Standing.OPEN)]
+    if request.health is not Health.FAILING or not items.held:
+        reserved_ms = 0 if request.health is Health.HEALTHY else min(RESERVATION_MS, request.retry_delay_ms)
+        firsts.append(items.first_due(clock_ms - reserved_ms, Standing.RESERVED))
+    if transaction.session.id not in queues.holders_of_abandoned:
+        firsts.append(items.first_due(clock_ms, Standing.ABANDONED))
+    first = min(filter(None, firsts), default=None)
+    return None if first is None else first.path
+
+
 def settle(transaction: Transaction, request: Settle) -> Code | None:
-    """End a claim of the transaction's session."""
-    tree, claim_path = transaction.tree, request.path
-    tree.indexes.note_access(claim_path)
-    if claim_path not in tree.znodes:
+    """End a claim of the transaction's session, or else move or delete a free item."""
+    tree = transaction.tree
+    tree.indexes.note_access(request.path)
+    named = tree.znodes.get(request.path)
+    if named is None:
         return Code.NO_NODE
-    path, name = split(claim_path)
+    parent, name = split(request.path)
+    is_claim = name.startswith(CLAIM_PREFIX)
+    path = parent if is_claim else request.path
     directory, item_name = split(path)
-    if not name.startswith(CLAIM_PREFIX) or not is_item_name(item_name):
+    if not is_item_name(item_name) or tree.znodes[path].owner or not (is_claim or request.how in _REMOVALS):
         return Code.BAD_ARGUMENTS
-    if tree.znodes[claim_path].owner != transaction.session.id:
+    if is_claim and named.owner != transaction.session.id:
         return Code.NO_AUTH
-    if tree.znodes[claim_path].czxid == transaction.zxid:  # one multi could otherwise move an item without end
+    if named.czxid == transaction.zxid:  # one multi could otherwise move an item without end
         return Code.BAD_ARGUMENTS
     if refusal := _directory_refusal(tree, directory) or _consumer_refusal(transaction, directory):
         return refusal
-    item, error = tree.znodes[path], tree.znodes.get(f"{path}/{ERROR}")
-    if request.how is Settlement.UNDO:
-        transaction.set_attempts(path, max(0, item.attempts - 1))
-    transaction.remove(claim_path)
-    if refusal := _remove_child(transaction, path, DELAY):
-        return refusal
-    if request.how in (Settlement.RETRY, Settlement.UNDO):
-        _delay(transaction, path, request.delay_ms if request.how is Settlement.RETRY else 0)
+    if request.how not in _REMOVALS:
+        _reschedule(transaction, path, named, request)
+        transaction.remove(request.path)
         return _set_error(transaction, path, request.error)
-    if refusal := _remove_child(transaction, path, ERROR) or _remove_child(transaction, directory, item_name):
+    if is_claim:
+        transaction.remove(request.path)
+    return _remove(transaction, path, request)
+
+
+def _reschedule(transaction: Transaction, path: str, claim: Znode, request: Settle) -> None:
+    """Decide when an item that returns to its directory is due, and for which consumers."""
+    item, due_ms = transaction.tree.znodes[path], _due_after(transaction.tree, request.delay_ms)
+    if request.how is Settlement.UNDO:
+        due_ms = due_ms if request.delay_ms else min(due_ms, item.due_ms)
+        transaction.schedule(path, max(0, item.attempts - 1), due_ms, claim.standing)
+    else:
+        standing = Standing.RESERVED if request.how is Settlement.RESERVE else Standing.OPEN
+        transaction.schedule(path, item.attempts, due_ms, standing.value)
+
+
+def _remove(transaction: Transaction, path: str, request: Settle) -> Code | None:
+    """Delete an item that has no claim, or move it."""
+    item, error = transaction.tree.znodes[path], transaction.tree.znodes.get(f"{path}/{ERROR}")
+    directory, name = split(path)
+    if refusal := _remove_if_exists(transaction, f"{path}/{ERROR}") or _remove_if_exists(transaction, path):
         return refusal
     if request.how is Settlement.CONSUME:
         return None
-    moved = _add_moved(transaction, path, item, join(parent_of(directory), _TARGETS[request.how]))
-    if isinstance(moved, Code):
-        return moved
+    moved = join(join(parent_of(directory), DEAD if request.how is Settlement.TO_DEAD else ITEMS), name)
+    if refusal := _add_moved(transaction, directory, moved, item):
+        return refusal
+    attempts = item.attempts if request.how is Settlement.TO_DEAD else 0
+    transaction.schedule(moved, attempts, transaction.tree.clock_ms, Standing.OPEN.value)
     if error is not None and not request.error:
         transaction.add(f"{moved}/{ERROR}", _data_of(transaction, f"{moved}/{ERROR}", _text_of(error)), error.acl)
     return _set_error(transaction, moved, request.error)
 
 
 def create_delayed(transaction: Transaction, request: CreateDelayed) -> Created | Code:
-    """Create a sequential item with a delay. Both znodes count for the quota, like the znodes of other producers."""
-    acl = requested_acl(request.acl)
-    item = transaction.create(request.path, request.data, acl, SEQUENTIAL)
+    """Create a sequential item with a delay."""
+    item = transaction.create(request.path, request.data, requested_acl(request.acl), SEQUENTIAL)
     if isinstance(item, Code):
         return item
-    delay = transaction.create(f"{item.path}/{DELAY}", b"", acl, TTL_MODES[0], ttl_ms=request.delay_ms)
-    return delay if isinstance(delay, Code) else item
+    if not is_item_name(split(item.path)[1]):
+        return Code.BAD_ARGUMENTS
+    transaction.schedule(item.path, 0, _due_after(transaction.tree, request.delay_ms), Standing.OPEN.value)
+    return item
+
+
+def _due_after(tree: Tree, delay_ms: int) -> int:
+    """Return the `due_ms` for a delay that begins now. It adds a millisecond, as the clock is rounded down."""
+    return tree.clock_ms + delay_ms + 1 if delay_ms else tree.clock_ms
 
 
 def _directory_refusal(tree: Tree, directory: str) -> Code | None:
@@ -128,6 +177,15 @@ def _may(transaction: Transaction, permission: int, znode: Znode) -> bool:
     return permits(znode.acl, permission, transaction.session.identities)
 
 
+def _has_room(transaction: Transaction, path: str, acl: Acl) -> bool:
+    """Return whether the log may add an inner znode of a queue. It counts a copy of a path and of an ACL that a client
+    has chosen. If these are long, the limits apply."""
+    overhead = overhead_of(path, acl)
+    return overhead <= OVERHEAD_BYTES_PER_ZNODE or not transaction.tree.refuses(
+        path, transaction.leases.plain_bytes, overhead_bytes=overhead
+    )
+
+
 def _data_of(transaction: Transaction, path: str, text: str) -> bytes:
     """Return the data of a claim or an error. It is cut at a limit, where long texts could multiply the memory."""
     data = text.encode()
@@ -141,24 +199,18 @@ def _text_of(error: Znode | None) -> str:
     return "" if error is None else (error.data or b"")[: 4 * MAX_TEXT_LENGTH].decode(errors="replace")
 
 
-def _delay(transaction: Transaction, path: str, delay_ms: int) -> None:
-    if delay_ms and f"{path}/{DELAY}" not in transaction.tree.znodes:
-        transaction.add(f"{path}/{DELAY}", b"", transaction.tree.znodes[path].acl, expiry=Expiry(delay_ms))
-
-
 def _set_error(transaction: Transaction, path: str, text: str) -> Code | None:
-    """Replace the error of an item, unless `text` is empty."""
+    """Replace the error of an item, unless `text` is empty. An error without room is dropped: the claim must end."""
     if text:
-        if refusal := _remove_child(transaction, path, ERROR):
+        error, acl = f"{path}/{ERROR}", transaction.tree.znodes[path].acl
+        if refusal := _remove_if_exists(transaction, error):
             return refusal
-        error = f"{path}/{ERROR}"
-        transaction.add(error, _data_of(transaction, error, text), transaction.tree.znodes[path].acl)
+        if _has_room(transaction, error, acl):
+            transaction.add(error, _data_of(transaction, error, text), acl)
     return None
 
 
-def _remove_child(transaction: Transaction, parent: str, name: str) -> Code | None:
-    """Remove a znode if it exists. It has children only if a client has created them by hand."""
-    path = f"{parent}/{name}"
+def _remove_if_exists(transaction: Transaction, path: str) -> Code | None:
     if (znode := transaction.tree.znodes.get(path)) is not None:
         if znode.child_count:
             return Code.NOT_EMPTY
@@ -166,9 +218,9 @@ def _remove_child(transaction: Transaction, parent: str, name: str) -> Code | No
     return None
 
 
-def _add_moved(transaction: Transaction, old_path: str, item: Znode, target: str) -> str | Code:
-    """Add a removed item to the directory `target`, and return the item's new path."""
-    tree, source = transaction.tree, parent_of(old_path)
+def _add_moved(transaction: Transaction, source: str, path: str, item: Znode) -> Code | None:
+    """Add an item at `path` that was removed from the directory `source`."""
+    tree, target = transaction.tree, parent_of(path)
     if refusal := _directory_refusal(tree, target):
         return refusal
     nearest = tree.znodes.get(target) or tree.znodes[parent_of(target)]
@@ -176,18 +228,16 @@ def _add_moved(transaction: Transaction, old_path: str, item: Znode, target: str
         return Code.NO_AUTH
     if nearest.owner:
         return Code.NO_CHILDREN_FOR_EPHEMERALS
-    if target not in tree.znodes:
-        transaction.add(target, b"", tree.znodes[source].acl)
-    path = with_sequence(f"{target}/{item_prefix(priority_of(old_path))}", tree.znodes[target].creates)
-    if path is None:
-        return Code.BAD_ARGUMENTS
     if path in tree.znodes:
         return Code.NODE_EXISTS
-    enters_quota = tree.indexes.quotas is not None and set(tree.indexes.quotas.containing(target)) - set(
-        tree.indexes.quotas.containing(source)
-    )
+    if target not in tree.znodes:
+        if not _has_room(transaction, target, tree.znodes[source].acl):
+            return Code.QUOTA_EXCEEDED
+        transaction.add(target, b"", tree.znodes[source].acl)
+    quotas = tree.indexes.quotas
+    enters_quota = quotas is not None and set(quotas.containing(target)) - set(quotas.containing(source))
     size = len(item.data or b""), overhead_of(path, item.acl)
     if enters_quota and tree.refuses(path, transaction.leases.plain_bytes, 1, *size):
         return Code.QUOTA_EXCEEDED
     transaction.add(path, item.data, item.acl)
-    return path
+    return None

@@ -74,7 +74,7 @@ class Indexes:
         """Sorted children of the znodes whose ranges clients have read at this member."""
 
         self.queues = QueueIndex()
-        """Free items and delays of the queues."""
+        """Items of the queues."""
 
         self.contenders = Contenders()
         """Queues of the locks."""
@@ -146,8 +146,8 @@ class Indexes:
 
     def on_changed(self, path: str, old: Znode, znode: Znode) -> None:
         """Update the derived values after a write of data or of an ACL. The caller may skip this after a write of data
-        if the data's length is unchanged, the znode is not a system znode and has no TTL, and its version has not just
-        reached `NEAR_OVERFLOW`."""
+        if the data's length is unchanged, the znode is not a system znode, and its version has not just reached
+        `NEAR_OVERFLOW`."""
         assert self.znodes[path] is znode, "the tree contains the written znode"
         length = len(znode.data or b"")
         if znode.acl is not old.acl:
@@ -159,8 +159,6 @@ class Indexes:
         self.longest_data = max(self.longest_data, length)
         if znode.version == NEAR_OVERFLOW and old.version < NEAR_OVERFLOW:  # not again for a new ACL or an undo
             self.report_near_overflow(path, "versions")
-        if znode.renewed_ms != old.renewed_ms and ITEM_MARK in path:
-            self.queues.update(self.znodes, path)
         if self.quotas is not None:
             self.quotas.changed(path)
         if self.policies is not None:

@@ -157,14 +157,11 @@ class Transaction:
     def add(
         self, path: str, data: bytes | None, acl: Acl, *, is_ephemeral: bool = False, expiry: Expiry = NO_EXPIRY
     ) -> None:
-        """Add a znode below an existing parent."""
+        """Add a znode without a TTL below an existing parent."""
         tree, parent_path = self.tree, parent_of(path)
         assert path not in tree.znodes, "a znode is created once"
-        owner, renewed_ms = self.session.id if is_ephemeral else 0, tree.clock_ms if expiry > 0 else 0
-        parent, znode = (
-            tree.znodes[parent_path],
-            Znode.new(data, acl, self.zxid, self._time_ms, owner, expiry, renewed_ms),
-        )
+        owner = self.session.id if is_ephemeral else 0
+        parent, znode = tree.znodes[parent_path], Znode.new(data, acl, self.zxid, self._time_ms, owner, expiry)
         tree.indexes.note_access(path)
         if is_ephemeral:
             self.leases.add_znode(self.session, path)
@@ -183,11 +180,11 @@ class Transaction:
         tree.remove(path, parent_path, parent, self.zxid)
         self._on_deleted(path, znode, parent_path, parent, order)
 
-    def set_attempts(self, item: str, attempts: int) -> None:
-        """Set the number of attempts of an item that has a claim. Clients see no change of the item."""
-        old = self.tree.znodes[item]
-        self.tree.replace_counters(item, replace(old, attempts=attempts))
-        self._undo.append((self.tree.replace_counters, (item, old)))
+    def schedule(self, path: str, attempts: int, due_ms: int, standing: int) -> None:
+        """Set the fields that only items and their claims use. Clients see no change of the znode."""
+        old = self.tree.znodes[path]
+        self.tree.replace_schedule(path, replace(old, attempts=attempts, due_ms=due_ms, standing=standing))
+        self._undo.append((self.tree.replace_schedule, (path, old)))
 
     def _order_of(self, path: str, znode: Znode | None) -> int:
         """Return the creation number of a znode among the znodes of its owner; 0 without an owner."""

@@ -51,7 +51,7 @@ class Tree:
             EXTENSIONS_PATH: _system_znode(acl=READ_ONLY, data=extensions_document()),
         }
         self.clock_ms = 0
-        """The machine's lease clock, from which TTLs are counted."""
+        """The machine's lease clock, from which TTLs and delays are counted."""
 
         self.modes: frozenset[int] = frozenset()
         """Modes of creates that the active feature level allows (`coord.core.state.log.feature_levels`). Set by the
@@ -166,6 +166,15 @@ class Tree:
         """Replace a znode by a znode with the same data and ACL, and other counters."""
         self.znodes[path] = znode
         self.indexes.track(path, znode)
+
+    def replace_schedule(self, path: str, znode: Znode) -> None:
+        """Replace an item or a claim by a znode that differs only in `attempts`, `due_ms` and `standing`."""
+        self.znodes[path] = znode
+        self.indexes.queues.update(self.znodes, path)
+
+    def set_clock(self, clock_ms: int) -> None:
+        self.clock_ms = clock_ms
+        self.indexes.queues.advance(clock_ms)
 
     def close_root(self) -> None:
         """Set ACLs so that only operators can write the root, /zookeeper and /zookeeper/quota, or create their

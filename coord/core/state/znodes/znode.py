@@ -11,6 +11,7 @@ znodes. It does not scan a msgspec struct with `gc=False`.
 """
 
 import struct
+from enum import IntEnum
 from typing import Annotated, Final, NewType
 
 import msgspec
@@ -54,6 +55,19 @@ MAX_ZNODE_TTL_MS: Final = 2**40 - 1  # about 34 years, as in ZooKeeper
 # Longest reply that `Znode.body` caches. The cache saves 0.65 µs, a fifth of a pipelined read (measured), but it keeps
 # a second copy of the data. For longer data, copying the reply outweighs this saving.
 MAX_CACHED_DATA_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 4096
+
+
+class Standing(IntEnum):
+    """Which consumers may claim a free item of a queue (`coord_protocol.queues`)."""
+
+    OPEN = 0
+    """All consumers."""
+
+    RESERVED = 1
+    """A consumer that may be broken leaves the item to other consumers."""
+
+    ABANDONED = 2
+    """The item's last claim has ended without a settlement. A session holds at most one such item."""
 
 
 def wrap32(number: int) -> int:
@@ -110,8 +124,14 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     """Lease clock (`Machine.clock_ms`) at the creation or the latest set_data of a znode with a TTL; unused for other
     znodes. TTLs do not use `mtime_ms`, because the wall clock may jump."""
 
+    due_ms: int = 0
+    """For an item of a queue: the lease clock from which the item may be claimed. It is not part of the Stat."""
+
     attempts: int = 0
     """For an item of a queue: the number of its claims (`coord_protocol.queues`). It is not part of the Stat."""
+
+    standing: int = 0
+    """For an item: its `Standing` while it is free. For a claim: the item's standing before the claim."""
 
     body: bytes | None = None
     """Cached result of `get_data_body`; None before the first getData, and for long data."""
@@ -131,10 +151,11 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         owner: int = 0,
         expiry: Expiry = NO_EXPIRY,
         renewed_ms: int = 0,
+        due_ms: int = 0,
     ) -> "Znode":
         """Return a znode as the command with this zxid creates it: with version 0, and without children."""
         # In the order of the fields above. Keywords would add 0.2 µs, 2 % of a pipelined write (measured).
-        return cls(data, acl, zxid, zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, expiry, None, 0, renewed_ms)
+        return cls(data, acl, zxid, zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, expiry, None, 0, renewed_ms, due_ms)
 
     def is_expired(self, clock_ms: int) -> bool:
         """Return whether the cluster should delete this znode when the lease clock is at `clock_ms` (see `Expiry`).

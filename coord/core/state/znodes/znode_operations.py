@@ -44,6 +44,7 @@ from coord.core.state.znodes.znode import (
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ANY_ZXID
 from coord_protocol.paths import MAX_DEPTH, MAX_SEQUENCE, is_valid_path, join, with_sequence
+from coord_protocol.queues import ITEM_MARK
 from coord_protocol.requests import ANY_VERSION
 
 _LAST_PLAIN_MODE: Final = SEQUENTIAL | EPHEMERAL
@@ -128,7 +129,7 @@ def create(
     if holder is not None:
         owner = holder.id
         leases.add_znode(holder, path)
-    znode = Znode.new(data, acl, zxid, time_ms, owner, expiry, renewed_ms)
+    znode = Znode.new(data, acl, zxid, time_ms, owner, expiry, renewed_ms, tree.clock_ms if ITEM_MARK in path else 0)
     tree.add(path, znode, parent_path, parent, zxid)
     return Created(path, znode)
 
@@ -218,7 +219,7 @@ def set_data(
     )
     tree.znodes[path] = znode
     # `on_changed` takes 1.1 µs, a tenth of a pipelined write (measured), and most writes change no derived value.
-    if growth or is_system or old.expiry or version == NEAR_OVERFLOW:
+    if growth or is_system or version == NEAR_OVERFLOW:
         tree.indexes.on_changed(path, old, znode)
     return znode
 
