@@ -35,7 +35,7 @@ async def test_other_items_pass_a_bad_item_until_it_moves_to_the_dead_letters(au
 
         takes = await consume_for(60, queue)
 
-        assert takes == [(0, b"bad", 1), (0, b"good", 1), (0, b"bad", 2), (11, b"bad", 3), (42, b"bad", 4)]
+        assert takes == [(0, b"bad", 1), (0, b"good", 1), (0, b"bad", 2), (10, b"bad", 3), (41, b"bad", 4)]
         assert await queue.size() == 0
         async with queue.dead_letters.take(timeout=0) as dead:
             assert (dead.value, dead.attempt, dead.last_error) == (b"bad", 5, "KeyError: 'bug'")
@@ -111,10 +111,10 @@ async def test_nearer_broken_workers_leave_the_last_attempts_to_an_idle_worker(b
             await stack.enter_async_context((await world.connect()).queue("/jobs").running(fail))
         await stack.enter_async_context(queue.running(work))
 
-        for _ in range(5):
-            name = await queue.put(b"job")
+        for count in 2 * broken, 1, 1:  # each broken worker needs two failures to suspect itself
+            names = await queue.put_all([b"job"] * count)
             await anyio.sleep(40)
-            assert done.pop() == name
+            assert sorted(done[-count:]) == names
 
 
 @pytest.mark.parametrize("max_attempts", [1, 2, 10])

@@ -73,7 +73,7 @@ def _check_queues(machine: Machine) -> None:
 
 def _contents(index: QueueIndex) -> object:
     return index.holders_of_abandoned, {
-        path: (items.held, {standing: (free.places, free.first_due_ms) for standing, free in items.free.items()})
+        path: (items.held, items.lanes, items.counts(0), {lane: list(items.lane(*lane)) for lane in items.lanes})
         for path, items in index.directories.items()
     }
 

@@ -5,6 +5,8 @@ each change of an item or of an item's child.
 
 Within a priority, the free items are sorted by the time at which they are due. So the end of a delay changes nothing,
 and costs nothing: a claim only compares the first item of each priority with the clock.
+
+All directories share one sorted list. A list for each directory would take more memory than an item counts for.
 """
 
 from collections import Counter
@@ -23,19 +25,15 @@ _PRIORITY = slice(-SEQUENCE_DIGITS - 4, -SEQUENCE_DIGITS - 1)
 
 
 class Place(NamedTuple):
-    """Position of a free item in the order of claims."""
+    """Position of a free item. The items with the same directory, standing and priority are a *lane*."""
 
-    priority: int
-    due_ms: int
-    zxid: int
-    """Orders the items that are due in the same millisecond."""
-    path: str
+    directory: str
     standing: int
-
-
-def _before(priority: int, due_ms: int = 0) -> Place:
-    """Return a place before all items with this priority and time."""
-    return Place(priority, due_ms, 0, "", 0)
+    priority: int
+    due_ms: int = 0
+    zxid: int = 0
+    """Orders the items that are due in the same millisecond."""
+    path: str = ""
 
 
 class ItemCounts(NamedTuple):
@@ -48,65 +46,63 @@ class ItemCounts(NamedTuple):
     """Lease clock at which the oldest of the due items became due; None if no item is due."""
 
 
-class _FreeItems:
-    """The free items of one directory that have the same `Standing`."""
-
-    __slots__ = ("first_due_ms", "places")
-
-    def __init__(self) -> None:
-        self.places: SortedList[Place] = SortedList()
-        self.first_due_ms: dict[int, int] = {}
-        """Earliest `due_ms` of each priority. Reading all 1,000 priorities takes about as long as a claim."""
-
-    def add(self, place: Place) -> None:
-        self.places.add(place)
-        self.first_due_ms[place.priority] = min(place.due_ms, self.first_due_ms.get(place.priority, NEVER_MS))
-
-    def remove(self, place: Place) -> None:
-        self.places.remove(place)
-        if (first := self._first_of(place.priority)) is None:
-            del self.first_due_ms[place.priority]
-        else:
-            self.first_due_ms[place.priority] = first.due_ms
-
-    def first_due(self, clock_ms: int) -> Place | None:
-        priorities = [priority for priority, due_ms in self.first_due_ms.items() if due_ms <= clock_ms]
-        return self._first_of(min(priorities)) if priorities else None
-
-    def count_due(self, clock_ms: int) -> int:
-        index_of = self.places.bisect_left
-        priorities = (priority for priority, due_ms in self.first_due_ms.items() if due_ms <= clock_ms)
-        return sum(index_of(_before(priority, clock_ms + 1)) - index_of(_before(priority)) for priority in priorities)
-
-    def _first_of(self, priority: int) -> Place | None:
-        return next(self.places.irange(_before(priority), _before(priority + 1)), None)
-
-
 class ItemDirectory:
     """The items of one directory. Each of them is either free or held."""
 
-    __slots__ = ("free", "held")
+    __slots__ = ("_free", "_places", "held", "lanes", "path")
 
-    def __init__(self) -> None:
-        self.free: dict[int, _FreeItems] = {}
-        """The free items by their `Standing`. No value is empty."""
+    def __init__(self, path: str, places: SortedList[Place]) -> None:
+        """`places`: the free items of all directories."""
+        self.path = path
+        self._places = places
+        self._free = 0
+        self.lanes: dict[tuple[int, int], int] = {}
+        """The earliest `due_ms` of the free items, by standing and priority. Reading 1,000 lanes takes about as long as
+        the rest of a claim."""
         self.held: dict[str, None] = {}
         """Paths of the items that have a claim, or a child that a client has created by hand."""
 
-    def first_due(self, clock_ms: int, standing: Standing) -> Place | None:
-        """Return the first of the free items with this standing that are due at `clock_ms`, or None."""
-        free = self.free.get(standing)
-        return None if free is None else free.first_due(clock_ms)
+    def add(self, place: Place) -> None:
+        lane = place.standing, place.priority
+        self._places.add(place)
+        self._free += 1
+        self.lanes[lane] = min(place.due_ms, self.lanes.get(lane, NEVER_MS))
+
+    def remove(self, place: Place) -> None:
+        lane = place.standing, place.priority
+        self._places.remove(place)
+        self._free -= 1
+        if (first := next(self.lane(*lane), None)) is None:
+            del self.lanes[lane]
+        else:
+            self.lanes[lane] = first.due_ms
+
+    def lane(self, standing: int, priority: int) -> Iterator[Place]:
+        """Yield the free items of a lane, in the order of their claims."""
+        return self._places.irange(Place(self.path, standing, priority), Place(self.path, standing, priority + 1))
+
+    def first_due(self, due_by_ms: Mapping[int, int]) -> str | None:
+        """Return the path of the first item that is due by the time which `due_by_ms` has for its standing, or None."""
+        priorities = [each for (standing, each), ms in self.lanes.items() if ms <= due_by_ms.get(standing, -1)]
+        if not priorities:
+            return None
+        priority = min(priorities)
+        standings = (each for each, ms in due_by_ms.items() if self.lanes.get((each, priority), NEVER_MS) <= ms)
+        firsts = (next(self.lane(standing, priority)) for standing in standings)
+        return min(firsts, key=lambda place: (place.due_ms, place.zxid, place.path)).path
 
     def has_due(self, clock_ms: int) -> bool:
-        return any(min(free.first_due_ms.values()) <= clock_ms for free in self.free.values())
+        return min(self.lanes.values(), default=NEVER_MS) <= clock_ms
 
     def counts(self, clock_ms: int) -> ItemCounts:
-        """Count the items. The cost grows with the number of different priorities, and not with the items."""
-        lists = self.free.values()
-        due = sum(free.count_due(clock_ms) for free in lists)
-        first_ms = min(min(free.first_due_ms.values()) for free in lists) if due else None
-        return ItemCounts(due, sum(len(free.places) for free in lists) - due, len(self.held), first_ms)
+        """Count the items. The cost grows with the number of lanes, and not with the items."""
+        index_of = self._places.bisect_left
+        due = 0
+        for (standing, priority), first_ms in self.lanes.items():
+            if first_ms <= clock_ms:
+                due += index_of(Place(self.path, standing, priority, clock_ms + 1))
+                due -= index_of(Place(self.path, standing, priority))
+        return ItemCounts(due, self._free - due, len(self.held), min(self.lanes.values()) if due else None)
 
 
 class QueueIndex:
@@ -115,7 +111,9 @@ class QueueIndex:
     def __init__(self) -> None:
         self.directories: dict[str, ItemDirectory] = {}
         """Each directory that has an item, by its path."""
-        self._places: dict[str, Place] = {}
+        self._places: SortedList[Place] = SortedList()
+        self._place_of: dict[str, Place] = {}
+        """The place of each free item, by its path."""
 
         self.holders_of_abandoned: set[int] = set()
         """The sessions that hold an item whose previous holder has died."""
@@ -153,36 +151,25 @@ class QueueIndex:
 
     def _update_item(self, znodes: Mapping[str, Znode], parent: str, path: str) -> None:
         if (directory := self.directories.get(parent)) is None:
-            directory = self.directories[parent] = ItemDirectory()
+            directory = self.directories[parent] = ItemDirectory(parent, self._places)
         directory.held.pop(path, None)
-        if (old := self._places.pop(path, None)) is not None:
-            self._remove(directory, old)
+        if (old := self._place_of.pop(path, None)) is not None:
+            directory.remove(old)
+            self._delays.discard((old.due_ms, path))
         item = znodes.get(path)
         if item is None or item.owner:  # an ephemeral znode cannot have a claim, so it is no item
-            if not (directory.free or directory.held):
+            if not (directory.lanes or directory.held):
                 del self.directories[parent]
         elif item.child_count > (f"{path}/{ERROR}" in znodes):
             directory.held[path] = None
         else:
-            place = self._places[path] = _place_of(path, item)
-            self._add(directory, place)
-            if old is None and place.due_ms <= self._clock_ms:
+            place = self._place_of[path] = _place(directory.path, path, item)
+            directory.add(place)
+            if place.due_ms > self._clock_ms:
+                self._delays.add((place.due_ms, path))
+                self.next_due_ms = min(self.next_due_ms, place.due_ms)
+            elif old is None:
                 self.freed[parent] += 1
-
-    def _add(self, directory: ItemDirectory, place: Place) -> None:
-        if place.standing not in directory.free:
-            directory.free[place.standing] = _FreeItems()
-        directory.free[place.standing].add(place)
-        if place.due_ms > self._clock_ms:
-            self._delays.add((place.due_ms, place.path))
-            self.next_due_ms = min(self.next_due_ms, place.due_ms)
-
-    def _remove(self, directory: ItemDirectory, place: Place) -> None:
-        free = directory.free[place.standing]
-        free.remove(place)
-        if not free.places:
-            del directory.free[place.standing]
-        self._delays.discard((place.due_ms, place.path))
 
     def _update_claim(self, path: str, claim: Znode | None) -> None:
         if (session := self._abandoned_claims.pop(path, None)) is not None:
@@ -192,7 +179,8 @@ class QueueIndex:
             self.holders_of_abandoned.add(claim.owner)
 
 
-def _place_of(path: str, item: Znode) -> Place:
+def _place(directory: str, path: str, item: Znode) -> Place:
     """Return the place of a free item. An item whose holder has died keeps its place, like an item without attempts."""
     has_failed = item.attempts and item.standing != Standing.ABANDONED
-    return Place(int(path[_PRIORITY]), item.due_ms, item.pzxid if has_failed else item.czxid, path, item.standing)
+    zxid = item.pzxid if has_failed else item.czxid
+    return Place(directory, item.standing, int(path[_PRIORITY]), item.due_ms, zxid, path)

@@ -73,14 +73,14 @@ def _choose(transaction: Transaction, request: Claim) -> str | None:
     items = queues.directories.get(request.path)
     if items is None:
         return None
-    firsts = [items.first_due(clock_ms, Standing.OPEN)]
-    if request.health is not Health.FAILING or not items.held:
-        reserved_ms = 0 if request.health is Health.HEALTHY else min(RESERVATION_MS, request.retry_delay_ms)
-        firsts.append(items.first_due(clock_ms - reserved_ms, Standing.RESERVED))
+    due_by_ms: dict[int, int] = {Standing.OPEN: clock_ms}
+    if request.health is Health.HEALTHY:
+        due_by_ms[Standing.RESERVED] = clock_ms
+    elif request.health is Health.SUSPECT or not items.held:
+        due_by_ms[Standing.RESERVED] = clock_ms - min(RESERVATION_MS, request.retry_delay_ms)
     if transaction.session.id not in queues.holders_of_abandoned:
-        firsts.append(items.first_due(clock_ms, Standing.ABANDONED))
-    first = min(filter(None, firsts), default=None)
-    return None if first is None else first.path
+        due_by_ms[Standing.ABANDONED] = clock_ms
+    return items.first_due(due_by_ms)
 
 
 def settle(transaction: Transaction, request: Settle) -> Code | None:
