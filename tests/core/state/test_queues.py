@@ -97,6 +97,18 @@ def test_items_are_claimed_by_priority_and_then_by_age(client: Client) -> None:
     assert drain(client) == [b"a", b"b", b"c", b"d", b"e"]
 
 
+def test_item_is_not_free_on_its_way_out_of_the_directory(world: MachineWorld, client: Client) -> None:
+    """A free item costs a place in the sorted list, and may wake a consumer."""
+    item, claimed = put(client), take(client)
+    before = world.machine.znodes[item]
+    assert code_of(client.multi(settling(claimed.path, Settlement.CONSUME), deleting("/missing"))) == Code.NO_NODE
+    assert world.machine.znodes[item] == before
+
+    assert settle(client, claimed, Settlement.CONSUME) == Code.OK
+
+    assert not world.machine.indexes.queues.freed
+
+
 def test_claim_is_an_ephemeral_znode_with_the_token_and_the_acl_of_the_item(
     world: MachineWorld, client: Client
 ) -> None:

@@ -12,6 +12,7 @@ All directories share one sorted list. A list for each directory would take more
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from itertools import islice
+from operator import attrgetter
 from typing import NamedTuple
 
 from sortedcontainers import SortedList
@@ -22,6 +23,7 @@ from coord_protocol.paths import SEQUENCE_DIGITS, parent_of, split
 from coord_protocol.queues import ERROR, is_item_name
 
 _PRIORITY = slice(-SEQUENCE_DIGITS - 4, -SEQUENCE_DIGITS - 1)
+_ORDER_OF_CLAIMS = attrgetter("priority", "due_ms", "zxid", "path")
 
 
 class Place(NamedTuple):
@@ -56,17 +58,17 @@ class ItemDirectory:
         self.path = path
         self._places = places
         self._free = 0
-        self.lanes: dict[tuple[int, int], int] = {}
-        """The earliest `due_ms` of the free items, by standing and priority. Reading 1,000 lanes takes about as long as
-        the rest of a claim."""
+        self.lanes: dict[tuple[int, int], Place] = {}
+        """The first free item of each lane, by standing and priority. Reading 1,000 lanes takes about 0.2 ms."""
         self.held: dict[str, None] = {}
-        """Paths of the items that have a claim, or a child that a client has created by hand."""
+        """Paths of the items that have a claim, or a child that a client has created by hand. Also an item that a
+        settlement is about to remove, whose `due_ms` is `NEVER_MS`."""
 
     def add(self, place: Place) -> None:
         lane = place.standing, place.priority
         self._places.add(place)
         self._free += 1
-        self.lanes[lane] = min(place.due_ms, self.lanes.get(lane, NEVER_MS))
+        self.lanes[lane] = min(place, self.lanes.get(lane, place))
 
     def remove(self, place: Place) -> None:
         lane = place.standing, place.priority
@@ -75,7 +77,7 @@ class ItemDirectory:
         if (first := next(self.lane(*lane), None)) is None:
             del self.lanes[lane]
         else:
-            self.lanes[lane] = first.due_ms
+            self.lanes[lane] = first
 
     def lane(self, standing: int, priority: int) -> Iterator[Place]:
         """Yield the free items of a lane, in the order of their claims."""
@@ -83,26 +85,21 @@ class ItemDirectory:
 
     def first_due(self, due_by_ms: Mapping[int, int]) -> str | None:
         """Return the path of the first item that is due by the time which `due_by_ms` has for its standing, or None."""
-        priorities = [each for (standing, each), ms in self.lanes.items() if ms <= due_by_ms.get(standing, -1)]
-        if not priorities:
-            return None
-        priority = min(priorities)
-        standings = (each for each, ms in due_by_ms.items() if self.lanes.get((each, priority), NEVER_MS) <= ms)
-        firsts = (next(self.lane(standing, priority)) for standing in standings)
-        return min(firsts, key=lambda place: (place.due_ms, place.zxid, place.path)).path
+        due = [first for first in self.lanes.values() if first.due_ms <= due_by_ms.get(first.standing, -1)]
+        return min(due, key=_ORDER_OF_CLAIMS).path if due else None
 
     def has_due(self, clock_ms: int) -> bool:
-        return min(self.lanes.values(), default=NEVER_MS) <= clock_ms
+        return any(first.due_ms <= clock_ms for first in self.lanes.values())
 
     def counts(self, clock_ms: int) -> ItemCounts:
         """Count the items. The cost grows with the number of lanes, and not with the items."""
         index_of = self._places.bisect_left
-        due = 0
-        for (standing, priority), first_ms in self.lanes.items():
-            if first_ms <= clock_ms:
-                due += index_of(Place(self.path, standing, priority, clock_ms + 1))
-                due -= index_of(Place(self.path, standing, priority))
-        return ItemCounts(due, self._free - due, len(self.held), min(self.lanes.values()) if due else None)
+        firsts = [first for first in self.lanes.values() if first.due_ms <= clock_ms]
+        due = sum(
+            index_of(Place(self.path, first.standing, first.priority, clock_ms + 1)) - index_of(first)
+            for first in firsts
+        )
+        return ItemCounts(due, self._free - due, len(self.held), min((first.due_ms for first in firsts), default=None))
 
 
 class QueueIndex:
@@ -160,7 +157,7 @@ class QueueIndex:
         if item is None or item.owner:  # an ephemeral znode cannot have a claim, so it is no item
             if not (directory.lanes or directory.held):
                 del self.directories[parent]
-        elif item.child_count > (f"{path}/{ERROR}" in znodes):
+        elif item.due_ms == NEVER_MS or item.child_count > (f"{path}/{ERROR}" in znodes):
             directory.held[path] = None
         else:
             place = self._place_of[path] = _place(directory.path, path, item)

@@ -11,6 +11,7 @@ from typing import Final
 from coord.core.state.log.command_bodies import Claim, CreateDelayed, Settle, requested_acl
 from coord.core.state.log.commands import SEQUENTIAL
 from coord.core.state.outcomes import Claimed, Created
+from coord.core.state.sessions.leases import NEVER_MS
 from coord.core.state.znodes.acl import CREATE, DELETE, READ, Acl, permits
 from coord.core.state.znodes.quotas import OVERHEAD_BYTES_PER_ZNODE
 from coord.core.state.znodes.sizes import overhead_of
@@ -107,6 +108,9 @@ def settle(transaction: Transaction, request: Settle) -> Code | None:
         transaction.remove(request.path)
         return _set_error(transaction, path, request.error)
     if is_claim:
+        # Otherwise the index would sort the item among the free items between the two removals.
+        item = tree.znodes[path]
+        transaction.schedule(path, item.attempts, NEVER_MS, item.standing)
         transaction.remove(request.path)
     return _remove(transaction, path, request)
 
