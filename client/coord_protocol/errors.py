@@ -233,10 +233,14 @@ class NotReadOnly(ApiError):
 
 class QuotaExceeded(ApiError):
     """The write would exceed a quota or the servers' `limits.max_state_bytes`, or the disks of most servers are full.
-    Deletions are still accepted."""
+    Deletions are still accepted.
+
+    The message names the limit and the remedy. It lacks both if the server is a ZooKeeper, or if the connection broke
+    before the reply.
+    """
 
     code = Code.QUOTA_EXCEEDED
-    summary = "a quota would be exceeded, or the servers' memory or disks are full"
+    summary = "a quota would be exceeded, or the servers' memory or disks are full; see `coord doctor`"
 
 
 class ThrottledOp(ApiError):

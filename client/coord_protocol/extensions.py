@@ -44,12 +44,15 @@ The records of recall are in `numbering.py`, the records of claim, settle and cr
 records of contend, turn and firstContender are in `turns.py`.
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
+
+For a client that has negotiated extensions, QuotaExceeded (-125) is also followed by an `ExtensionFailure`, whose text
+names the limit. In the reply to a multi, it follows the end of the results. A recalled outcome has none.
 """
 
 from enum import IntEnum
 from typing import Annotated, Final
 
-from coord_protocol.errors import CoordError, ExtensionError, MarshallingError, error_for
+from coord_protocol.errors import CoordError, ExtensionError, MarshallingError, QuotaExceeded, error_for
 from coord_protocol.jute import Custom, Record, boolean, buffer, int32, int64, pathname, ustring
 from coord_protocol.policies import DataType
 from coord_protocol.records import (
@@ -780,7 +783,8 @@ class Freshness(Record):
 
 
 class ExtensionFailure(Record):
-    """Details after an error code from -1000 down. `leader_hint`: address of the server to ask instead, or ""."""
+    """Details after an error code from -1000 down, or after QuotaExceeded. `leader_hint`: address of the server to ask
+    instead, or ""."""
 
     code: int32
     text: ustring
@@ -797,6 +801,14 @@ def extensions_document() -> bytes:
 def _camel_case(name: str) -> str:
     first, *others = name.lower().split("_")
     return first + "".join(other.capitalize() for other in others)
+
+
+def quota_error(frame: bytes, offset: int, path: str) -> QuotaExceeded:
+    """Return the exception for the code QuotaExceeded. It names the limit if an `ExtensionFailure` is at `offset`."""
+    try:
+        return QuotaExceeded(path, summary=ExtensionFailure.decode(frame, offset).text)
+    except MarshallingError:
+        return QuotaExceeded(path)
 
 
 def extension_error(code: int, frame: bytes, offset: int, path: str = "") -> CoordError:

@@ -198,3 +198,12 @@ def find_failure(results: Sequence[Result]) -> tuple[int, int] | None:
         if isinstance(record, ErrorResponse) and record.err not in (Code.OK, Code.RUNTIME_INCONSISTENCY):
             return index, record.err
     return None
+
+
+def failure_size(count: int) -> int:
+    """Return the length of the body of the answer to a refused multi of `count` operations.
+
+    >>> failure_size(3) == len(encode_multi_failure(3, 1, Code.NO_NODE))
+    True
+    """
+    return count * (_HEADER.size + _CODE.size) + len(END)

@@ -153,10 +153,7 @@ def reason_for(code: int, path: str) -> str:
     """
     if not path.startswith("/zookeeper/"):
         return ""
-    reasons: dict[int, str] = {
-        Code.BAD_ARGUMENTS: _SYSTEM_RULE,
-        Code.QUOTA_EXCEEDED: "there are too many policies or quotas; see `coord policy list` and `coord quota list`",
-    }
+    reasons: dict[int, str] = {Code.BAD_ARGUMENTS: _SYSTEM_RULE}
     if path.startswith(f"{POLICY_PATH}/"):
         subtree = path.removeprefix(POLICY_PATH)
         reasons[Code.BAD_ARGUMENTS] = (

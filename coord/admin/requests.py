@@ -9,8 +9,9 @@ from coord_client import Client, LeaseInfo
 from coord_client._operations.pages import ChildPages, add_older_znodes, read_leases
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
-from coord_protocol.errors import error_for
-from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
+from coord_protocol.errors import Code, error_for
+from coord_protocol.extensions import quota_error
+from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, failure_size, find_failure
 from coord_protocol.requests import OpCode, SetDataRequest
 
 
@@ -29,6 +30,8 @@ async def commit_operations(client: Client, operations: Sequence[Operation], pat
     answer = await client.session.call(request)
     if request.opcode == OpCode.MULTI and (failure := find_failure(decode_multi_response(answer.frame, ANSWER_OFFSET))):
         index, code = failure
+        if code == Code.QUOTA_EXCEEDED:
+            raise quota_error(answer.frame, ANSWER_OFFSET + failure_size(len(operations)), paths[index])
         raise error_for(code, paths[index])
 
 

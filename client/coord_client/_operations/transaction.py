@@ -27,9 +27,9 @@ from coord_protocol.errors import (
     NoNode,
     error_for,
 )
-from coord_protocol.extensions import AddResponse, CheckLeaseRequest, CreateWithLeaseRequest
+from coord_protocol.extensions import AddResponse, CheckLeaseRequest, CreateWithLeaseRequest, quota_error
 from coord_protocol.jute import Record
-from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
+from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, failure_size, find_failure
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
@@ -231,6 +231,11 @@ async def commit(
     results = decode_multi_response(answer.frame, ANSWER_OFFSET)
     if (failure := find_failure(results)) is not None:
         index, code = failure
+        if code == Code.QUOTA_EXCEEDED:
+            path = (*first, *operations)[index].path
+            error = quota_error(answer.frame, ANSWER_OFFSET + failure_size(len(results)), path)
+            error.op_index = index - len(first) if index >= len(first) else None
+            raise error
         if index < len(first):
             path = first[index].path
             raise not_creatable(path, chroot) if _is_refused_parent(first[index], code) else error_for(code, path)

@@ -82,7 +82,7 @@ from coord_protocol.errors import (
     SessionExpired,
     error_for,
 )
-from coord_protocol.extensions import NameSessionRequest, extension_error
+from coord_protocol.extensions import NameSessionRequest, extension_error, quota_error
 from coord_protocol.numbering import NUMBERED_WRITES
 from coord_protocol.policies import reason_for
 from coord_protocol.requests import (
@@ -512,6 +512,8 @@ class Session:
         path = self.chroot.to_client(request.path)
         if request.err <= Code.EXTENSION_ERROR:
             return extension_error(request.err, request.frame, ANSWER_OFFSET, path)
+        if request.err == Code.QUOTA_EXCEEDED:
+            return quota_error(request.frame, ANSWER_OFFSET, path)
         if request.err == Code.REQUEST_TIMEOUT and request.number is not None:
             return ConnectionLost(f"{path}: a reply was lost, and a CRDT register keeps no outcomes; read the register")
         is_change = request.opcode in (OpCode.CREATE, OpCode.CREATE2, OpCode.SET_DATA)

@@ -87,7 +87,6 @@ _REMEDIES: Final[dict[Code, str]] = {
     Code.SESSION_CLOSED_REQUIRE_SASL_AUTH: (
         f"put sasl:USER:PASSWORD, or kerberos:zookeeper after `kinit`, in {AUTH_PLACES}"
     ),
-    Code.QUOTA_EXCEEDED: "`coord quota list` shows the quotas, and `coord doctor` shows whether the state is full",
 }
 """Advice for users of the command line, by the error's code."""
 

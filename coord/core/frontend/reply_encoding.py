@@ -49,6 +49,13 @@ def error(xid: int, zxid: int, code: Code, text: str = "", leader_hint: str = ""
     return pack_head(HEAD_BYTES + len(failure), xid, zxid, code) + failure
 
 
+def with_limit(reply: bytes, text: str) -> bytes:
+    """Append the text about a limit to a reply with `QUOTA_EXCEEDED`. Only clients with extensions expect the text."""
+    _, xid, zxid, code = _HEAD.unpack_from(reply)
+    body = reply[_HEAD.size :] + ExtensionFailure(Code.QUOTA_EXCEEDED, text, "", zxid).encode()
+    return pack_head(HEAD_BYTES + len(body), xid, zxid, code) + body
+
+
 def sasl_failed(xid: int, code: Code) -> bytes:
     """Encode the answer to a failed SASL exchange. As in ZooKeeper, it is the only standard error with a body: an empty
     token."""

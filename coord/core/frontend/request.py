@@ -76,7 +76,8 @@ class RequestRefused(Exception):
     """A handler refuses its request before it has changed anything. The client gets `code` as the reply."""
 
     def __init__(self, code: Code, text: str = "", *, leader_hint: str = "") -> None:
-        """`text` and `leader_hint` reach the client only with coord's own error codes: see `ExtensionFailure`."""
+        """`text` and `leader_hint` reach the client only with coord's own error codes, and `text` also with
+        `QUOTA_EXCEEDED`: see `ExtensionFailure`."""
         super().__init__(text)
         self.code = code
         self.text = text

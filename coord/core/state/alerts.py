@@ -26,8 +26,8 @@ class CounterNearOverflow(msgspec.Struct, frozen=True, gc=False):
 
 
 class WritesRefused(msgspec.Struct, frozen=True, gc=False):
-    """A limit on memory refuses writes. The error that the client gets does not name the limit, so the operator needs
-    this alert."""
+    """A limit on memory refuses writes. The error that ZooKeeper's clients get does not name the limit, so the
+    operator needs this alert."""
 
     path: str
     """Subtree whose quota limits the memory of paths and ACLs; "/" for the limit of the state."""

@@ -48,6 +48,7 @@ from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL, FeatureLev
 from coord.core.state.log.origins import LastApplied, Origin
 from coord.core.state.outcomes import (
     COMMAND_BYTES,
+    DISKS_FULL,
     MAX_EVENTS_PER_STEP,
     READ_LEASE_REFUSED,
     STEP,
@@ -90,6 +91,8 @@ HandlerWithoutSession = Callable[[Any, int], Outcome | Steps]
 
 LEASES_SHARE = 1 / 4
 """Fraction of the limit of the state (`Tree.max_bytes`) that plain leases may fill."""
+
+_REVOKE_LEASES = "revoke some of the leases in `coord lease list`"
 
 
 class Machine:
@@ -445,7 +448,7 @@ class Machine:
         return transaction.finish(queue_operations.claim(transaction, body))
 
     def _no_space(self, body: bodies.NoSpace, session: Session, zxid: int) -> Outcome:
-        return Code.QUOTA_EXCEEDED
+        return self.tree.refuse(DISKS_FULL)
 
     def _begin(self, session: Session, zxid: int) -> Transaction:
         return Transaction(self.tree, self.leases, self.watches, self.history, self._recorder, session, zxid)
@@ -533,7 +536,9 @@ class Machine:
         return Code.QUOTA_EXCEEDED
 
     def _name_session(self, body: bodies.NameSession, session: Session, zxid: int) -> Outcome:
-        return None if self.leases.rename(session, body.name) else Code.QUOTA_EXCEEDED
+        if self.leases.rename(session, body.name):
+            return None
+        return self.tree.refuse("the memory for sessions (MAX_SESSIONS_BYTES) is full; see `coord session list`")
 
     def _close_session(self, body: bodies.CloseSession, session: Session, zxid: int) -> Steps:
         return self._end(session, EndReason.CLOSED, zxid, session)
@@ -548,10 +553,12 @@ class Machine:
         leases_bytes = self.leases.plain_bytes
         # No quota counts leases. So leases alone must not be able to fill the state.
         if leases_bytes + lease.size > self.tree.max_bytes * LEASES_SHARE:
-            return Code.QUOTA_EXCEEDED
+            return self.tree.refuse(f"leases take their share of limits.max_state_bytes; {_REVOKE_LEASES}")
         if self.tree.refuses(ROOT, leases_bytes, overhead_bytes=lease.size):
             return Code.QUOTA_EXCEEDED
-        return lease if self.leases.add(lease, self.clock_ms) else Code.QUOTA_EXCEEDED
+        if not self.leases.add(lease, self.clock_ms):
+            return self.tree.refuse(f"the memory for leases (MAX_LEASES_BYTES) is full; {_REVOKE_LEASES}")
+        return lease
 
     def _lease_keep_alive(self, body: bodies.LeaseKeepAlive, session: Session, zxid: int) -> Outcome:
         remaining = []

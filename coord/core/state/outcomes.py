@@ -33,6 +33,9 @@ READ_LEASE_REFUSED: Final = Code.STALE_STATE
 UNKNOWN_COMMAND: Final = Code.UNIMPLEMENTED
 """Outcome of a command, or of an operation of a multi, whose body the active feature level cannot decode."""
 
+DISKS_FULL: Final = "the disks of most servers are full; an operator must make room, and `coord doctor` names the disks"
+"""Reason for `QUOTA_EXCEEDED` while the leader refuses the commands that need space."""
+
 
 class Created(msgspec.Struct, frozen=True, gc=False):
     """Result of a create. `path` includes the number of a sequential znode. `znode` is its state right after this

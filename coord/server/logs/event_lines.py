@@ -173,7 +173,7 @@ def _log_client_event(event: Event) -> None:
         case WritesRefused(path, limit):
             log.warning(
                 "refusing writes below %s: its znodes with their paths and ACLs take the %d bytes that its quota allows"
-                " besides data; raise the limit with `coord quota set --max-znodes`",
+                " besides data; `coord doctor` prints the command that raises it",
                 path,
                 limit,
             )

@@ -310,7 +310,7 @@ async def test_refused_write_leads_to_the_finding_of_a_full_state(tmp_path: Path
 
         refused, outcome = await ask("put", "--if-absent", "/more", "x" * 10_000), await ask("doctor")
 
-    assert "`coord quota list` shows the quotas, and `coord doctor`" in refused.stderr
+    assert "the state is full: all znodes and leases may take 1,000,000 bytes" in refused.stderr
     assert any(line.startswith("BAD   state") and "of 1,000,000 bytes" in line for line in outcome.lines)
 
 

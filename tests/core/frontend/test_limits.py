@@ -361,7 +361,7 @@ def test_memory_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     first = LeaseGrantResponse.decode(body)
     assert granted(client, meta=bytes(100)) == Code.OK
     code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "a" * 200, b"", 0))
-    assert code == Code.EXTENSION_ERROR
+    assert code == Code.QUOTA_EXCEEDED
     assert "MAX_LEASES_BYTES" in ExtensionFailure.decode(body).text
     assert client.ask(OpCode.LEASE_REVOKE, LeaseRevokeRequest(first.lease_id, first.secret))[0] == Code.OK
     assert granted(client, "a" * 200) == Code.OK
@@ -379,7 +379,7 @@ def test_large_metadata_leaves_memory_for_other_leases(monkeypatch: pytest.Monke
     client = connected(World())
     monkeypatch.setattr(f"{LIMITS}.MAX_LEASES_BYTES", 100_000)
     codes = [granted(client, meta=bytes(10_000)) for _ in range(10)]
-    assert codes == [Code.OK] * 4 + [Code.EXTENSION_ERROR] * 6
+    assert codes == [Code.OK] * 4 + [Code.QUOTA_EXCEEDED] * 6
 
     assert {granted(client) for _ in range(50)} == {Code.OK}
 
@@ -423,3 +423,14 @@ def test_too_long_identity_is_refused(credentials: bytes) -> None:
 
     assert client.ask(OpCode.AUTH, AuthPacket(0, "digest", credentials + b":password"), -4)[0] == Code.MARSHALLING_ERROR
     assert client.ask(OpCode.EXISTS, ExistsRequest("/", False))[0] == Code.OK
+
+
+@pytest.mark.parametrize("version", [0, EXTENSIONS_VERSION])
+def test_only_clients_with_extensions_get_the_text_of_a_reached_limit(version: int) -> None:
+    """ZooKeeper's clients get ZooKeeper's code, and no further bytes."""
+    client = connected(World(), version=version)
+    client.ask(OpCode.CREATE, CreateRequest("/zookeeper/quota/a/zookeeper_limits", b"countHardLimit=0", OPEN, 0))
+
+    code, body = client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))
+
+    assert (code, bool(body)) == (Code.QUOTA_EXCEEDED, bool(version))

@@ -34,7 +34,7 @@ from coord.core.replica.context import ReplicaContext
 from coord.core.replica.integrity.disk_space import DiskSpace
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.machine import Machine
-from coord.core.state.outcomes import Created
+from coord.core.state.outcomes import DISKS_FULL, Created
 from coord.core.state.subtrees.crdt.entries import MAX_SIBLINGS, Texts, Unsupported, Value
 from coord.core.state.znodes.acl import CREATE, READ, WRITE, permits
 from coord.core.state.znodes.znode import Znode
@@ -294,9 +294,9 @@ class CrdtBackend(Backend, Subsystem):
                 " `coord policy clear` again, or reopen the subtree with `coord policy set` and the same policy"
             )
         if not self._disk_space.has_room:
-            raise RequestRefused(Code.QUOTA_EXCEEDED, "the disk of this server is full")
+            raise RequestRefused(Code.QUOTA_EXCEEDED, "the disk of this server is full; use another server")
         if self._disk_space.is_cluster_full:
-            raise RequestRefused(Code.QUOTA_EXCEEDED, "the disks of most servers are full")
+            raise RequestRefused(Code.QUOTA_EXCEEDED, DISKS_FULL)
         before = view.value(path)
         replaced = _replaced_texts(path, before, seen) if type_ is DataType.REGISTER else {}
         changes = store.prepare(path, type_, data, replaced, addition)
@@ -324,7 +324,7 @@ class CrdtBackend(Backend, Subsystem):
         added = len(after.data or b"") - counted + replaced
         znodes, overhead = (0, 0) if view.exists(path) else (1, view.overhead_of(path))
         if machine.tree.refuses(path, machine.leases.plain_bytes, znodes, added, overhead, view.sizes, replaced):
-            raise RequestRefused(Code.QUOTA_EXCEEDED)
+            raise RequestRefused(Code.QUOTA_EXCEEDED, machine.tree.refusal)
 
     def _check_siblings(self, texts: list[bytes]) -> None:
         """Refuse a write that leaves too many texts in a register, or more data than one reply may have."""

@@ -44,7 +44,7 @@ from coord.core.limits import Limit
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine, OnOutcome
-from coord.core.state.outcomes import Outcome
+from coord.core.state.outcomes import MultiFailed, Outcome
 from coord.core.state.znodes.watches import TooManyWatches
 from coord_protocol.errors import Code, MarshallingError, TooManyItems
 
@@ -124,9 +124,13 @@ class ReplyQueue:
         connection = slot.connection
         if connection.phase is not OPEN:
             return
-        if type(outcome) is Code and outcome in (Code.SESSION_MOVED, Code.SESSION_EXPIRED):
-            self._connections.close(connection)
-            return
+        if type(outcome) is Code or type(outcome) is MultiFailed:
+            if outcome in (Code.SESSION_MOVED, Code.SESSION_EXPIRED):
+                self._connections.close(connection)
+                return
+            code = outcome.code if type(outcome) is MultiFailed else outcome
+            if code is Code.QUOTA_EXCEEDED and connection.caller.has_extensions:
+                reply = reply_encoding.with_limit(reply, self._machine.tree.refusal)
         self._newest_write = slot
         if slot.received_at > connection.liveness.covered_at:  # each command is a sign of life of its session
             connection.liveness.covered_at = slot.received_at
@@ -338,6 +342,8 @@ class ReplyQueue:
             case _:
                 raise AssertionError(f"{error!r} is not a refusal")
         code, text, leader_hint = refused.code, refused.text, refused.leader_hint
+        if code is Code.QUOTA_EXCEEDED and caller.has_extensions:
+            return lambda xid, zxid: reply_encoding.with_limit(reply_encoding.error(xid, zxid, code), text)
         return lambda xid, zxid: reply_encoding.error(xid, zxid, code, text, leader_hint)
 
     def _at_limit(self, caller: Caller, what: str, limit: str) -> RequestRefused:

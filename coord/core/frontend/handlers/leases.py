@@ -18,7 +18,6 @@ from coord.core.state.log import commands
 from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Outcome
-from coord.core.state.sessions.leases import MAX_LEASES_BYTES
 from coord.core.state.sessions.reply_bodies import body_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
@@ -44,7 +43,7 @@ class LeaseWrites:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self.handlers: Mapping[int, WriteHandler] = {
-            OpCode.LEASE_GRANT: WriteHandler(self._grant, self._granted),
+            OpCode.LEASE_GRANT: WriteHandler(self._grant, self._reply),
             OpCode.LEASE_KEEP_ALIVE: WriteHandler(self._keep_alive, self._reply),
             OpCode.LEASE_REVOKE: WriteHandler(self._revoke, reply_encoding.done),
             OpCode.CREATE_WITH_LEASE: WriteHandler(self._create, reply_encoding.created2),
@@ -70,15 +69,6 @@ class LeaseWrites:
                 f"lease_id {request.lease_id}: the cluster chooses ids, so that none is ever used twice; give 0",
             )
         return bodies.LeaseGrant(request.ttl_ms, request.name, request.meta or b""), 1
-
-    def _granted(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
-        if outcome == Code.QUOTA_EXCEEDED:
-            text = (
-                f"the state is full, or leases take their share of limits.max_state_bytes or MAX_LEASES_BYTES ="
-                f" {MAX_LEASES_BYTES}; revoke leases (`coord lease list`), or delete znodes"
-            )
-            return reply_encoding.error(xid, zxid, Code.EXTENSION_ERROR, text)
-        return self._reply(xid, zxid, outcome)
 
     def _reply(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
         if type(outcome) is Code:

@@ -60,32 +60,6 @@ _find_pairs: Final = re.compile(_PAIR).findall
 _match_pairs: Final = re.compile(rb"%b(?:=?[,;]%b)*\s*" % (_PAIR, _PAIR)).fullmatch
 
 
-class Quota(NamedTuple):
-    """The numbers in a limits znode or a stats znode: soft limits (or the usage), then hard limits. -1 means that the
-    number is not set."""
-
-    znodes: int
-    data_bytes: int
-    hard_znodes: int
-    hard_data_bytes: int
-
-    @property
-    def is_hard(self) -> bool:
-        return self.hard_znodes >= 0 or self.hard_data_bytes >= 0
-
-    @property
-    def max_overhead_bytes(self) -> int:
-        """Limit of a hard quota for the memory of its znodes without their data (`coord.core.state.znodes.sizes`)."""
-        return BASE_OVERHEAD_BYTES + max(self.hard_data_bytes, 0) + OVERHEAD_BYTES_PER_ZNODE * max(self.hard_znodes, 0)
-
-    def refuses(self, used: Size, more: Size, replaced_bytes: int) -> bool:
-        """Return whether a hard limit on znodes or on data forbids a change that adds `more`, and frees
-        `replaced_bytes` of data."""
-        return (more.znodes > 0 and 0 <= self.hard_znodes < used.znodes + more.znodes) or (
-            more.data_bytes > 0 and 0 <= self.hard_data_bytes < used.data_bytes + more.data_bytes - replaced_bytes
-        )
-
-
 class Resource(StrEnum):
     """The quantities that a hard quota limits, in the order of the fields of `Size`."""
 
@@ -104,6 +78,36 @@ _UNITS: Final = {
     Resource.DATA: "bytes of data",
     Resource.OVERHEAD: "bytes of overhead (paths and ACLs)",
 }
+
+
+class Quota(NamedTuple):
+    """The numbers in a limits znode or a stats znode: soft limits (or the usage), then hard limits. -1 means that the
+    number is not set."""
+
+    znodes: int
+    data_bytes: int
+    hard_znodes: int
+    hard_data_bytes: int
+
+    @property
+    def is_hard(self) -> bool:
+        return self.hard_znodes >= 0 or self.hard_data_bytes >= 0
+
+    @property
+    def max_overhead_bytes(self) -> int:
+        """Limit of a hard quota for the memory of its znodes without their data (`coord.core.state.znodes.sizes`)."""
+        return BASE_OVERHEAD_BYTES + max(self.hard_data_bytes, 0) + OVERHEAD_BYTES_PER_ZNODE * max(self.hard_znodes, 0)
+
+    def exceeded(self, needed: Size, more: Size) -> Resource | None:
+        """Return the first hard limit that forbids a change, or None. The change adds `more`, and the subtree then has
+        the size `needed`."""
+        if more.znodes > 0 and 0 <= self.hard_znodes < needed.znodes:
+            return Resource.ZNODES
+        if more.data_bytes > 0 and 0 <= self.hard_data_bytes < needed.data_bytes:
+            return Resource.DATA
+        if more.overhead_bytes > 0 and self.max_overhead_bytes < needed.overhead_bytes:
+            return Resource.OVERHEAD
+        return None
 
 
 class LimitUse(NamedTuple):
@@ -158,6 +162,14 @@ class QuotaUse(NamedTuple):
     @property
     def is_nearly_full(self) -> bool:
         return self.fraction > NEARLY_FULL
+
+    def refusal(self, resource: Resource) -> str:
+        """Return the error message for a write that needs `used`, and so exceeds the limit of `resource`."""
+        (limit,) = (each for each in self.limits if each.resource is resource)
+        return (
+            f"the quota of {self.path} allows {limit.limit:,} {resource.unit}, and this write needs at least"
+            f" {limit.used:,}; delete znodes or dead letters, or let an operator run `{self.raising_command()}`"
+        )
 
     def raising_command(self) -> str:
         """Return the command after which at most half of each hard limit is used. It repeats the other limits, because

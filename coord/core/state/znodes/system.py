@@ -101,7 +101,7 @@ def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -
     if path not in tree.znodes:
         count = tree.descendants(POLICY_PATH if is_policy_path(path) else QUOTA_PATH)
         if count >= (MAX_SYSTEM_ZNODES if administers(tree.znodes, ROOT, identities) else MAX_SYSTEM_ZNODES // 2):
-            return Code.QUOTA_EXCEEDED
+            return tree.refuse("there are too many policies or quotas; see `coord policy list` and `coord quota list`")
     if is_policy_path(path):
         assert tree.indexes.policies is not None, "the parent of all policies exists"
         return tree.indexes.policies.conflict(subtree, policy_in(data) or Policy(), tree.handed_over)

@@ -15,9 +15,10 @@ from msgspec.structs import replace
 from coord.core.limits import Limit
 from coord.core.state.znodes.acl import CLOSED, OPEN, READ_ONLY, Acl
 from coord.core.state.znodes.indexes import Indexes
-from coord.core.state.znodes.quotas import QUOTA_PATH
+from coord.core.state.znodes.quotas import QUOTA_PATH, QuotaUse, Resource
 from coord.core.state.znodes.sizes import Size, compact
 from coord.core.state.znodes.znode import NEAR_OVERFLOW, ROOT, SYSTEM_ROOT, Znode
+from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
 
@@ -65,6 +66,11 @@ class Tree:
         """Index up to which all members have handed over their CRDT writes (`coord.core.state.subtrees.merging`).
         Derived."""
 
+        self.refusal = ""
+        """The limit that has refused the latest change, and the remedy. The server adds this text to the reply for a
+        command with `QUOTA_EXCEEDED`, so such a command must have set it, with `refuses` or `refuse`. Not
+        replicated."""
+
         self.indexes = Indexes(self.znodes)
         """The values that are derived from the znodes."""
 
@@ -101,7 +107,7 @@ class Tree:
         unmerged: Mapping[str, int] | None = None,
         replaced_bytes: int = 0,
     ) -> bool:
-        """Return whether the limit of the state or a hard quota forbids a change at `path`.
+        """Return whether the limit of the state or a hard quota forbids a change at `path`. If so, set `refusal`.
 
         `znodes`, `data_bytes` and `overhead_bytes` are the amounts that the change adds. `leases_bytes` is the memory
         of the plain leases. `unmerged` is the size that unmerged deltas add to each subtree, as a sum of `size_of`.
@@ -116,6 +122,10 @@ class Tree:
         indexes = self.indexes
         if indexes.memory + leases_bytes + more_bytes - replaced_bytes > self.max_bytes:
             indexes.report_refusal(ROOT, self.max_bytes, self.clock_ms)
+            self.refusal = (
+                f"the state is full: all znodes and leases may take {self.max_bytes:,} bytes; delete znodes, or let an"
+                " operator raise limits.max_state_bytes on all members"
+            )
             return True
         quotas = indexes.quotas
         if quotas is None:
@@ -124,12 +134,19 @@ class Tree:
             limits = quotas.limits[subtree]
             if limits.is_hard:
                 used = quotas.usage(subtree, unmerged.get(subtree, 0) if unmerged else 0)
-                if limits.refuses(used, Size(znodes, data_bytes, overhead_bytes), replaced_bytes):
-                    return True
-                if overhead_bytes > 0 and used.overhead_bytes + overhead_bytes > limits.max_overhead_bytes:
-                    indexes.report_refusal(subtree, limits.max_overhead_bytes, self.clock_ms)
+                data_after = used.data_bytes + data_bytes - replaced_bytes
+                needed = Size(used.znodes + znodes, data_after, used.overhead_bytes + overhead_bytes)
+                if resource := limits.exceeded(needed, Size(znodes, data_bytes, overhead_bytes)):
+                    if resource is Resource.OVERHEAD:
+                        indexes.report_refusal(subtree, limits.max_overhead_bytes, self.clock_ms)
+                    self.refusal = QuotaUse(subtree, limits, needed).refusal(resource)
                     return True
         return False
+
+    def refuse(self, text: str) -> Code:
+        """Set `refusal` for a limit that `refuses` does not check, and return the outcome of the refused command."""
+        self.refusal = text
+        return Code.QUOTA_EXCEEDED
 
     def add(self, path: str, znode: Znode, parent_path: str, parent: Znode, zxid: int) -> None:
         """Add a new znode, and update the counters of its parent."""
