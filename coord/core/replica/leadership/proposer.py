@@ -34,6 +34,11 @@ disk nor committed."""
 GROUP_WAIT: Final = 0.001
 """Seconds for which a single block waits for a second block; less than the sync of a slow disk."""
 
+MAX_UNRECORDED_MS: Final = 60_000
+"""Time after which the leader of an idle cluster appends an empty entry, if there are items or znodes that can expire.
+A new leader and a rebuild continue at the lease clock of the last entry. So they would add all idle time to each delay
+and each TTL."""
+
 
 class Proposer:
     """The leader's queue of commands, and its lease clock. A proposer exists for one term."""
@@ -90,8 +95,12 @@ class Proposer:
         return now if self._has_waited_for_disk and not self._is_writing() else self._held_until
 
     def lease_deadline(self, now: float) -> float:
-        """Return the time at which an entry is needed so that a lease or a delay ends on time."""
-        ends_ms = self._machine.next_deadline_ms
+        """Return the time at which an entry is needed so that a lease or a delay ends on time, or so that the log
+        records the lease clock."""
+        ends_ms, indexes = self._machine.next_deadline_ms, self._machine.indexes
+        if indexes.queues.directories or indexes.expirable:
+            record_ms = self._machine.clock_ms + MAX_UNRECORDED_MS
+            ends_ms = record_ms if ends_ms is None else min(ends_ms, record_ms)
         if ends_ms is None or self._machine.clock_ms <= ends_ms < self._clock_in_flight:
             return inf  # nothing can expire, or an entry that is already proposed will end it
         return now + max(0.0, (ends_ms + 1) / 1000 - self._clock)
