@@ -91,6 +91,25 @@ groups:
           description: At the limit, new znodes and locks are refused. Delete znodes, or raise limits.max_state_bytes.
           runbook_url: coord/docs/guides/troubleshooting.md#the-state-is-full
 
+      # All members have the same values, so `max` makes one alert of them. `CoordStateNearlyFull` covers the root.
+      - alert: CoordQuotaNearlyFull
+        expr: max by (job, subtree, resource) (coord_quota_used{subtree!="/"} / coord_quota_limit) > 0.8
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.subtree }} has used 80 % of its quota for {{ $labels.resource }}"
+          description: At the limit, new znodes, items and locks are refused. `coord doctor` prints the remedy.
+          runbook_url: coord/docs/guides/troubleshooting.md#a-quota-is-full
+
+      - alert: CoordJobsInTrouble
+        expr: max by (job, subtree) (coord_queue_dead_letters > 0 or coord_queue_oldest_due_seconds > 600)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A queue in {{ $labels.subtree }} has dead letters, or an item that has been due for 10 minutes"
+          description: "`coord top` shows the queue, and `coord queue list` shows its items."
+          runbook_url: coord/docs/guides/troubleshooting.md#jobs-are-in-trouble
+
       - alert: CoordFewDescriptors
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) coord_info
         for: 5m

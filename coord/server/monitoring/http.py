@@ -7,12 +7,14 @@
   GET /commands/monitor   the same, with the values of `mntr`; also at /commands/mntr
 
 The server has no login. So no request may change anything, and no answer may contain a text that a client has chosen,
-such as a path or the name of a session.
+such as a path or the name of a session. The only exception is the path of a subtree with a quota, in the metrics.
 
 Each connection has one request, and only a few connections are open at a time. h11 implements the protocol.
 """
 
 from collections import Counter
+from collections.abc import Generator
+from time import perf_counter
 from typing import Final, NamedTuple, NoReturn
 
 import h11
@@ -20,8 +22,8 @@ import msgspec
 import trio
 
 from coord.server.monitoring.four_letter_words import monitored
-from coord.server.monitoring.metrics import CONTENT_TYPE, exposition
-from coord.server.monitoring.statistics import NOT_SERVING, Statistics, StatisticsSource
+from coord.server.monitoring.metrics import CONTENT_TYPE, exposition, subtree_exposition
+from coord.server.monitoring.statistics import CACHE_FACTOR, NOT_SERVING, Statistics, StatisticsSource
 
 MAX_CONNECTIONS = 50
 """Limit for the number of connections. At the limit, the address with the most connections loses its oldest one. A
@@ -39,6 +41,9 @@ and the client could lose the answer."""
 ACCEPT_PAUSE = 0.1
 """Seconds until the next attempt after a connection could not be accepted, because no descriptors were left."""
 
+STEP_SECONDS = 0.002  # time for which the metrics of subtrees may block the main loop at once
+MAX_COUNTING_WAIT = 2.0  # seconds for which one scrape counts the subtrees: enough for 100,000 queues on an idle server
+
 PATHS: Final = ("/metrics", "/health/live", "/health/ready", "/commands/ruok", "/commands/monitor", "/commands/mntr")
 
 
@@ -50,6 +55,38 @@ class _Answer(NamedTuple):
     """Additional headers, as pairs of name and value."""
 
 
+class _SubtreeMetrics:
+    """Computes the metrics of subtrees in steps. The next scrape continues a count that is not finished in time."""
+
+    def __init__(self, source: StatisticsSource) -> None:
+        self._source = source
+        self._steps: Generator[None, None, bytes] | None = None
+        self._counting = trio.Lock()
+        self._latest = b""
+        self._next_count_at = 0.0
+        """Time before which no new count begins, so that continuous scrapes use little of the server's time."""
+
+    async def text(self) -> bytes:
+        """Return the result of the latest complete count."""
+        if self._steps is None and perf_counter() >= self._next_count_at:
+            self._steps = subtree_exposition(self._source.subtrees())
+        with trio.move_on_after(MAX_COUNTING_WAIT):
+            async with self._counting:  # concurrent scrapes would each take a step between two turns
+                while self._steps is not None:
+                    self._take_steps(self._steps)
+                    await trio.lowlevel.checkpoint()
+        return self._latest
+
+    def _take_steps(self, steps: Generator[None, None, bytes]) -> None:
+        begin = perf_counter()
+        try:
+            while perf_counter() < begin + STEP_SECONDS:
+                next(steps)
+        except StopIteration as end:
+            self._steps, self._latest = None, end.value
+        self._next_count_at = max(self._next_count_at, begin) + CACHE_FACTOR * (perf_counter() - begin)
+
+
 class HttpServer:
     """Answers the requests at the `http` address, in tasks beside the server's main loop."""
 
@@ -58,6 +95,7 @@ class HttpServer:
         self._connections: dict[trio.CancelScope, str] = {}
         """Address of each connection, oldest connection first."""
         self._answering = trio.Lock()
+        self._subtrees = _SubtreeMetrics(source)
 
     async def run(self, listener: trio.abc.Listener[trio.SocketStream]) -> NoReturn:
         """Answer requests until cancelled."""
@@ -107,6 +145,8 @@ class HttpServer:
                 return  # the client has closed the connection, or has sent no complete request in time
             async with self._answering:  # an answer blocks the main loop, so a turn must run between two answers
                 answer = self._answer(request)
+            if answer.content_type == CONTENT_TYPE:  # outside of the lock, so that health probes do not wait
+                answer = answer._replace(body=answer.body + await self._subtrees.text())
             has_body = request.method != b"HEAD"
         status, content_type, body, headers = answer
         head = h11.Response(

@@ -4,18 +4,20 @@ Metrics without a prefix have the names, types and units of ZooKeeper's Promethe
 milliseconds, and counters do not end in `_total`. Values that coord does not measure are left out. Names that begin
 with `coord_` or `process_` follow the conventions of Prometheus.
 
-No label contains text that a client has chosen, so the number of series is bounded. The package `prometheus_client`
-does not fit: it appends `_total` to ZooKeeper's counters.
+The only text from clients in a label is the path of a subtree with a quota. The number of quotas is limited
+(`MAX_SYSTEM_ZNODES`), so the number of series is bounded. The package `prometheus_client` does not fit: it appends
+`_total` to ZooKeeper's counters.
 """
 
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from coord.core.status import Role
 from coord.platform.process import resident_bytes
 from coord.server.monitoring.four_letter_words import monitored
 from coord.server.monitoring.statistics import Statistics
+from coord.server.monitoring.subtrees import SubtreeStatistics
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -75,6 +77,21 @@ TOPICS: Final = {
         ),
         "coord_chain_serving": Metric("gauge", "1 if this member holds a read lease for chain subtrees."),
         "coord_chain_dirty_updates": Metric("gauge", "Number of log entries that replies of chain subtrees wait for."),
+    },
+    "Quotas and queues": {
+        "coord_quota_used": Metric(
+            "gauge",
+            "Use of znodes, data_bytes or overhead_bytes in a subtree. The root also has memory_bytes.",
+            ("subtree", "resource"),
+        ),
+        "coord_quota_limit": Metric("gauge", "Hard limit of coord_quota_used, if one is set.", ("subtree", "resource")),
+        "coord_queue_waiting_items": Metric(
+            "gauge", "Number of items in a subtree that are due or delayed, and not held.", ("subtree", "state")
+        ),
+        "coord_queue_dead_letters": Metric("gauge", "Number of dead letters in a subtree.", ("subtree",)),
+        "coord_queue_oldest_due_seconds": Metric(
+            "gauge", "Time for which the oldest due item of a subtree has been due; 0 without one.", ("subtree",)
+        ),
     },
     "Clients, sessions and leases": {
         "num_alive_connections": Metric("gauge", "Number of client connections."),
@@ -137,20 +154,49 @@ Sample = tuple[str, object, *tuple[object, ...]]
 
 
 def exposition(stats: Statistics) -> bytes:
-    """Return all metrics. Unlike `mntr`, they are also available without a leader."""
+    """Return all metrics except those of subtrees. Unlike `mntr`, they are also available without a leader."""
     lines: dict[str, list[str]] = {name: [] for name in METRICS}
     for part in _zookeeper, _own, _peers, _process:
-        for name, value, *labels in part(stats):
-            if value is not None:
-                pairs = ",".join(f'{key}="{text}"' for key, text in zip(METRICS[name].labels, labels, strict=True))
-                lines[name].append(f"{name}{{{pairs}}} {value}\n" if pairs else f"{name} {value}\n")
+        _add_lines(lines, part(stats))
     for name, durations in stats.totals.durations.items():
         lines[name] += f"{name}_count {durations.count}\n", f"{name}_sum {round(durations.total * 1000, 3)}\n"
+    return _joined(lines)
+
+
+def subtree_exposition(subtrees: Iterable[SubtreeStatistics | None]) -> Generator[None, None, bytes]:
+    """Return the metrics of subtrees. Yields for a pause after each item of `subtrees`."""
+    lines: dict[str, list[str]] = {name: [] for name in METRICS}
+    for subtree in subtrees:
+        if subtree is not None:
+            _add_lines(lines, _subtree(subtree))
+        yield
+    return _joined(lines)
+
+
+def _add_lines(lines: dict[str, list[str]], samples: Iterable[Sample]) -> None:
+    for name, value, *labels in samples:
+        if value is not None:
+            pairs = ",".join(f'{key}="{text}"' for key, text in zip(METRICS[name].labels, labels, strict=True))
+            lines[name].append(f"{name}{{{pairs}}} {value}\n" if pairs else f"{name} {value}\n")
+
+
+def _joined(lines: dict[str, list[str]]) -> bytes:
     return "".join(
         f"# HELP {name} {metric.text}\n# TYPE {name} {metric.kind}\n{''.join(lines[name])}"
         for name, metric in METRICS.items()
         if lines[name]
     ).encode()
+
+
+def _subtree(subtree: SubtreeStatistics) -> Iterator[Sample]:
+    path = subtree.path.replace("\\", "\\\\").replace('"', '\\"')  # a valid path has no line break
+    for resource, used in subtree.used.items():
+        yield "coord_quota_used", used, path, resource
+        yield "coord_quota_limit", subtree.limits.get(resource), path, resource
+    yield "coord_queue_waiting_items", subtree.due, path, "due"
+    yield "coord_queue_waiting_items", subtree.delayed, path, "delayed"
+    yield "coord_queue_dead_letters", subtree.dead_letters, path
+    yield "coord_queue_oldest_due_seconds", subtree.oldest_due_ms / 1000, path
 
 
 def _zookeeper(stats: Statistics) -> Iterator[Sample]:

@@ -11,7 +11,7 @@ limited in two ways:
 * The status, which has sums over all connections, and complete answers are cached for a short time (`AnswerCache`).
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from time import perf_counter
@@ -21,6 +21,7 @@ from coord.core.durations import Durations
 from coord.core.frontend.visibility import Viewer
 from coord.core.state.znodes.watches import WatchCount
 from coord.core.status import DurationStatistics, Part, RequestCounts, ServerStatus
+from coord.server.monitoring.subtrees import SubtreeStatistics
 from coord.version import __version__
 
 T = TypeVar("T")
@@ -312,6 +313,10 @@ class StatisticsSource(Protocol):
 
     def collect(self) -> Statistics:
         """Return the current statistics."""
+        ...
+
+    def subtrees(self) -> Iterator[SubtreeStatistics | None]:
+        """Yield the statistics of the subtrees, and None for each pause. All steps together may take long."""
         ...
 
     def reset_statistics(self) -> None:

@@ -58,6 +58,28 @@ def test_quota_applies_and_the_application_cannot_remove_it(folder: Path) -> Non
         client.delete("/zookeeper/quota/small/zookeeper_limits")
 
 
+def test_doctor_names_a_full_quota_with_its_dead_letters_and_its_remedy_works(folder: Path) -> None:
+    (profile,) = app(folder, "add", "full", "--max-znodes=10").lines
+
+    def findings(profile: str | Path) -> list[dict[str, str]]:
+        found = coord("doctor", "--json", "--profile", profile).document["findings"]
+        return [each for each in found if each["check"] == "quota" and each["message"].startswith("/full ")]
+
+    with connect(profile=Path(profile)) as client:
+        client.ensure_path("/jobs/dead")
+        for _ in range(7):
+            client.create("/jobs/dead/item-100-", sequence=True)
+        (own,), (finding,) = findings(profile), findings(folder / "operator/profile.toml")
+        assert "`coord queue drop /jobs --dead`" in own["remedy"]
+        assert (finding["verdict"], "10 of 10 znodes" in finding["message"]) == ("bad", True)
+        assert finding["message"].endswith("dead letters of /full/jobs: 7")
+
+        assert as_operator(folder, *finding["remedy"].split("`")[3].split()[1:]).code == 0
+
+        client.create("/more")
+    assert findings(profile) == []
+
+
 def test_application_sees_only_its_own_quota(folder: Path) -> None:
     (profile,) = app(folder, "add", "mine", "--max-znodes=4").lines
     app(folder, "add", "theirs")

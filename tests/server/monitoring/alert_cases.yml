@@ -1,4 +1,4 @@
-# For `promtool test rules`: each alert fires for the instance "bad", and no other alert fires.
+# For `promtool test rules`: each alert fires for the instance "bad", or for a subtree, and no other alert fires.
 rule_files: [../../../coord/packaging/monitoring/alerts.yml]
 tests:
   - interval: 1m
@@ -187,3 +187,34 @@ tests:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 15m
         exp_samples: [{labels: '{alertname="CoordCertificateInvalid", instance="bad"}', value: 2}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_quota_used{instance="a", subtree="/bad", resource="znodes"}', values: 85x20}
+      - {series: 'coord_quota_used{instance="b", subtree="/bad", resource="znodes"}', values: 85x20}
+      - {series: 'coord_quota_used{instance="a", subtree="/good", resource="znodes"}', values: 75x20}
+      - {series: 'coord_quota_used{instance="a", subtree="/soft", resource="znodes"}', values: 500x20}
+      - {series: 'coord_quota_used{instance="a", subtree="/", resource="memory_bytes"}', values: 85x20}
+      - {series: 'coord_quota_limit{instance="a", subtree="/bad", resource="znodes"}', values: 100x20}
+      - {series: 'coord_quota_limit{instance="b", subtree="/bad", resource="znodes"}', values: 100x20}
+      - {series: 'coord_quota_limit{instance="a", subtree="/good", resource="znodes"}', values: 100x20}
+      - {series: 'coord_quota_limit{instance="a", subtree="/", resource="memory_bytes"}', values: 100x20}
+    promql_expr_test:
+      - expr: count by (alertname, subtree) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordQuotaNearlyFull", subtree="/bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_queue_dead_letters{instance="a", subtree="/dead"}', values: 1x20}
+      - {series: 'coord_queue_dead_letters{instance="b", subtree="/dead"}', values: 1x20}
+      - {series: 'coord_queue_dead_letters{instance="a", subtree="/stuck"}', values: 0x20}
+      - {series: 'coord_queue_dead_letters{instance="a", subtree="/good"}', values: 0x12 3x8}
+      - {series: 'coord_queue_oldest_due_seconds{instance="a", subtree="/stuck"}', values: 300+60x20}
+      - {series: 'coord_queue_oldest_due_seconds{instance="a", subtree="/good"}', values: 500x20}
+    promql_expr_test:
+      - expr: count by (alertname, subtree) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="CoordJobsInTrouble", subtree="/dead"}', value: 1}
+          - {labels: '{alertname="CoordJobsInTrouble", subtree="/stuck"}', value: 1}

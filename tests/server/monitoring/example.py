@@ -1,5 +1,6 @@
 """Example statistics for tests of the output formats."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -21,6 +22,7 @@ from coord.server.monitoring.statistics import (
     Statistics,
     Totals,
 )
+from coord.server.monitoring.subtrees import SubtreeStatistics
 from tests import statuses
 
 SOME_TIME_MS = 1_795_385_474_000
@@ -108,6 +110,9 @@ class FixedSource:
 
     def collect(self) -> Statistics:
         return self.statistics
+
+    def subtrees(self) -> Iterator[SubtreeStatistics | None]:
+        return iter(())
 
     def reset_statistics(self) -> None:
         self.resets.append("statistics")

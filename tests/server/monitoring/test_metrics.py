@@ -157,7 +157,7 @@ def test_server_whose_disk_hangs_is_not_ready() -> None:
 
 def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
     queries = " ".join([*re.findall(r"expr: (.*)", ALERTS.read_text()), *queries_of_dashboard()])
-    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\bon \(.*?\)|\b(and|or)\b|\w+\(", " ", queries)
+    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\b(on|max by) \(.*?\)|\b(and|or)\b|\w+\(", " ", queries)
     used = set(re.findall(r"[a-z]\w+", without_syntax)) | OF_ZOOKEEPERS_ALERTS
     exported = {name.partition("{")[0] for name in samples(seen.healthy + with_tls())}
 
@@ -198,4 +198,4 @@ def test_each_alert_fires_for_its_fault_only() -> None:
     code, output = promtool("test", "rules", CASES)
 
     assert code == 0, output
-    assert re.findall(r"alert: (\w+)", ALERTS.read_text()) == re.findall(r'alertname="(\w+)"', CASES.read_text())
+    assert {*re.findall(r"alert: (\w+)", ALERTS.read_text())} == {*re.findall(r'alertname="(\w+)"', CASES.read_text())}

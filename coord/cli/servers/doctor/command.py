@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterable
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +15,7 @@ from coord.cli.servers.doctor.acls import check_acls, check_chroot
 from coord.cli.servers.doctor.certificates import check_own_certificates
 from coord.cli.servers.doctor.findings import Finding, Verdict
 from coord.cli.servers.doctor.machine import check_data, check_machine
+from coord.cli.servers.doctor.quotas import check_quotas
 from coord.cli.servers.doctor.security import is_trial
 from coord.cli.servers.doctor.servers import check_servers, probe_cluster
 from coord.platform import IS_UNIX, require_unix
@@ -34,8 +35,8 @@ def doctor(cluster: ClusterOptions, *, data: Path | None, as_json: bool) -> None
     """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
 
     Checks of the servers: reachability, TLS, the quorum and the failures that it tolerates, versions, settings, lag,
-    the leader's round trips, disks, clocks, the size of the state, and the ACLs of the root, its children and the
-    system znodes. The files in --tls-cert and --tls-ca get a warning 14 days before they expire.
+    the leader's round trips, disks, clocks, the size of the state, the use of quotas, and the ACLs of the root, its
+    children and the system znodes. The files in --tls-cert and --tls-ca get a warning 14 days before they expire.
 
     Plain text, an open root, other unsafe settings, and settings for security that differ between the members get a
     warning. A single server on loopback needs no protection.
@@ -63,6 +64,8 @@ def doctor(cluster: ClusterOptions, *, data: Path | None, as_json: bool) -> None
             if serving := [probe.address for probe in probes if probe.round_trip is not None]:
                 statuses = [probe.status for probe in probes if probe.status is not None]
                 findings += trio.run(check_acls, cluster.at(serving[0]), is_trial(statuses))
+                in_chroot = replace(cluster.at(serving[0]), servers=f"{serving[0]}{cluster.chroot or ''}")
+                findings += trio.run(check_quotas, in_chroot)
                 if cluster.chroot:
                     findings += trio.run(check_chroot, cluster.at(serving[0]), cluster.chroot)
     worst = max(finding.verdict for finding in findings)

@@ -1,0 +1,93 @@
+"""The metrics of quotas and queues."""
+
+from collections.abc import Iterator
+from itertools import repeat
+
+import pytest
+import trio
+
+from coord.server.configuration.settings import Settings
+from coord.server.monitoring import http
+from coord.server.monitoring.metrics import subtree_exposition
+from coord.server.monitoring.subtrees import SubtreeStatistics, count_subtrees
+from coord.server.server import RunningServer, serve
+from coord.server.storage.memory import MemoryFiles
+from coord.testing.local.ports import LOOPBACK, free_ports
+from coord_client import connect
+from coord_protocol.address import Address
+from tests.core.state.world import SEQUENTIAL, MachineWorld, delaying, ensuring
+from tests.e2e.clusters import TEST_TIMEOUT
+from tests.server.monitoring.example import FixedSource
+from tests.server.monitoring.http_client import get, samples
+
+
+def metrics_of(world: MachineWorld) -> dict[str, float]:
+    steps = subtree_exposition(count_subtrees(world.machine, world.machine.clock_ms))
+    with pytest.raises(StopIteration) as end:  # noqa: PT012
+        for _ in range(1000):
+            next(steps)
+    return samples(end.value.value.decode())
+
+
+def test_metrics_add_up_the_queues_of_each_quota_and_name_no_deeper_path() -> None:
+    world = MachineWorld()
+    client = world.session()
+    client.multi(*map(ensuring, ("/shop/a/items", "/shop/a/dead", "/shop/b/items", "/other/items")))
+    client.create("/zookeeper/quota/shop/zookeeper_limits", b"countHardLimit=40")
+    for directory in "/other/items", "/shop/a/dead", "/shop/a/items", "/shop/b/items":
+        client.create(f"{directory}/item-100-", b"job", mode=SEQUENTIAL)
+        world.pass_time(1000)
+    client.multi(delaying("/shop/b/items/item-100-", 60_000))
+
+    values = metrics_of(world)
+
+    assert {name.split('"')[1] for name in values} == {"/", "/shop"}
+    assert values['coord_quota_used{subtree="/shop",resource="znodes"}'] == 10
+    assert values['coord_quota_limit{subtree="/shop",resource="znodes"}'] == 40
+    assert values['coord_quota_used{subtree="/shop",resource="data_bytes"}'] == 9
+    assert values['coord_quota_limit{subtree="/shop",resource="overhead_bytes"}'] == 2**20 + 40 * 2048
+    assert values['coord_quota_limit{subtree="/",resource="memory_bytes"}'] == world.machine.tree.max_bytes
+    for subtree, due, age in ("/shop", 2, 2), ("/", 3, 4):
+        assert values[f'coord_queue_waiting_items{{subtree="{subtree}",state="due"}}'] == due
+        assert values[f'coord_queue_waiting_items{{subtree="{subtree}",state="delayed"}}'] == 1
+        assert values[f'coord_queue_dead_letters{{subtree="{subtree}"}}'] == 1
+        assert values[f'coord_queue_oldest_due_seconds{{subtree="{subtree}"}}'] == age
+
+
+def test_path_of_a_quota_cannot_add_a_label() -> None:
+    world = MachineWorld()
+    world.session().create(r'/zookeeper/quota/a\",b="/zookeeper_limits', b"count=1")
+
+    assert r'coord_queue_dead_letters{subtree="/a\\\",b=\""}' in metrics_of(world)
+
+
+@pytest.mark.ci
+async def test_scrape_is_answered_if_the_count_takes_too_long(monkeypatch: pytest.MonkeyPatch) -> None:
+    class EndlessSource(FixedSource):
+        def subtrees(self) -> Iterator[SubtreeStatistics | None]:
+            return repeat(None, 10**9)
+
+    monkeypatch.setattr(http, "MAX_COUNTING_WAIT", 0.05)
+    async with trio.open_nursery() as nursery:
+        (listener,) = await trio.open_tcp_listeners(0, host=LOOPBACK)
+        nursery.start_soon(http.HttpServer(EndlessSource()).run, listener)
+
+        assert b"coord_ready" in (await get(listener.socket.getsockname()[1], "/metrics"))[2]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.ci
+async def test_age_of_a_due_item_grows_in_a_cluster_without_clients() -> None:
+    (port,) = free_ports(1)
+
+    async def until(server: RunningServer) -> None:
+        async with connect(str(server.address)) as client:
+            await client.queue("/jobs").put(b"")
+        seen: list[dict[str, float]] = []
+        while not seen or seen[-1]['coord_queue_oldest_due_seconds{subtree="/"}'] < 1:
+            seen.append(samples((await get(port, "/metrics"))[2].decode()))
+            await trio.sleep(0.1)
+        assert seen[-1]["coord_applied_index"] == seen[0]["coord_applied_index"]
+
+    with trio.fail_after(TEST_TIMEOUT):
+        await serve(Settings(client=Address(LOOPBACK, 0), http=Address(LOOPBACK, port)), until, MemoryFiles())
