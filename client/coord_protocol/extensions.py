@@ -39,9 +39,10 @@ read-only znode EXTENSIONS_PATH.
     1041 checkLease        CheckLeaseRequest        no body; only in a multi
     1042 firstContender    FirstContenderRequest    FirstContenderResponse
     1043 contend           ContendRequest           TurnResponse
+    1044 listItems         ListItemsRequest         ListItemsResponse
 
-The records of recall are in `numbering.py`, the records of claim, settle and createDelayed are in `queues.py`, and the
-records of contend, turn and firstContender are in `turns.py`.
+The records of recall are in `numbering.py`, the records of claim, settle, createDelayed and listItems are in
+`queues.py`, and the records of contend, turn and firstContender are in `turns.py`.
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 

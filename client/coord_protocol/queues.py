@@ -164,3 +164,80 @@ class CreateDelayedRequest(Record):
     data: buffer
     acl: RequestAclsField
     delay_ms: int64
+
+
+LISTED_DATA_BYTES: Final = 200
+"""Number of bytes to which a list cuts the data of an item."""
+
+
+class ListedState(IntEnum):
+    """The items that a `ListItemsRequest` selects."""
+
+    HELD = 0
+    """The items that are not free, beginning with the oldest claim."""
+
+    DUE = 1
+    """The due items, in the order of their claims."""
+
+    DELAYED = 2
+    """The other free items, by priority, and then by the ends of their delays."""
+
+
+class ItemPosition(Record):
+    """A position in a list of items. It is valid at all members. Zeros and "" stand for the beginning."""
+
+    priority: int32
+    due_ms: int64
+    zxid: int64
+    name: ustring
+
+
+class ListItemsRequest(Record):
+    """Count the items in the directory `path`, and list one page of them. The client needs READ on the directory.
+
+    `state`: a `ListedState`. `after`: `ListItemsResponse.last` of the previous page. `limit`: maximum number of listed
+    items; the server may list fewer.
+    """
+
+    path: pathname
+    state: int32
+    after: ItemPosition
+    limit: int32
+
+
+class ItemInfo(Record):
+    """One item in a list.
+
+    `age_ms`: time since the item has entered its directory. `delay_ms`: time until a free item is due. `holder`: the
+    data of the claim's znode. `held_ms`: age of that znode. `data`: the first 200 of the item's `data_length` bytes.
+
+    `is_hidden`: whether the ACL of the item, of its claim or of its error hides values. These values are 0 or empty.
+    """
+
+    name: ustring
+    attempts: int32 = 0
+    age_ms: int64 = 0
+    delay_ms: int64 = 0
+    holder: ustring = ""
+    held_ms: int64 = 0
+    error: ustring = ""
+    data: buffer = b""
+    data_length: int32 = 0
+    is_hidden: boolean = False
+
+
+class ListItemsResponse(Record):
+    """The numbers of all items in each state, and one page of the selected items.
+
+    `children`: number of the directory's children, also of those that are no items. `longest_due_ms`: time for which
+    the oldest of the due items has been due.
+    """
+
+    due: int32
+    delayed: int32
+    held: int32
+    children: int32
+    longest_due_ms: int64
+    items: list[ItemInfo]
+    last: ItemPosition
+    has_more: boolean

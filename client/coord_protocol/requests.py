@@ -81,6 +81,7 @@ class OpCode(IntEnum):
     CHECK_LEASE = 1041
     FIRST_CONTENDER = 1042
     CONTEND = 1043
+    LIST_ITEMS = 1044
 
 
 class CreateMode(IntEnum):

@@ -61,6 +61,7 @@ _partition_owner = re.compile(rf"(.*)/owners/([^/]+)/{PARTITION_MARK}[^/]+").ful
 _partition_worker = re.compile(rf"(.*)/(?:workers|lists)/{PARTITION_MARK}[^/]+").fullmatch
 _job_contender = re.compile(rf"(.*)/lock/{JOB_MARK}[^/]+").fullmatch
 _curator_permit = re.compile(rf"(.*)/{CURATOR_PERMITS}/[^/]*{_WORD}lease-{_NUMBER}").fullmatch
+_own_item = re.compile(rf"(.*)/(?:{ITEMS}|{DEAD})/(item-{_ITEM})").fullmatch
 _claim = re.compile(rf"(.*)/(?:{ITEMS}|{DEAD})/(item-{_ITEM})/{CLAIM_PREFIX}[0-9]+").fullmatch
 _item = re.compile(rf"(.*)/(?:({ITEMS}|{DEAD})/item|entry)-{_ITEM}(?(2)(?:/({ERROR}))?)").fullmatch
 
@@ -152,13 +153,21 @@ class Role(NamedTuple):
         return f"{self.recipe.path} partition" if self.recipe.kind is Container.PARTITIONS else self.recipe.path
 
 
-class Step(NamedTuple):
-    """A change that a recipe makes to one of its persistent znodes."""
+class ItemId(NamedTuple):
+    """The path of a queue, and the name of an item. Both stay the same when the item moves to the dead letters."""
 
-    recipe: Recipe
+    queue: str
+    name: str
 
-    counts_as: str = ""
-    """Label for the number of such changes in a summary, such as "added"; "" if they are not worth counting."""
+
+def split_item(znode: str) -> ItemId | None:
+    """Return the item whose znode this is, or None.
+
+    >>> split_item("/jobs/dead/item-100-0000000007"), split_item("/jobs/dead")
+    (ItemId(queue='/jobs', name='item-100-0000000007'), None)
+    """
+    found = _own_item(znode)
+    return found and ItemId(found[1] or "/", found[2])
 
 
 def role_of(znode: str, data: bytes) -> Role | None:
@@ -189,27 +198,21 @@ def role_of(znode: str, data: bytes) -> Role | None:
     return None if _service_in(name, data) is None else Role(_recipe(parent, HoldingKind.SERVICE), Rule.ALWAYS)
 
 
-def step_of(znode: str, type_: EventType, data: bytes) -> Step | None:
-    """Return the step that a change of a persistent znode is; None if no recipe makes such a change.
+def recipe_of(znode: str, type_: EventType, data: bytes) -> Recipe | None:
+    """Return the recipe that makes this change of a persistent znode; None if no recipe makes such a change.
 
     `data` is the znode's data after the change, or before its deletion.
     """
     parent, _, name = znode.rpartition("/")
-    is_creation, is_write = type_ is EventType.CREATED, type_ is EventType.DATA_CHANGED
     if type_ is EventType.NONE:
         return None
-    if not is_write and (found := _item(znode)):
-        path, directory, child = found.groups()
-        if child or directory == DEAD:
-            label = {ERROR: "errors", None: "dead"}.get(child, "") if is_creation else ""
-        else:
-            label = "added" if is_creation else "removed"
-        return Step(_recipe(path, Container.QUEUE), label)
+    if type_ is not EventType.DATA_CHANGED and (found := _item(znode)):
+        return _recipe(found[1], Container.QUEUE)
     if name == "assignment" and data.startswith(b'{"' + PARTITION_MARK.encode()):
-        return Step(_recipe(parent, Container.PARTITIONS))
+        return _recipe(parent, Container.PARTITIONS)
     if name == "clock" and data == CLOCK_DATA:
-        return Step(_recipe(parent, HoldingKind.JOB))
-    return Step(Recipe(znode, HoldingKind.JOB)) if _is_job_record(data) else None
+        return _recipe(parent, HoldingKind.JOB)
+    return Recipe(znode, HoldingKind.JOB) if _is_job_record(data) else None
 
 
 def _recipe(path: str, kind: HoldingKind | Container) -> Recipe:

@@ -3,7 +3,7 @@
     setup        write the files of a secure cluster and of its applications
     servers      run a server; inspect and operate a running cluster
     recovery     backups and data directories
-    znodes       read and change znodes, ACLs, policies, quotas, leases and sessions, and show their history
+    znodes       read and change znodes, ACLs, policies, quotas, queues, leases and sessions; their history
     subtrees     export and import a subtree as JSON
     locks        run another program while holding a lock
     demo         local clusters for trying coord out
@@ -64,6 +64,7 @@ SECTIONS = {
         "status": ("servers.status:status", "Show the members of a cluster: roles, indexes, sessions, leases."),
         "top": ("servers.top:top", "Watch a cluster: locks, their holders, waiting clients, events."),
         "doctor": ("servers.doctor.command:doctor", "Check the servers and this machine; suggest remedies."),
+        "queue": ("znodes.queue:queue", "List the items of a queue; retry or drop them."),
         "session": ("znodes.leases:session", "List, show and revoke sessions."),
         "lease": ("znodes.leases:lease", "List, show and revoke leases."),
         "member": ("servers.member:member", "List, add, remove, replace members; transfer leadership."),

@@ -30,7 +30,8 @@ ENDINGS: Final = ("exit", "quit")
 # Commands that run inside the shell. The others fork, take over signals or the terminal, or use no cluster.
 OFFERED: Final = (
     *(name for name in SECTIONS["Znodes"] if name != "shell"),
-    "status", "session", "lease", "member", "backup", "verify", "admin", "admin snapshot", "admin erase-history",
+    "status", "queue", "session", "lease", "member", "backup", "verify",
+    "admin", "admin snapshot", "admin erase-history",
 )  # fmt: skip
 
 

@@ -101,6 +101,9 @@ ROWS: Final = [
     Row("quota set /a --max-znodes 5", ""),
     Row("quota list", LONG),
     Row("quota clear {long}", ""),
+    Row("queue list {long}", "item-100-0000000000"),
+    Row("queue retry {long} item-100-0000000000", "retried 1 item"),
+    Row("queue drop {long} item-100-0000000000 --yes", "dropped 1 item"),
     Row("watch {long} --initial", LONG, -signal.SIGTERM, stop_at=f"INITIAL {LONG}"),
     Row(f"watch /a --initial {LINGERS}", "", -signal.SIGTERM, stop_at="started"),
     Row("lease list", LONG),
@@ -163,6 +166,8 @@ def lab(row: Row, coord_address: str, tmp_path: Path) -> Iterator[Lab]:
             shell.ask("policy", "set", LONG, "reads=linearizable")
         if row.line.startswith("quota"):
             shell.ask("quota", "set", LONG, "--max-znodes", "5")
+        if row.line.startswith("queue"):
+            client.queue(LONG).put(b"job")
         client.create(f"{LONG}/held", ephemeral=True)
         lease = stack.enter_context(client.lease(600, name=LONG))
         yield Lab(

@@ -17,6 +17,7 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request
+from coord_protocol.queues import ItemPosition, ListItemsRequest
 from coord_protocol.records import AclsField, RequestAclsField
 from coord_protocol.requests import OpCode, OptionalFlag
 from tests.protocol.records import IN_MULTI, REQUESTS
@@ -29,6 +30,7 @@ _PARTS = {
 _FIXED_VALUES: dict[type[Record], dict[str, object]] = {
     ReadChildrenRequest: {"before": "", "omits_data": False},
     ReadQuotasRequest: {"skip": 0},
+    ListItemsRequest: {"after": ItemPosition(0, 0, 0, ""), "limit": 1000},
     LeaseInfoRequest: {"before": 0, "omits_znodes": False},
     LeaseListRequest: {"after": 0, "omits_znodes": False},
     ReadHistoryRequest: {

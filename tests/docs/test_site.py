@@ -94,6 +94,7 @@ def test_search_leads_to_the_page(site: Path, browser: Any) -> None:
         ("configuration", "guides/configuration"),
         ("pydantic", "guides/replicated-state"),
         ("queue", "guides/queues"),
+        ("retry failed job", "guides/troubleshooting"),
         ("leader election", "guides/elections"),
         ("backup", "guides/backup"),
         ("TLS", "guides/security"),

@@ -35,7 +35,7 @@ from coord_protocol.extensions import (
 from coord_protocol.jute import Record
 from coord_protocol.multi import END, Result, encode_error_result, encode_result
 from coord_protocol.numbering import RecallRequest
-from coord_protocol.queues import ClaimRequest, CreateDelayedRequest, SettleRequest
+from coord_protocol.queues import ClaimRequest, CreateDelayedRequest, ListItemsRequest, SettleRequest
 from coord_protocol.requests import (
     AddWatchRequest,
     AuthPacket,
@@ -121,6 +121,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
     OpCode.READ_CHILDREN: ReadChildrenRequest,
     OpCode.READ_QUOTAS: ReadQuotasRequest,
+    OpCode.LIST_ITEMS: ListItemsRequest,
     OpCode.CONTEND: ContendRequest,
     OpCode.TURN: TurnRequest,
     OpCode.FIRST_CONTENDER: FirstContenderRequest,

@@ -101,7 +101,7 @@ _READS: Final = frozenset(
         *(OpCode.EXISTS, OpCode.GET_DATA, OpCode.GET_ACL, OpCode.GET_CHILDREN2, OpCode.GET_ALL_CHILDREN_NUMBER),
         *(OpCode.CHILDREN_PAGE, OpCode.SYNC, OpCode.AUTH, OpCode.WHO_AM_I),
         *(OpCode.STATUS, OpCode.PROVE, OpCode.LEASE_INFO, OpCode.LEASE_LIST, OpCode.READ_CHANGES, OpCode.READ_HISTORY),
-        *(OpCode.READ_CHILDREN, OpCode.READ_QUOTAS, OpCode.TURN, OpCode.FIRST_CONTENDER),
+        *(OpCode.READ_CHILDREN, OpCode.READ_QUOTAS, OpCode.TURN, OpCode.FIRST_CONTENDER, OpCode.LIST_ITEMS),
     }
 )
 """Requests that the block of a lost lock may still send. Every other request counts as a write."""

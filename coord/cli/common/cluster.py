@@ -308,7 +308,7 @@ async def _with_suggestion(work: Work[T], client: Client) -> T:
     try:
         return await work(client)
     except NoNode as error:
-        if similar := await similar_path(client, error.path):
+        if (similar := await similar_path(client, error.path)) not in (None, error.path):
             raise Failure(f"{error}; did you mean {similar}?", ExitCode.NO) from None
         raise
 

@@ -13,11 +13,13 @@ from typing import Final
 import click
 from click.shell_completion import CompletionItem
 
+from coord.admin.recognition import split_item
 from coord.cli.common.cluster import cluster_of
 from coord.cli.common.exit_codes import Failure
 from coord.cli.common.parameters import Parsed
 from coord_client import Client
 from coord_protocol.paths import is_valid_path, join, validate_path
+from coord_protocol.queues import is_item_name
 
 COMPLETION_TIMEOUT: Final = 0.5  # seconds
 MAX_COMPLETIONS: Final = 1000  # a longer list of candidates is of no use in a shell
@@ -28,6 +30,23 @@ def parse_path(text: str) -> str:
     path = text.rstrip("/") or text[:1]
     validate_path(path)
     return path
+
+
+def item_name(queue: str, text: str) -> str:
+    """Return the name of an item of `queue`, given as a name or as a path. Raises `click.UsageError`.
+
+    The path may lack the beginning of `queue`, because a worker with a chroot logs such paths.
+
+    >>> item_name("/shop/jobs", "/jobs/dead/item-100-0000000007")
+    'item-100-0000000007'
+    """
+    if is_item_name(text):
+        return text
+    if (item := split_item(text)) is None:
+        raise click.UsageError(f"{text!r} is not an item: expected a name like item-100-0000000007, or its path")
+    if item.queue != "/" and not queue.endswith(item.queue):
+        raise click.UsageError(f"{text!r} is not an item of the queue {queue!r}")
+    return item.name
 
 
 def znode_path(parse: Callable[[str], str] = parse_path) -> Parsed[str]:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from coord.admin.recognition import Container, step_of
+from coord.admin.recognition import Container, recipe_of
 from coord.cli.subtrees.document import Content, tree_order
 from coord.cli.subtrees.reading import StoredZnode
 from coord.cli.subtrees.writing import creation, in_batches
@@ -38,14 +38,14 @@ def plan_live(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content]) 
     items: list[Item] = []
     for path in sorted(wanted, key=tree_order):
         content = wanted[path]
-        step = step_of(path, EventType.CREATED, content.data or b"")
+        recipe = recipe_of(path, EventType.CREATED, content.data or b"")
         if items and is_within(path, items[-1][0][0]):
             items[-1].append((path, content))
-        elif step and step.recipe.kind is Container.QUEUE and (parent := parent_of(path)) in usual:
+        elif recipe and recipe.kind is Container.QUEUE and (parent := parent_of(path)) in usual:
             items.append([(path, content)])
             usual[parent] = usual[parent]._replace(next_sequence=None)
         else:
-            usual[path] = content._replace(data=stored[path].data) if step and path in stored else content
+            usual[path] = content._replace(data=stored[path].data) if recipe and path in stored else content
     return LivePlan(usual, items)
 
 

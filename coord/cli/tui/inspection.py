@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from coord.admin import Admin, History, HoldingKind, PastChange, Tenure
-from coord.admin.recognition import INNER_NAMES, Container, Recipe, step_of
+from coord.admin.recognition import INNER_NAMES, Container, Recipe, recipe_of
 from coord.admin.requests import child_pages
 from coord.cli.common.diffs import differences
 from coord.cli.common.formatting import count, duration
@@ -135,8 +135,8 @@ async def _find_recipe(client: Client, path: str, own_data: bytes) -> Recipe | N
         data, stat = await client.get(child)
         below = await anext(child_pages(client, child)) if stat.num_children else []
         samples += [(child, data), *((join(child, name), b"") for name in below[:1])]
-    steps = (step_of(znode, EventType.CREATED, data) for znode, data in samples)
-    return next((step.recipe for step in steps if step and step.recipe.path == path), None)
+    recipes = (recipe_of(znode, EventType.CREATED, data) for znode, data in samples)
+    return next((recipe for recipe in recipes if recipe and recipe.path == path), None)
 
 
 async def read_summary(client: Client, recipe: Recipe, held: int, now_ms: int) -> str:

@@ -13,7 +13,8 @@ from typing import Final, NamedTuple, TypeVar
 
 from coord.admin import DeletionReason, HoldingKind, PastChange, Tenure
 from coord.admin.history.holders import is_loss, role_in
-from coord.admin.recognition import Container, Recipe, is_permit, is_permit_count, role_of, step_of
+from coord.admin.history.items import ItemEvent, ItemEventKind, item_events
+from coord.admin.recognition import Container, Recipe, is_permit, is_permit_count, recipe_of, role_of
 from coord_client import EventType
 from coord_protocol.paths import is_within, parent_of, split
 
@@ -66,7 +67,7 @@ class Removal:
         self.znodes += 1
         while not is_within(deletion.path, self.path):
             self.path = parent_of(self.path)
-        if deletion.old.stat.cversion and step_of(deletion.path, deletion.type, b"") is None:
+        if deletion.old.stat.cversion and recipe_of(deletion.path, deletion.type, b"") is None:
             self.has_directory = True
 
 
@@ -100,6 +101,10 @@ class Digest:
         self._counts: defaultdict[Recipe, Counter[str]] = defaultdict(Counter)
         self._directories: dict[str, Recipe] = {}
         """The recipe for each ancestor of an inner znode, up to that recipe's own znode."""
+        self._of_queues: list[PastChange] = []
+        """The changes of items in the transaction that is being read."""
+        self._ends: dict[str, ItemEvent | None] = {}
+        """The event that has ended each listed claim, by the claim's path; None until it is read."""
 
     def add_change(self, change: PastChange) -> None:
         """Take the next older change. Call `take_holders` first, because the holders show the recipes."""
@@ -142,7 +147,13 @@ class Digest:
             group.sort(key=lambda tenure: -places[id(tenure)])
         kept = self._limited(losses, self._most)
         kept += self._limited(others, self._most - len(kept))
+        self._ends = dict.fromkeys(tenure.znode for tenure in kept if tenure.kind is HoldingKind.ITEM)
         return sorted(kept, key=lambda tenure: places[id(tenure)])
+
+    def take_ends(self) -> dict[str, ItemEvent]:
+        """Return the events that have ended the listed holdings of items in the period, by the paths of the claims."""
+        self._count_item_events()
+        return {claim: event for claim, event in self._ends.items() if event is not None}
 
     def take_changes(self) -> list[PastChange]:
         """Return the changes to list, the oldest first."""
@@ -156,6 +167,7 @@ class Digest:
 
     def take_summaries(self) -> list[Summary]:
         """Return the counted routine by path. Call this after `take_holders` and `take_changes`."""
+        self._count_item_events()
         summaries = [Summary(*recipe, dict(sorted((+counts).items()))) for recipe, counts in self._counts.items()]
         return self._limited(sorted(summaries, key=lambda summary: summary[:2]), self._most)
 
@@ -203,21 +215,32 @@ class Digest:
     def _is_inner(self, change: PastChange) -> bool:
         """Return whether a change is the work of a recipe on one of its znodes, and count it."""
         znode = change.new or change.old
-        data, label, recipe = (znode and znode.data) or b"", "", None
+        data, recipe = (znode and znode.data) or b"", None
         if change.owner is None:
-            recipe, label = step_of(change.path, change.type, data) or (None, "")
+            recipe = recipe_of(change.path, change.type, data)
         elif _is_coming_or_going(change):
             role = role_of(change.path, data)
             recipe = role.recipe if role else self._semaphore_of(change.path)
         if recipe is None or not self._has(recipe) or change.path == self._root or _removes(change, recipe.path):
             return False
-        if label:
-            self._counts[recipe][label] += 1
+        if recipe.kind is Container.QUEUE:
+            if self._of_queues and self._of_queues[-1].zxid != change.zxid:
+                self._count_item_events()
+            self._of_queues.append(change)
         directory = change.path
         while len(directory := parent_of(directory)) > len(recipe.path):
             self._directories[directory] = recipe
         self._directories.setdefault(recipe.path, recipe)
         return True
+
+    def _count_item_events(self) -> None:
+        """Count the events of a transaction whose changes are all read."""
+        for event in item_events(self._of_queues):
+            if event.kind not in (ItemEventKind.TAKEN, ItemEventKind.LOST):  # these are known from the holders
+                self._counts[Recipe(event.item.queue, Container.QUEUE)][event.kind] += 1
+                if event.ended_claim in self._ends:
+                    self._ends[event.ended_claim] = event
+        self._of_queues.clear()
 
     def _semaphore_of(self, znode: str) -> Recipe | None:
         parent, name = split(znode)

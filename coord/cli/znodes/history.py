@@ -1,35 +1,41 @@
 """`coord history`: the past holders of a lock, the past versions of a znode, or what has happened in a subtree."""
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
+from itertools import groupby
 from math import inf
+from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 import click
 
-from coord.admin import Actor, Admin, DeletionReason, Gap, PastChange, PastZnode, Tenure
+from coord.admin import Actor, Admin, DeletionReason, Gap, HoldingKind, PastChange, PastZnode, Tenure
 from coord.admin.history.holders import role_in
+from coord.admin.history.items import ItemEvent, ItemEventKind, item_events
 from coord.admin.history.pages import HistoryReader, Selection
-from coord.admin.recognition import INNER_NAMES
+from coord.admin.recognition import INNER_NAMES, ItemId, recipe_of, role_of, split_item
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.diffs import differences
 from coord.cli.common.exit_codes import AS_SUPERUSER, ExitCode, Failure
-from coord.cli.common.formatting import count, duration
+from coord.cli.common.formatting import count, duration, shortened
 from coord.cli.common.moments import FORMS, TypedMoment, format_time, moment_type, resolve
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document, format_id, iso_time, ms_of, stat_document
-from coord.cli.common.znode_paths import path_argument
+from coord.cli.common.znode_paths import item_name, path_argument
 from coord.cli.znodes.digest import Digest, Removal, Summary
 from coord_client import Client, EventType
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.extensions import HistoryScope
 from coord_protocol.paths import join
 from coord_protocol.printable import printable
+from coord_protocol.queues import DEAD, ITEMS
 
 MAX_DATA_BYTES: Final = 64 * 1024  # of one value; 1,000 changes of the largest values would take 2 GB
 MAX_DIFF_LINES: Final = 100  # of one change, so that a large value does not hide the other changes
+MAX_TEXT_CHARACTERS: Final = 100  # of an error in the list of holders, and of an item's data
 
 
 class _Query(NamedTuple):
@@ -54,9 +60,16 @@ class _Report(NamedTuple):
     summaries: Sequence[Summary] = ()
     removals: Sequence[Removal] = ()
 
+    ends: Mapping[str, ItemEvent] = MappingProxyType({})
+    """The events that have ended the holdings of items, by `Tenure.znode`."""
+
+    events: Sequence[ItemEvent] = ()
+    """The life of one item, if the user has named that item."""
+
 
 @click.command()
 @path_argument
+@click.argument("item", required=False)
 @click.option("--since", type=moment_type, help=f"Begin after this moment: {FORMS}.")
 @click.option("--until", type=moment_type, help="End at this moment.")
 @click.option("-r", "--recursive", is_flag=True, help="Also show everything that is or was below PATH.")
@@ -71,6 +84,7 @@ def history(
     cluster: ClusterOptions,
     *,
     path: str,
+    item: str | None,
     since: TypedMoment | None,
     until: TypedMoment | None,
     recursive: bool,
@@ -83,9 +97,12 @@ def history(
     \b
         coord history /locks/report --since 22:00
         coord history /shop --recursive --since 2h
+        coord history /jobs item-100-0000000007
 
     For a lock or a similar recipe, the command lists the holders, and why each holding has ended. For other znodes, it
     lists the changes with time, zxid and author, and a diff for text. Values above 64 KiB are left out.
+
+    With an ITEM of the queue PATH, or with the path of an item, it lists the item's attempts and their errors.
 
     With --recursive, routine traffic is only counted: the work of recipes, the changes of busy znodes, and the znodes
     that many workers create for themselves. Lost holders and all other changes are listed. If they exceed --max, the
@@ -96,6 +113,8 @@ def history(
 
     Exits with 1 if the znode neither exists nor is in the history.
     """
+    if item is not None:
+        path = join(join(path, ITEMS), item_name(path, item))
 
     async def read(client: Client) -> tuple[_Query, _Report, bool]:
         period = await resolve(client, path, "--since", since), await resolve(client, path, "--until", until)
@@ -103,10 +122,14 @@ def history(
         if _is_later(query.since, query.until):  # the result would look like a period without changes
             message = "--since is later than --until; a time of day is the latest such time in the past"
             raise Failure(message, ExitCode.USAGE)
-        report = await (_read_all if lists_all else _read_digest)(client, query)
-        if not (report.changes or report.holders or report.summaries or report.is_filtered):
+        if (named := split_item(path)) is not None:
+            report = await _read_item(client, query, named, lists_all=lists_all)
+        else:
+            report = await (_read_all if lists_all else _read_digest)(client, query)
+        is_recipe = named or report.holders or report.summaries
+        if not (report.changes or report.holders or report.summaries or report.events or report.is_filtered):
             await _require_known(client, path)
-        is_complete = recursive or report.holders or report.summaries  # a recipe's children are its inner znodes
+        is_complete = recursive or is_recipe  # a recipe's children are its inner znodes
         return query, report, not is_complete and await _has_had_children(client, path, report.changes)
 
     query, report, omits_children = cluster.read(read, is_list=True)
@@ -118,7 +141,9 @@ def history(
     if report.summaries:
         _summary_table(report.summaries).print()
     if report.holders:
-        _holder_table(report.holders, path).print()
+        _holder_table(report.holders, report.ends, path).print()
+    if report.events:
+        _event_table(report.events).print()
     # Also in a pipe: a newline in a session's name could forge a change, and `less -R` obeys control sequences.
     for lines in *map(_lines, report.changes), map(_removal_line, report.removals):
         for line in lines:
@@ -174,7 +199,22 @@ async def _read_digest(client: Client, query: _Query) -> _Report:
     changes, summaries, removals = digest.take_changes(), digest.take_summaries(), digest.take_removals()
     gap = max(filter(None, (coverage.gap, held.gap)), default=None)
     is_filtered = coverage.is_filtered or held.is_filtered
-    return _Report(changes, gap, is_filtered, digest.is_truncated, holders, summaries, removals)
+    return _Report(changes, gap, is_filtered, digest.is_truncated, holders, summaries, removals, digest.take_ends())
+
+
+async def _read_item(client: Client, query: _Query, item: ItemId, *, lists_all: bool) -> _Report:
+    """Read the past of an item, in the queue and among the dead letters."""
+    paths = [join(join(item.queue, directory), item.name) for directory in (ITEMS, DEAD)]
+    read = partial(Admin(client).history.changes, since=query.since, recursive=True, max_data_bytes=MAX_DATA_BYTES)
+    queued = await read(paths[0], until=query.until)
+    dead = await read(paths[1], until=queued.zxid if query.until is None else query.until)  # no half of a move
+    changes, events = sorted(queued.items + dead.items, key=lambda change: change.zxid), []
+    if not lists_all:
+        events = [event for _, each in groupby(changes, lambda change: change.zxid) for event in item_events(each)]
+        changes = [each for each in changes if not (role_of(each.path, b"") or recipe_of(each.path, each.type, b""))]
+    gap, is_truncated = queued.gap or dead.gap, max(len(changes), len(events)) > query.most
+    is_filtered = queued.is_filtered or dead.is_filtered
+    return _Report(changes[-query.most :], gap, is_filtered, is_truncated, events=events[-query.most :])
 
 
 async def _may_have_inner_znodes(client: Client, path: str) -> bool:
@@ -205,7 +245,7 @@ def _summary_table(summaries: Sequence[Summary]) -> PlainTable:
     return table
 
 
-def _holder_table(holders: Sequence[Tenure], root: str) -> PlainTable:
+def _holder_table(holders: Sequence[Tenure], ends: Mapping[str, ItemEvent], root: str) -> PlainTable:
     names = [f"{role.title} {role.part}".rstrip() for role in map(role_in, holders)]
     with_paths = any(name != root for name in names)
     table = PlainTable("token", *(["path"] if with_paths else []), "holder", "from", "until", "held", "end", numbers=1)
@@ -213,11 +253,40 @@ def _holder_table(holders: Sequence[Tenure], root: str) -> PlainTable:
         since, until = holder.since, holder.until
         times = format_time(since) if since else "(unknown)", format_time(until) if until else "(still held)"
         held = duration((until - since).total_seconds()) if since and until else ""
-        end = _words(holder.reason) or ""
+        end = _end_of(holder, ends) or ""
         if holder.ended_by and holder.reason in (DeletionReason.DELETED, DeletionReason.REVOKED):
             end += f" by {_name(holder.ended_by)}"
+        elif event := ends.get(holder.znode):
+            if holder.reason is DeletionReason.RELEASED:
+                end = _title(event)
+            end += f": {shortened(event.error, MAX_TEXT_CHARACTERS)}" if event.error else ""
         name = holder.name or _name(holder.owner)
         table.add_row(str(holder.token), *([what] if with_paths else []), name, *times, held, end)
+    return table
+
+
+def _end_of(holder: Tenure, ends: Mapping[str, ItemEvent]) -> str | None:
+    """Return why a holding has ended. The holder of an item releases its claim whatever the attempt's result is."""
+    if holder.kind is HoldingKind.ITEM and holder.reason is DeletionReason.RELEASED:
+        return ends[holder.znode].kind if holder.znode in ends else "ended"
+    return _words(holder.reason)
+
+
+def _title(event: ItemEvent) -> str:
+    return "moved to the dead letters" if event.kind is ItemEventKind.DEAD else event.kind
+
+
+def _event_table(events: Sequence[ItemEvent]) -> PlainTable:
+    table = PlainTable("zxid", "time", "event", "by", "details", numbers=1)
+    for event in events:
+        change, details = event.change, event.error
+        actor = change.owner or change.author
+        if event.kind is ItemEventKind.ADDED and change.new:
+            details = shortened((change.new.data or b"").decode(errors="backslashreplace"), MAX_TEXT_CHARACTERS)
+        elif event.kind is ItemEventKind.LOST:
+            by = f" by {_name(change.author)}" if change.author and change.author != change.owner else ""
+            details = f"{_words(change.reason)}{by}"
+        table.add_row(str(change.zxid), format_time(change.time), _title(event), _name(actor) if actor else "", details)
     return table
 
 
@@ -265,7 +334,8 @@ def _document(query: _Query, report: _Report) -> dict[str, Any]:
         "since": since,
         "until": until,
         "routine": [summary._asdict() for summary in report.summaries],
-        "holders": list(map(_holder_document, report.holders)),
+        "holders": [_holder_document(holder, report.ends) for holder in report.holders],
+        "events": list(map(_event_document, report.events)),
         "changes": list(map(_change_document, report.changes)),
         "removals": list(map(_removal_document, report.removals)),
         "gap": report.gap and {"zxid": report.gap.zxid, "time": _time(report.gap.time)},
@@ -289,8 +359,20 @@ def _removal_document(removal: Removal) -> dict[str, Any]:
     }
 
 
-def _holder_document(holder: Tenure) -> dict[str, Any]:
-    role = role_in(holder)
+def _event_document(event: ItemEvent) -> dict[str, Any]:
+    change = event.change
+    return {
+        "time": _time(change.time),
+        "zxid": change.zxid,
+        "event": event.kind,
+        "by": _actor_document(change.owner or change.author),
+        "reason": _words(change.reason) if event.kind is ItemEventKind.LOST else None,
+        "error": event.error or None,
+    }
+
+
+def _holder_document(holder: Tenure, ends: Mapping[str, ItemEvent]) -> dict[str, Any]:
+    role, end = role_in(holder), ends.get(holder.znode)
     return {
         "path": role.recipe.path,
         "kind": role.recipe.kind,
@@ -301,7 +383,8 @@ def _holder_document(holder: Tenure) -> dict[str, Any]:
         "owner": _actor_document(holder.owner),
         "from": _time(holder.since),
         "until": _time(holder.until),
-        "reason": _words(holder.reason),
+        "reason": _end_of(holder, ends),
+        "error": (end and end.error) or None,
         "ended_by": _actor_document(holder.ended_by),
     }
 

@@ -180,6 +180,8 @@ _ROWS: Final = (
         OpCode.TURN, Kind.READ, turns.TurnRequest, _first_path, reply_size=ReplySize.SMALL, shows_descendants=True
     ),
     _read(OpCode.FIRST_CONTENDER, turns.FirstContenderRequest, _first_path, ReplySize.SMALL),
+    # Queues. The lease clock decides which items are due, and it does not advance without a leader.
+    _read_below(OpCode.LIST_ITEMS, queues.ListItemsRequest, ReplySize.UNKNOWN),
     # Writes of znodes.
     _write(OpCode.CREATE, requests.CreateRequest, CREATE),
     _write(OpCode.CREATE2, requests.CreateRequest, CREATE),

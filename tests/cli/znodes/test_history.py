@@ -332,7 +332,7 @@ def test_consumers_of_an_item_are_listed_as_its_holders(shell: Shell, client: Cl
         raise ValueError("the first attempt fails")
 
     with queue.take() as second:
-        for arguments in [second.path], ["/jobs"], ["/jobs", "--recursive"]:
+        for arguments in ["/jobs"], ["/jobs", "--recursive"]:
             holders = shell.ask("history", *arguments, "--json").document["holders"]
 
             assert [(f"{each['path']}/items/{each['part']}", each["kind"], each["token"]) for each in holders] == [

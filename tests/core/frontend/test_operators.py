@@ -39,6 +39,7 @@ FOR_ALL: Final = {
     OpCode.CONTEND,
     OpCode.TURN,
     OpCode.FIRST_CONTENDER,
+    OpCode.LIST_ITEMS,
 }
 """Extensions that any client may use. A new one requires operator rights unless it is listed here."""
 

@@ -326,6 +326,12 @@ PROBES: Final[dict[str, Probe]] = {
         )
     ),
     "items": _life_of_items,
+    "listItems": _asks(
+        *(
+            (OpCode.LIST_ITEMS, queues.ListItemsRequest(QUEUE, state, queues.ItemPosition(0, 0, 0, ""), 1))
+            for state in queues.ListedState
+        )
+    ),
     "claim without an item": _asks((OpCode.CLAIM, queues.ClaimRequest(EMPTY, "holder", 0, True))),
     "numbered write": _applies(_numbered_write),
     "recall": _asks((OpCode.RECALL, numbering.RecallRequest(0))),

@@ -16,6 +16,7 @@ from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import MAX_QUEUED_BYTES, Answer, ReplySteps
 from coord.core.frontend.events import ClientEvent, ReplyTooLong
 from coord.core.frontend.handlers.changes import ChangesHandler
+from coord.core.frontend.handlers.items import list_items
 from coord.core.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
 from coord.core.frontend.handlers.multi_read import MultiRead
 from coord.core.frontend.handlers.quotas import read_quotas
@@ -42,6 +43,7 @@ from coord_protocol.extensions import (
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
 from coord_protocol.paths import split
+from coord_protocol.queues import ListItemsRequest
 from coord_protocol.records import ClientInfo
 from coord_protocol.requests import (
     AddWatchMode,
@@ -127,6 +129,7 @@ class ReadHandler:
             OpCode.READ_CHILDREN: self._read_children,
             OpCode.TURN: self._turn,
             OpCode.FIRST_CONTENDER: self._first_contender,
+            OpCode.LIST_ITEMS: self._list_items,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
             OpCode.READ_QUOTAS: partial(read_quotas, machine),
@@ -360,6 +363,17 @@ class ReadHandler:
             return self._error(xid, found)
         first = self._machine.indexes.contenders.first(path)
         return self._ok(xid, FirstContenderResponse("" if first is None else split(first.path)[1]))
+
+    # Queues
+
+    def _list_items(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = ListItemsRequest.decode(frame, BODY)
+        directory = self._machine.znodes.get(request.path or "/")  # the index lacks the unmerged znodes of a view
+        if directory is None:
+            return self._error(xid, Code.NO_NODE)
+        if not permits(directory.acl, READ, caller.identities):
+            return self._error(xid, Code.NO_AUTH)
+        return self._ok(xid, list_items(self._machine, caller, request))
 
     # Watches
 

@@ -11,6 +11,7 @@ All directories share one sorted list. A list for each directory would take more
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from heapq import merge
 from itertools import islice
 from operator import attrgetter
 from typing import NamedTuple
@@ -38,6 +39,10 @@ class Place(NamedTuple):
     path: str = ""
 
 
+Position = tuple[int, int, int, str]
+"""Position of an item in a list: its priority, `due_ms`, zxid and path. For a held item, the first two are 0."""
+
+
 class ItemCounts(NamedTuple):
     """The numbers of a directory's items at one time."""
 
@@ -51,18 +56,19 @@ class ItemCounts(NamedTuple):
 class ItemDirectory:
     """The items of one directory. Each of them is either free or held."""
 
-    __slots__ = ("_free", "_places", "held", "lanes", "path")
+    __slots__ = ("_free", "_held_in_order", "_places", "held", "lanes", "path")
 
-    def __init__(self, path: str, places: SortedList[Place]) -> None:
-        """`places`: the free items of all directories."""
+    def __init__(self, path: str, places: SortedList[Place], held: SortedList[tuple[str, int, str]]) -> None:
+        """`places`: the free items of all directories. `held`: directory, `pzxid` and path of their held items."""
         self.path = path
         self._places = places
+        self._held_in_order = held
         self._free = 0
         self.lanes: dict[tuple[int, int], Place] = {}
         """The first free item of each lane, by standing and priority. Reading 1,000 lanes takes about 0.2 ms."""
-        self.held: dict[str, None] = {}
-        """Paths of the items that have a claim, or a child that a client has created by hand. Also an item that a
-        settlement is about to remove, whose `due_ms` is `NEVER_MS`."""
+        self.held: dict[str, int] = {}
+        """`pzxid` by path of the items that have a claim, or a child that a client has created by hand. Also an item
+        that a settlement is about to remove, whose `due_ms` is `NEVER_MS`."""
 
     def add(self, place: Place) -> None:
         lane = place.standing, place.priority
@@ -78,6 +84,36 @@ class ItemDirectory:
             del self.lanes[lane]
         else:
             self.lanes[lane] = first
+
+    def set_held(self, path: str, pzxid: int | None) -> None:
+        """Note that an item is held, and the zxid of its latest child; or with None, that it is not held."""
+        if (old := self.held.get(path)) == pzxid:
+            return
+        if old is not None:
+            self._held_in_order.remove((self.path, self.held.pop(path), path))
+        if pzxid is not None:
+            self._held_in_order.add((self.path, pzxid, path))
+            self.held[path] = pzxid
+
+    def held_after(self, after: Position) -> Iterator[Position]:
+        """Yield the held items behind a position, beginning with the oldest claim."""
+        first, end = (self.path, *after[2:]), (f"{self.path}\0", 0, "")
+        return ((0, 0, zxid, path) for _, zxid, path in self._held_in_order.irange(first, end, (False, False)))
+
+    def free_after(self, after: Position, clock_ms: int, *, are_due: bool) -> Iterator[Position]:
+        """Yield the due or the delayed items behind a position, in the order of their claims."""
+        for priority in sorted({priority for _, priority in self.lanes if priority >= after[0]}):
+            border = priority, clock_ms + 1, 0, ""
+            first, end = ((priority, 0, 0, ""), border) if are_due else (border, (priority + 1, 0, 0, ""))
+            yield from merge(
+                *(self._between(each, max(first, after), end) for each in Standing if (each, priority) in self.lanes)
+            )
+
+    def _between(self, standing: int, first: Position, end: Position) -> Iterator[Position]:
+        places = self._places.irange(
+            Place(self.path, standing, *first), Place(self.path, standing, *end), (False, False)
+        )
+        return (place[2:] for place in places)
 
     def lane(self, standing: int, priority: int) -> Iterator[Place]:
         """Yield the free items of a lane, in the order of their claims."""
@@ -109,6 +145,7 @@ class QueueIndex:
         self.directories: dict[str, ItemDirectory] = {}
         """Each directory that has an item, by its path."""
         self._places: SortedList[Place] = SortedList()
+        self._held: SortedList[tuple[str, int, str]] = SortedList()
         self._place_of: dict[str, Place] = {}
         """The place of each free item, by its path."""
 
@@ -148,18 +185,19 @@ class QueueIndex:
 
     def _update_item(self, znodes: Mapping[str, Znode], parent: str, path: str) -> None:
         if (directory := self.directories.get(parent)) is None:
-            directory = self.directories[parent] = ItemDirectory(parent, self._places)
-        directory.held.pop(path, None)
+            directory = self.directories[parent] = ItemDirectory(parent, self._places, self._held)
         if (old := self._place_of.pop(path, None)) is not None:
             directory.remove(old)
             self._delays.discard((old.due_ms, path))
         item = znodes.get(path)
         if item is None or item.owner:  # an ephemeral znode cannot have a claim, so it is no item
+            directory.set_held(path, None)
             if not (directory.lanes or directory.held):
                 del self.directories[parent]
         elif item.due_ms == NEVER_MS or item.child_count > (f"{path}/{ERROR}" in znodes):
-            directory.held[path] = None
+            directory.set_held(path, item.pzxid)
         else:
+            directory.set_held(path, None)
             place = self._place_of[path] = _place(directory.path, path, item)
             directory.add(place)
             if place.due_ms > self._clock_ms:

@@ -1,0 +1,95 @@
+"""Lists the items of a queue's directory in pages (`coord_protocol.queues.ListItemsRequest`)."""
+
+from itertools import islice
+from typing import Final
+
+from coord.core.frontend import pages
+from coord.core.frontend.request import Caller
+from coord.core.state.machine import Machine
+from coord.core.state.queues.queue_index import ItemCounts
+from coord.core.state.znodes.acl import READ, permits
+from coord.core.state.znodes.znode import Znode
+from coord_protocol.errors import MarshallingError
+from coord_protocol.paths import join, split
+from coord_protocol.queues import (
+    ERROR,
+    LISTED_DATA_BYTES,
+    MAX_TEXT_LENGTH,
+    ItemInfo,
+    ItemPosition,
+    ListedState,
+    ListItemsRequest,
+    ListItemsResponse,
+)
+
+_WORK_OF_AN_ITEM: Final = 4
+"""Work for one item apart from its ACLs, in the unit of `MAX_PAGE_ITEMS`."""
+
+
+def list_items(machine: Machine, caller: Caller, request: ListItemsRequest) -> ListItemsResponse:
+    """Return one page. The caller has checked that the directory exists, and that the client may read it."""
+    path, clock_ms, after = request.path or "/", machine.clock_ms, request.after
+    directory = machine.indexes.queues.directories.get(path)
+    if request.state not in list(ListedState):
+        raise MarshallingError(path, f"unknown state of items {request.state}")
+    due, delayed, held, first_due_ms = ItemCounts(0, 0, 0, None) if directory is None else directory.counts(clock_ms)
+    longest_due_ms = 0 if first_due_ms is None else clock_ms - first_due_ms
+    page = ListItemsResponse(due, delayed, held, machine.znodes[path].child_count, longest_due_ms, [], after, False)
+    if directory is None:
+        return page
+    reader, start = _ItemReader(machine, caller), (after.priority, after.due_ms, after.zxid, join(path, after.name))
+    if request.state == ListedState.HELD:
+        positions = directory.held_after(start)
+    else:
+        positions = directory.free_after(start, clock_ms, are_due=request.state == ListedState.DUE)
+    for priority, due_ms, zxid, item in positions:
+        if len(page.items) >= request.limit or reader.is_spent:
+            page.has_more = True
+            break
+        page.items.append(reader.read(item))
+        page.last = ItemPosition(priority, due_ms, zxid, page.items[-1].name)
+    return page
+
+
+class _ItemReader:
+    """Describes items as far as a client may read them, and counts the work and the length of one page."""
+
+    def __init__(self, machine: Machine, caller: Caller) -> None:
+        self._machine = machine
+        self._identities = caller.identities
+        self._work = 0
+        self._characters = 0
+
+    @property
+    def is_spent(self) -> bool:
+        return self._work >= pages.MAX_PAGE_ITEMS or self._characters >= pages.MAX_PAGE_CHARACTERS
+
+    def read(self, path: str) -> ItemInfo:
+        znodes, time_ms = self._machine.znodes, self._machine.time_ms
+        item, info = znodes[path], ItemInfo(split(path)[1])
+        self._work += _WORK_OF_AN_ITEM
+        if not self._may_read(item):
+            info.is_hidden = True
+            return info
+        info.attempts, info.age_ms = item.attempts, max(0, time_ms - item.ctime_ms)
+        info.delay_ms = max(0, item.due_ms - self._machine.clock_ms)
+        info.data, info.data_length = (item.data or b"")[:LISTED_DATA_BYTES], len(item.data or b"")
+        if (error := znodes.get(f"{path}/{ERROR}")) is not None:
+            info.error = self._text_of(error, info)
+        # Only an error can be older than the claim. Clients may have added any number of other children.
+        children = (znodes[child] for child in islice(item.children or (), 2))
+        if (claim := next((child for child in children if child.owner), None)) is not None:
+            info.holder, info.held_ms = self._text_of(claim, info), max(0, time_ms - claim.ctime_ms)
+        self._characters += len(info.data) + len(info.error) + len(info.holder)
+        return info
+
+    def _text_of(self, child: Znode, info: ItemInfo) -> str:
+        """Return the data of a claim or an error. Any client may have written to these znodes."""
+        if not self._may_read(child):
+            info.is_hidden = True
+            return ""
+        return (child.data or b"")[: 4 * MAX_TEXT_LENGTH].decode(errors="replace")[:MAX_TEXT_LENGTH]
+
+    def _may_read(self, znode: Znode) -> bool:
+        self._work += len(znode.acl)
+        return permits(znode.acl, READ, self._identities)

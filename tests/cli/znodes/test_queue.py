@@ -1,0 +1,245 @@
+"""`coord queue`, and the items of a queue in `coord history`."""
+
+import re
+import shlex
+from collections.abc import Iterator
+from contextlib import suppress
+
+import pytest
+
+from coord_client import ACL, LockLost
+from coord_client.sync import Client, Queue, connect
+from tests.cli.commands import Shell
+from tests.waiting import wait_until
+
+pytestmark = [pytest.mark.ci, pytest.mark.e2e]
+
+MISSING = "item-100-0000009999"
+
+
+@pytest.fixture
+def shell(coord_address: str) -> Shell:
+    return Shell(coord_address)
+
+
+@pytest.fixture
+def client(shell: Shell) -> Iterator[Client]:
+    with connect(shell.servers, name="worker") as client:
+        yield client
+
+
+@pytest.fixture
+def jobs(client: Client) -> Queue[bytes]:
+    """A queue whose items are dead after one failure."""
+    return client.queue("/jobs", max_attempts=1, retry_delay=0)
+
+
+def fail(queue: Queue[bytes], text: str = "refused") -> None:
+    with suppress(ValueError), queue.take(timeout=10):
+        raise ValueError(text)
+
+
+def bury(queue: Queue[bytes], count: int) -> list[str]:
+    """Add dead letters, and return their names."""
+    names = queue.put_all([b"bad"] * count)
+    for name in names:
+        fail(queue, name)
+    return names
+
+
+def states(shell: Shell, path: str = "/jobs") -> dict[str, str]:
+    return {item["name"]: item["state"] for item in shell.ask("queue", "list", path, "--json").document["items"]}
+
+
+def test_list_shows_the_values_of_each_state(shell: Shell, jobs: Queue[bytes]) -> None:
+    [dead] = bury(jobs, 1)
+    held, due, delayed = jobs.put(b"\xff"), jobs.put(("x" + "é" * 200).encode()), jobs.put(b"later", delay=7200)
+
+    with jobs.take():
+        table, document = shell.ask("queue", "list", "/jobs"), shell.ask("queue", "list", "/jobs", "--json").document
+
+    assert document["counts"] == {"held": 1, "dead": 1, "delayed": 1, "due": 1}
+    keys = "name", "state", "attempt", "holder", "error", "data_start", "encoding", "data_length"
+    assert [tuple(item[key] for key in keys) for item in document["items"]] == [
+        (held, "held", 1, "worker", None, "/w==", "base64", 1),
+        (dead, "dead", 1, None, f"ValueError: {dead}", "bad", "utf-8", 3),
+        (delayed, "delayed", 0, None, None, "later", "utf-8", 5),
+        (due, "due", 0, None, None, "x" + "é" * 99, "utf-8", 401),
+    ]
+    assert [item["held_ms"] is not None for item in document["items"]] == [True, False, False, False]
+    assert [round(item["due_in_ms"], -5) for item in document["items"] if item["due_in_ms"]] == [7_200_000]
+    assert table.lines[0].startswith("/jobs: 1 held, 1 dead, 1 delayed, 1 due")
+    assert re.search(rf"{held} +held for .* 1 +worker +\\xff", table.text)
+    assert re.search(rf"{dead} +dead .* ValueError: {dead} +bad", table.text)
+    assert re.search(rf"{delayed} +delayed, due in (1h59m|2h00m)", table.text)
+
+
+def test_one_command_lists_all_dead_letters_and_one_retries_them(shell: Shell, jobs: Queue[bytes]) -> None:
+    dead, waiting = bury(jobs, 101), jobs.put_all([b"good"] * 1100)
+
+    listed = shell.ask("queue", "list", "/jobs")
+
+    assert all(re.search(rf"{name} +dead .* ValueError: {name}", listed.text) for name in dead)
+    assert re.findall(r"(item-\S+) +due", listed.text) == waiting[:10]
+    advice = re.fullmatch(r"MORE: 1,090 due items are left out; (.*) lists all", listed.lines[-1])
+    assert advice is not None
+    everything = shell.ask("queue", "list", "/jobs", "--json", *advice[1].split()).document
+    assert ([item["name"] for item in everything["items"]], everything["is_truncated"]) == (waiting, False)
+
+    assert shell.ask("queue", "retry", "/jobs", "--dead", "--json").document["retried"] == dead
+    assert (jobs.size(), jobs.dead_letters.size()) == (1201, 0)
+
+
+def test_texts_of_clients_are_escaped(shell: Shell) -> None:
+    with connect(shell.servers, name="w\x1b[2J") as client:
+        queue = client.queue("/jobs", retry_delay=0)
+        name = queue.put(b"[link=x]\x1b]0;\nforged")
+        fail(queue, "\x1b[31m\nforged")
+        with queue.take():
+            texts = [shell.ask(*line).text for line in (["queue", "list", "/jobs"], ["history", "/jobs", name])]
+
+    for text in texts:
+        assert "\x1b" not in text
+        assert "\nforged" not in text
+        assert r"[link=x]\x1b]0;\nforged" in text
+
+
+def test_items_are_named_by_their_names_or_by_printed_paths(shell: Shell, jobs: Queue[bytes]) -> None:
+    first, second, third, kept = bury(jobs, 4)
+    delayed = jobs.put(b"later", delay=3600)
+
+    assert shell.ask("queue", "retry", "/jobs", first, delayed).code == 0
+    assert shell.ask("queue", "retry", f"/jobs/items/{second}").code == 0
+    assert shell.ask("queue", "drop", "/jobs", f"/jobs/dead/{third}", "--yes").code == 0
+
+    assert states(shell) == {kept: "dead", first: "due", second: "due", delayed: "due"}
+    for wrong in [f"/other/dead/{kept}"], ["4"], [], [kept, "--dead"]:
+        assert shell.ask("queue", "drop", "/jobs", *wrong, "--yes").code == 2
+    assert kept in states(shell)
+
+
+def test_missing_item_does_not_stop_the_other_items(shell: Shell, jobs: Queue[bytes]) -> None:
+    [dead] = bury(jobs, 1)
+
+    ended = shell.ask("queue", "retry", "/jobs", MISSING, dead, "--json")
+
+    assert (ended.code, ended.document["retried"], ended.document["missing"]) == (1, [dead], [MISSING])
+
+
+@pytest.mark.parametrize(("command", "left"), [(["retry"], ["due"]), (["drop", "--yes"], [])])
+def test_held_item_is_refused_with_a_remedy_that_works(
+    shell: Shell, jobs: Queue[bytes], command: list[str], left: list[str]
+) -> None:
+    name = jobs.put(b"hangs")
+
+    with pytest.raises(LockLost), jobs.take() as item:  # noqa: PT012
+        refused = shell.ask("queue", *command, "/jobs", name)
+        assert (refused.code, "--force" in refused.stderr, states(shell)) == (1, True, {name: "held"})
+        assert shell.ask("queue", *command, "/jobs", name, "--force").code == 0
+        wait_until(lambda: item.lost is not None)
+
+    assert list(states(shell).values()) == left
+
+
+def test_drop_asks_and_spares_a_dead_letter_that_is_retried_meanwhile(shell: Shell, jobs: Queue[bytes]) -> None:
+    retried, dropped = bury(jobs, 2)
+    assert shell.ask("queue", "drop", "/jobs", "--dead").code == 2
+
+    for answer, code, left in ("n", 1, 2), ("y", 0, 1):
+        with shell.on_terminal("queue", "drop", "/jobs", "--dead") as terminal:
+            terminal.until_shown("Drop 2 dead letters of /jobs?")
+            jobs.requeue([retried] if answer == "y" else [])
+            terminal.type(f"{answer}\n")
+
+            assert (terminal.wait(), len(states(shell))) == (code, left)
+    assert dropped not in states(shell)
+
+
+def test_path_that_is_no_queue_is_an_error(shell: Shell, client: Client, jobs: Queue[bytes]) -> None:
+    jobs.put(b"job")
+    client.create("/shop/items/apple", make_parents=True)
+
+    for command in ["list"], ["retry", "--dead"]:
+        errors = [shell.ask("queue", *command, path) for path in ("/shop", "/jobs/items", "/jbos")]
+
+        assert [each.code for each in errors] == [1, 1, 1]
+        assert errors[0].stderr.startswith("Error: /shop: is not a queue")
+        assert errors[1].stderr.endswith("name the queue /jobs\n")
+        assert errors[2].stderr.endswith("did you mean /jobs?\n")
+
+
+def test_application_and_operator_use_the_path_that_the_worker_logs(shell: Shell, client: Client) -> None:
+    client.create("/shop")
+    application, ann = Shell(f"{shell.servers}/shop"), {"COORD_AUTH": "digest:ann:a"}
+    with connect(application.servers, auth=[("digest", "ann:a")], default_acl=[ACL(31, "auth", "")]) as worker:
+        first, second = bury(worker.queue("/jobs", max_attempts=1), 2)
+
+    assert application.ask("queue", "list", "/jobs").code == 4
+    assert first in application.ask("queue", "list", "/jobs", **ann).text
+    assert application.ask("queue", "retry", f"/jobs/dead/{first}", **ann).code == 0
+    assert shell.ask("queue", "retry", "/shop/jobs", f"/jobs/dead/{second}", **ann).code == 0
+    assert "retried" in application.ask("history", "/jobs", second, **ann).text
+
+
+def test_hidden_item_is_reported(shell: Shell, client: Client, jobs: Queue[bytes]) -> None:
+    client.set_acl(f"/jobs/items/{jobs.put(b'secret')}", [ACL(31, "digest", "ann:a")])
+
+    listed = shell.ask("queue", "list", "/jobs")
+
+    assert "secret" not in listed.text
+    assert listed.lines[-1].startswith("HIDDEN")
+
+
+def test_history_tells_the_events_of_an_item_apart(shell: Shell, client: Client) -> None:
+    queue = client.queue("/jobs", max_attempts=4, retry_delay=0)
+    name = queue.put(b"job")
+    fail(queue)
+    with queue.take() as item:
+        item.release()
+    with connect(shell.servers, name="victim") as victim, suppress(LockLost), victim.queue("/jobs").take() as lost:
+        shell.ask("rm", lost.fence().path)
+    fail(queue, "last")
+    shell.ask("queue", "retry", "/jobs", name)
+    shell.ask("queue", "retry", "/jobs", name)  # deletes and creates the same path
+    with queue.take(timeout=10):
+        pass
+    shell.ask("queue", "drop", "/jobs", queue.put(b"unwanted"), "--yes")
+
+    for arguments in ["/jobs", name], [f"/jobs/items/{name}"], [f"/jobs/dead/{name}"]:
+        events = shell.ask("history", *arguments, "--json").document["events"]
+        assert [each["event"] for each in events if each["event"] != "taken"] == [
+            *("added", "failed", "given back", "lost", "dead", "retried", "retried", "done")
+        ]
+        assert [each["error"] for each in events if each["error"]] == ["ValueError: refused", "ValueError: last"]
+        assert [(each["by"]["name"], each["reason"]) for each in events if each["reason"]] == [("victim", "deleted")]
+    whole = shell.ask("history", "/jobs", "--json").document
+    assert [(each["part"], each["reason"]) for each in whole["holders"]] == [
+        (name, reason) for reason in ("failed", "given back", "deleted", "dead", "done")
+    ]
+    counts = {"added": 2, "dead": 1, "done": 1, "dropped": 1, "failed": 1, "given back": 1, "retried": 2}
+    assert [each["counts"] for each in whole["routine"]] == [counts]
+    for text in shell.ask("history", "/jobs").text, shell.ask("history", "/jobs", name).text:
+        assert re.search(r"failed.* ValueError: refused", text)
+        assert re.search(r"moved to the dead letters.* ValueError: last", text)
+        assert "released" not in text
+
+
+def test_history_does_not_guess_the_end_of_an_attempt(shell: Shell, client: Client, jobs: Queue[bytes]) -> None:
+    """Without the directory `dead`, a move looks like a success. After --until, the changes are not read."""
+    jobs.put(b"job")
+    with suppress(ValueError), jobs.take() as item:
+        raise ValueError
+
+    for arguments in ["/jobs/items", "-r"], ["/jobs", "--until", str(item.token)]:
+        assert [each["reason"] for each in shell.ask("history", *arguments, "--json").document["holders"]] == ["ended"]
+
+
+def test_advice_for_a_missing_item_shows_its_end(shell: Shell, jobs: Queue[bytes]) -> None:
+    name = jobs.put(b"job")
+    with jobs.take():
+        pass
+
+    advice = re.search(r"`coord (.*)`", shell.ask("queue", "retry", "/jobs", name).stderr)
+
+    assert advice is not None
+    assert re.search(r"done +worker", shell.ask(*shlex.split(advice[1])).text)
