@@ -32,7 +32,8 @@ def _page(machine: Machine, caller: Caller, path: str, skip: int) -> ReadQuotasR
         return ReadQuotasResponse([], 0, is_filtered=False)
     above, prefix = quotas.containing(path), path.removesuffix("/") + "/"
     subtrees = sorted({*above, *(subtree for subtree in quotas.limits if subtree.startswith(prefix))})
-    records, is_filtered = [], False
+    records: list[QuotaRecord] = []
+    is_filtered = False
     for position, subtree in enumerate(subtrees[skip:], skip):
         if position == skip + MAX_PAGE_QUOTAS or viewer.is_spent:
             return ReadQuotasResponse(records, position, is_filtered)
