@@ -45,6 +45,7 @@ _NUMBER: Final = rf"-?[0-9]{{{SEQUENCE_DIGITS}}}$"
 _WORD: Final = r"(?<![a-z])"  # start of a word: "block-" is no "lock-"
 _ITEM: Final = rf"[0-9]{{3}}-[0-9]{{{SEQUENCE_DIGITS}}}"
 
+is_entry = re.compile(rf"entry-{_ITEM}").fullmatch
 is_permit = re.compile(r"[0-9a-f]{32}").fullmatch
 is_permit_count = re.compile(rb"[0-9]{1,9}").fullmatch
 _is_shared = re.compile(rf"(?:__rlock__|__READ__|{_WORD}read-){_NUMBER}").search

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 from coord.admin import DeletionReason, HoldingKind, PastChange, Tenure
 from coord.admin.history.holders import is_loss, role_in
 from coord.admin.history.items import ItemEvent, ItemEventKind, item_events
-from coord.admin.recognition import Container, Recipe, is_permit, is_permit_count, recipe_of, role_of
+from coord.admin.recognition import Container, Recipe, is_entry, is_permit, is_permit_count, recipe_of, role_of
 from coord_client import EventType
 from coord_protocol.paths import is_within, parent_of, split
 
@@ -223,7 +223,9 @@ class Digest:
             recipe = role.recipe if role else self._semaphore_of(change.path)
         if recipe is None or not self._has(recipe) or change.path == self._root or _removes(change, recipe.path):
             return False
-        if recipe.kind is Container.QUEUE:
+        if is_entry(split(change.path)[1]):  # kazoo's consumers take an entry by deleting it
+            self._counts[recipe]["added" if change.type is EventType.CREATED else "removed"] += 1
+        elif recipe.kind is Container.QUEUE:
             if self._of_queues and self._of_queues[-1].zxid != change.zxid:
                 self._count_item_events()
             self._of_queues.append(change)

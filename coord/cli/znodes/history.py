@@ -128,7 +128,9 @@ def history(
             report = await (_read_all if lists_all else _read_digest)(client, query)
         is_recipe = named or report.holders or report.summaries
         if not (report.changes or report.holders or report.summaries or report.events or report.is_filtered):
-            await _require_known(client, path)
+            is_dead_letter = named and await client.exists(join(join(named.queue, DEAD), named.name))
+            if not is_dead_letter:
+                await _require_known(client, path)
         is_complete = recursive or is_recipe  # a recipe's children are its inner znodes
         return query, report, not is_complete and await _has_had_children(client, path, report.changes)
 

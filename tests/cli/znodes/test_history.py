@@ -340,6 +340,15 @@ def test_consumers_of_an_item_are_listed_as_its_holders(shell: Shell, client: Cl
             ]
 
 
+def test_entries_of_a_queue_of_kazoo_are_counted(shell: Shell, client: Client) -> None:
+    first, _ = (client.create("/jobs/entry-100-", sequence=True, make_parents=True) for _ in range(2))
+    client.delete(first)
+
+    routine = shell.ask("history", "/jobs", "-r", "--json").document["routine"]
+
+    assert [each["counts"] for each in routine] == [{"added": 2, "removed": 1}]
+
+
 def test_deleted_queue_that_was_empty_continues_with_its_numbers(shell: Shell, client: Client) -> None:
     queue = client.queue("/app/queue")
     queue.put(b"taken")

@@ -170,15 +170,15 @@ def test_path_that_is_no_queue_is_an_error(shell: Shell, client: Client, jobs: Q
 
 def test_application_and_operator_use_the_path_that_the_worker_logs(shell: Shell, client: Client) -> None:
     client.create("/shop")
-    application, ann = Shell(f"{shell.servers}/shop"), {"COORD_AUTH": "digest:ann:a"}
+    application, ann = Shell(f"{shell.servers}/shop"), "digest:ann:a"
     with connect(application.servers, auth=[("digest", "ann:a")], default_acl=[ACL(31, "auth", "")]) as worker:
         first, second = bury(worker.queue("/jobs", max_attempts=1), 2)
 
     assert application.ask("queue", "list", "/jobs").code == 4
-    assert first in application.ask("queue", "list", "/jobs", **ann).text
-    assert application.ask("queue", "retry", f"/jobs/dead/{first}", **ann).code == 0
-    assert shell.ask("queue", "retry", "/shop/jobs", f"/jobs/dead/{second}", **ann).code == 0
-    assert "retried" in application.ask("history", "/jobs", second, **ann).text
+    assert first in application.ask("queue", "list", "/jobs", COORD_AUTH=ann).text
+    assert application.ask("queue", "retry", f"/jobs/dead/{first}", COORD_AUTH=ann).code == 0
+    assert shell.ask("queue", "retry", "/shop/jobs", f"/jobs/dead/{second}", COORD_AUTH=ann).code == 0
+    assert "retried" in application.ask("history", "/jobs", second, COORD_AUTH=ann).text
 
 
 def test_hidden_item_is_reported(shell: Shell, client: Client, jobs: Queue[bytes]) -> None:
@@ -232,6 +232,13 @@ def test_history_does_not_guess_the_end_of_an_attempt(shell: Shell, client: Clie
 
     for arguments in ["/jobs/items", "-r"], ["/jobs", "--until", str(item.token)]:
         assert [each["reason"] for each in shell.ask("history", *arguments, "--json").document["holders"]] == ["ended"]
+
+
+def test_dead_letter_is_known_without_a_history(shell: Shell, jobs: Queue[bytes]) -> None:
+    [dead] = bury(jobs, 1)
+    assert shell.ask("admin", "erase-history", "--yes").code == 0
+
+    assert [shell.ask("history", "/jobs", name).code for name in (dead, MISSING)] == [0, 1]
 
 
 def test_advice_for_a_missing_item_shows_its_end(shell: Shell, jobs: Queue[bytes]) -> None:
