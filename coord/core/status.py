@@ -483,6 +483,9 @@ class ServerStatus:
     more_subtrees: int = 0
     """Number of subtrees with a policy that are not in `subtrees`."""
 
+    queues: tuple[str, ...] = ()
+    """Paths of queues that have items or dead letters. If there are many, each second has another part of them."""
+
     unmerged: int = 0
     """Sum of `SubtreeStatus.unmerged` for all subtrees."""
 
@@ -502,7 +505,7 @@ class ServerStatus:
     """The protection of the server."""
 
     is_filtered: bool = False
-    """Whether ACLs hide subtrees from the client. Operators see everything."""
+    """Whether ACLs hide subtrees or queues from the client. Operators see everything."""
 
 
 def encode_json(value: object) -> str:

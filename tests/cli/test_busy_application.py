@@ -59,8 +59,8 @@ async def test_tools_show_each_recipe_as_one_object(coord_address: str) -> None:
 
     kinds = {each["path"].removeprefix("/shop/"): each["kind"] for each in top.document["holdings"]}
     lasting = {"mails": "queue", "orders": "partitions", "report": "job", "leader": "election"}
-    assert kinds.items() >= (lasting | {"services/api": "group"}).items()
-    assert kinds.keys() <= {*lasting, "services/api", "locks/stock", "uploads"}
+    assert kinds.items() >= (lasting | {"services/api/w1": "znode", "services/api/w2": "znode"}).items()
+    assert kinds.keys() <= {*lasting, "services/api/w1", "services/api/w2", "locks/stock", "uploads"}
     assert [each["text"] for each in top.document["losses"]] == [f"{leader.name} lost /shop/leader"]
     assert "  -30\n  +3\n" in history.text
     assert re.search(rf"/shop/leader +{leader.name} .* deleted by ada", history.text)

@@ -170,10 +170,10 @@ class ClusterOptions:
     def _current_auth(self) -> tuple[tuple[str, str], ...]:
         return self.auth if self.renewable_auth is None else self.renewable_auth.value
 
-    def at(self, *addresses: Address) -> "ClusterOptions":
-        """Return the options for a separate session with one of these servers, without a chroot."""
+    def at(self, *addresses: Address, chroot: str = "") -> "ClusterOptions":
+        """Return the options for a separate session with one of these servers, by default without a chroot."""
         named = self.named or tuple(self.addresses)
-        return replace(self, servers=",".join(map(str, addresses)), session=None, named=named)
+        return replace(self, servers=",".join(map(str, addresses)) + chroot, session=None, named=named)
 
     @asynccontextmanager
     async def connect(self, **options: Any) -> AsyncIterator[Client]:

@@ -22,6 +22,7 @@ from coord.cli.tui.holdings import Holding, QueuedZnode
 from coord.cli.tui.model import ClusterView, Topic
 from coord.cli.tui.screen import Page, Screen, Sort, rows_of
 from coord.cli.tui.terminal import Terminal
+from coord.cli.tui.trouble import DEFAULT_SLOW, with_trouble
 from coord.cli.tui.view import ScreenSize, view
 
 SVG_TITLE = "coord top"
@@ -46,18 +47,32 @@ _WEB_FONTS = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would 
     "--filter", "wanted", default="", help="List only entries with this text in their path or in their holder's name."
 )
 @click.option(
-    "--sort", type=click.Choice([str(sort) for sort in Sort]), default=str(Sort.WAITING), show_default=True,
+    "--sort", type=click.Choice([str(sort) for sort in Sort]), default=str(Sort.TROUBLE), show_default=True,
     help="Sort order of the list.",
+)  # fmt: skip
+@click.option(
+    "--slow", type=Duration(min=0, min_open=True), default=DEFAULT_SLOW, show_default=True,
+    help="Seconds after which a wait for a lock, a held job or a due job counts as trouble.",
 )  # fmt: skip
 @connection_options
 def top(
-    cluster: ClusterOptions, *, once: bool, as_json: bool, svg: Path | None, interval: float, wanted: str, sort: str
+    cluster: ClusterOptions,
+    *,
+    once: bool,
+    as_json: bool,
+    svg: Path | None,
+    interval: float,
+    slow: float,
+    wanted: str,
+    sort: str,
 ) -> None:
     """Watch a cluster: locks, queues and other recipes with their holders, members, rates, events and the tree.
 
-    The keys 1, 2 and 3 show the holders, the events and the tree. Enter opens the selected row, for example the
-    timeline of a lock, and Escape returns. / filters, s sorts, p pauses, ? shows help, q quits. Operators can revoke
-    a session or a lease with x, after a confirmation.
+    Trouble comes first: a holder whose time runs low, a nearly full quota, dead letters, an old job, a long wait.
+
+    The keys 1 to 4 show the holders, the events, the tree and the members. Enter opens the selected row, for example
+    the timeline of a lock, and Escape returns. / filters, s sorts, p pauses, ? shows help, q quits. Operators can
+    revoke a session or a lease with x, after a confirmation.
 
     The view keeps running when servers fail, and reconnects to them later. It uses no colours if NO_COLOR is set.
     """
@@ -69,30 +84,30 @@ def top(
         raise click.UsageError("--json draws no frame; leave out --svg")
     screen = Screen(Page(filter=wanted), sort=Sort(sort), zone=None)
     if as_json:
-        click.echo(json.dumps(_document(_sample(cluster, 0.0), screen)))
+        click.echo(json.dumps(_document(_sample(cluster, 0.0, slow), screen)))
         return
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # a terminal without Unicode shows question marks
     console = Console(highlight=False)
     frame: Frame | None
     if once:
-        frame = _frame_of_now(cluster, interval, screen, console)
+        frame = _frame_of_now(_sample(cluster, interval, slow), screen, console)
         if svg is None:
             console.print(frame, end="", crop=False)
     else:
-        frame = _watch(cluster, interval, screen, console)
+        frame = _watch(cluster, interval, slow, screen, console)
     if svg is not None and frame is not None:
         _save(frame, svg)
 
 
-def _sample(cluster: ClusterOptions, interval: float) -> ClusterView:
+def _sample(cluster: ClusterOptions, interval: float, slow: float) -> ClusterView:
     model, answers = trio.run(sample_once, cluster, interval)
     if not model.answering:
         message = "\n".join(
             [f"no server of {cluster.servers} reports its status; check --servers", *describe_problems(answers)]
         )
         raise Failure(message, exit_code_without_status(answers))
-    return model
+    return with_trouble(model, slow)
 
 
 def _document(model: ClusterView, screen: Screen) -> dict[str, Any]:
@@ -121,9 +136,10 @@ def _holding_document(model: ClusterView, holding: Holding) -> dict[str, Any]:
         }
 
     return {
-        "kind": holding.kind,
+        "kind": holding.label,
         "path": holding.path or None,
-        "summary": holding.summary or None,
+        "summary": holding.summary.text or None,
+        "trouble": {kind.name.lower(): text for kind, text in holding.trouble.items()},
         "permits": holding.permits or None,
         "holders": list(map(holder, holding.holders)),
         "waiting": [_contender_document(model, each) for each in holding.waiting],
@@ -144,18 +160,17 @@ def _contender_document(model: ClusterView, contender: QueuedZnode) -> dict[str,
     }
 
 
-def _frame_of_now(cluster: ClusterOptions, interval: float, screen: Screen, console: Console) -> Frame:
-    model = _sample(cluster, interval)
+def _frame_of_now(model: ClusterView, screen: Screen, console: Console) -> Frame:
     if sys.stdout.isatty():
         return view(model, screen, ScreenSize(console.width, None))
     frames = (view(model, screen, ScreenSize(width, None)) for width in WIDTHS_IN_PIPE)
     return next(frame for frame in frames if CUT not in frame.text or frame.width == WIDTHS_IN_PIPE[-1])
 
 
-def _watch(cluster: ClusterOptions, interval: float, screen: Screen, console: Console) -> Frame | None:
+def _watch(cluster: ClusterOptions, interval: float, slow: float, screen: Screen, console: Console) -> Frame | None:
     if not (sys.stdin.isatty() and console.is_terminal) or console.is_dumb_terminal or console.legacy_windows:
         raise click.UsageError("coord top needs a terminal with escape sequences; --once prints one frame")
-    return trio.run(App(cluster, interval, screen, Terminal(console, sys.stdin.fileno())).run)
+    return trio.run(App(cluster, interval, slow, screen, Terminal(console, sys.stdin.fileno())).run)
 
 
 def _save(frame: Frame, path: Path) -> None:

@@ -8,6 +8,7 @@
     holdings    turns the list of sessions and leases into locks, queues and other recipes
     events      merges the events that the members report, and turns past holders into events
     samples     turns consecutive samples into rates, and returns the model
+    trouble     decides which holdings are in trouble
     model       the data to show, as plain dataclasses
     screen      the user's choices (page, sorting, filter, selection), and the effect of each key
     view        (model, screen, size) → frame. Its parts: members, subtrees, listing, details, timeline,

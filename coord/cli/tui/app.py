@@ -22,6 +22,7 @@ from coord.cli.tui.revocation import end
 from coord.cli.tui.samples import Samples
 from coord.cli.tui.screen import Question, Screen, View, names_of, opened, position_in, press, rows_of
 from coord.cli.tui.terminal import Terminal
+from coord.cli.tui.trouble import with_trouble
 from coord.cli.tui.view import ScreenSize, view
 from coord.platform import existing_signals
 from coord_client import Client
@@ -44,11 +45,17 @@ class App:
     """The interactive `coord top`. It holds the user's choices and the newest model, and redraws when either
     changes."""
 
-    def __init__(self, servers: ClusterOptions, interval: float, screen: Screen, terminal: Terminal) -> None:
-        """Create the application. `interval` is the time in seconds from one query of the cluster to the next."""
+    def __init__(
+        self, servers: ClusterOptions, interval: float, slow: float, screen: Screen, terminal: Terminal
+    ) -> None:
+        """Create the application. `interval` is the time in seconds from one query of the cluster to the next.
+
+        `slow` is the time in seconds after which a wait or a job is trouble.
+        """
         self.screen = screen
         self._servers = servers
         self._interval = interval
+        self._slow = slow
         self._terminal = terminal
         self._samples = Samples()
         self._follower = HistoryFollower()
@@ -107,7 +114,7 @@ class App:
     def _nearest_first(self) -> list[Holding]:
         """Return all holdings, those next to the selected row of the list first."""
         page = (*self.screen.previous, self.screen.page)[0]
-        ids = [holding.id for holding in rows_of(self._newest.holdings, replace(self.screen, page=page))]
+        ids = [holding.id for holding in rows_of(self._shown.holdings, replace(self.screen, page=page))]
         selected = position_in(ids, page)
         distances = {id_: abs(place - selected) for place, id_ in enumerate(ids)}
         return sorted(self._newest.holdings, key=lambda holding: distances.get(holding.id, len(ids)))
@@ -116,7 +123,7 @@ class App:
         if not self.screen.is_paused:
             shown = self._shown
             self._shown = replace(
-                self._follower.added_to(self._newest),
+                with_trouble(self._follower.added_to(self._newest), self._slow),
                 timeline=shown.timeline,
                 directory=shown.directory,
                 versions=shown.versions,

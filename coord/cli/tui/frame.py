@@ -4,7 +4,10 @@
 the widths.
 """
 
-from collections.abc import Iterable, Sequence
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from os.path import commonprefix
 from typing import Final
 
 from rich.cells import cell_len, set_cell_size
@@ -22,11 +25,14 @@ Line = Sequence[Piece]
 CUT: Final = "…"
 DOT: Final = "·"
 FAILS: Final = "✗"
+IN_TROUBLE: Final = "!"
 LEADS_MARK: Final = "★"
 SPARK_BARS: Final = "▁▂▃▄▅▆▇█"
 """Characters of a sparkline, from the lowest value to the highest."""
 RULE: Final = "─"
 SELECTED: Final = "▶"
+
+CONTEXT: Final = 2  # characters that a shortened name keeps before the place at which it differs from similar names
 
 
 class Frame:
@@ -71,29 +77,59 @@ def _padded(line: Line, width: int) -> Line:
     return [*line, (" " * (width - sum(cell_len(text) for text, _ in line)), "")]
 
 
-def shortened(text: str, width: int, *, is_path: bool = False) -> str:
-    """Shorten the text to at most `width` cells. A path is cut in the middle, because its end matters more.
+def shortened(text: str, width: int, *, is_name: bool = False) -> str:
+    """Shorten the text to at most `width` cells. A name or a path is cut in the middle, and keeps its last words.
 
-    >>> shortened("/services/billing/leader", 16, is_path=True), shortened("nightly report", 8)
-    ('/serv…ing/leader', 'nightly…')
+    >>> shortened("/services/billing/leader", 16, is_name=True), shortened("nightly report", 8)
+    ('/service…/leader', 'nightly…')
+    >>> shortened("webhooks-worker-7d9f8b6c5d-x2k4p", 22, is_name=True)
+    'webhooks-worker…-x2k4p'
     """
     text = printable(text)
     if cell_len(text) <= width:
         return text
     if width < 2:
         return set_cell_size(text, max(width, 0))
-    if not is_path:
+    if not is_name:
         return set_cell_size(text, width - 1).rstrip() + CUT
-    head = (width - 1) // 3
-    tail = text[-(width - 1 - head) :]
-    while cell_len(tail) > width - 1 - head:
+    # The beginning of a name says what it is, such as the deployment of a pod. The beginning of a path says less.
+    separator, for_tail = ("/", min(width * 3 // 4, width - 2)) if text.startswith("/") else ("[-./_]", width // 2)
+    tail = text[len(text) - for_tail :]
+    while cell_len(tail) > for_tail:
         tail = tail[1:]
-    return set_cell_size(text, head).rstrip() + CUT + tail
+    if word := re.search(separator, tail):
+        tail = tail[word.start() :]
+    return set_cell_size(text, width - 1 - cell_len(tail)).rstrip() + CUT + tail
 
 
-def fitted(text: str, width: int, *, to_right: bool = False, is_path: bool = False) -> str:
+def shortened_apart(names: Iterable[str], width: int) -> dict[str, str]:
+    """Return a shortened form of each name. Different names stay different: by their first difference, or by a number.
+
+    >>> list(shortened_apart(["/customers/acme/invoice-lock", "/customers/zeta/invoice-lock"], 18).values())
+    ['/cu…s/acme/i…-lock', '/cu…s/zeta/i…-lock']
+    """
+    short = {name: shortened(name, width, is_name=True) for name in names}
+    for alike in _alike(short):
+        start = max(len(commonprefix(alike)) - CONTEXT, 0)  # noqa: RUF071  (characters are meant)
+        head = shortened(alike[0][:start], width // 4)
+        for name in alike:
+            short[name] = head + shortened(name[start:], width - cell_len(head), is_name=True)
+    for number, name in enumerate((name for alike in _alike(short) for name in alike), 1):
+        short[name] = f"{shortened(name, width - len(f'#{number}'), is_name=True)}#{number}"
+    return short
+
+
+def _alike(short: Mapping[str, str]) -> list[list[str]]:
+    """Return each group of names that have the same shortened form."""
+    groups = defaultdict(list)
+    for name in sorted(short):
+        groups[short[name]].append(name)
+    return [group for group in groups.values() if len(group) > 1]
+
+
+def fitted(text: str, width: int, *, to_right: bool = False) -> str:
     """Cut or pad the text to exactly `width` cells."""
-    text = shortened(text, width, is_path=is_path)
+    text = shortened(text, width)
     blanks = " " * (width - cell_len(text))
     return blanks + text if to_right else text + blanks
 
@@ -103,16 +139,6 @@ def joined(left: Line, right: Line, width: int) -> Line:
     room = width - sum(cell_len(text) for text, _ in right)
     left = cropped(left, max(room - 1, 0))
     return [*left, (" " * (room - sum(cell_len(text) for text, _ in left)), ""), *right]
-
-
-def bar(share: float, width: int, style: str) -> Line:
-    """Return a bar for `share`, from 0 to 1. A share above 0 fills at least one cell.
-
-    >>> "".join(text for text, _ in bar(0.31, 10, ""))
-    '███░░░░░░░'
-    """
-    full = min(max(round(share * width), 1 if share > 0 else 0), width)
-    return [("█" * full, style), ("░" * (width - full), "dim")]
 
 
 def sparkline(values: Sequence[float | None], width: int) -> str:

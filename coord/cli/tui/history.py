@@ -3,6 +3,8 @@
 The changes of all ephemeral znodes are read in slices, from the newest to the oldest. A change alone does not say
 whether its contender has held the lock or has only waited, so each changed lock is then asked for its holders.
 
+The follower also reads what the list of leases lacks: the state of queues and other recipes, and the quotas.
+
 Each update has a limited time, and the next update continues its work. Only routine hand-overs have a limit in number,
 so they hide no loss. Each part of the past that is left out becomes an event of the kind `GAP`.
 """
@@ -11,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from heapq import nlargest
+from itertools import chain, zip_longest
 from typing import Final
 
 import trio
@@ -19,12 +22,14 @@ from coord.admin import DeletionReason, HoldingKind, Tenure
 from coord.admin.history.holders import Place, is_loss, places_of
 from coord.admin.history.pages import Bound, HistoryReader, Selection
 from coord.admin.history.tenures import Lifetimes, tenure_of
-from coord.admin.recognition import Recipe, Rule, is_permit
+from coord.admin.quotas import read_quotas
+from coord.admin.recognition import Container, Recipe, Rule, is_permit
+from coord.cli.common.chroot import within_chroot
 from coord.cli.common.znode_documents import ms_of
 from coord.cli.tui.events import KEPT, Events, gap_event, tenure_events
-from coord.cli.tui.holdings import WITH_QUEUE, WITH_SUMMARY, Holding
+from coord.cli.tui.holdings import WITH_QUEUE, WITH_SUMMARY, Holding, Summary
 from coord.cli.tui.inspection import read_holders, read_summary
-from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, ClusterView
+from coord.cli.tui.model import HIDDEN, NO_HISTORY, NOT_LOADED, ClusterView
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.extensions import HistoryScope
@@ -75,8 +80,9 @@ class HistoryFollower:
         self._events = Events()
         self._losses: dict[tuple[int, str], Tenure] = {}
         self._held_since: dict[str, int | None] = {}
-        self._summaries: dict[Recipe, str] = {}
+        self._summaries: dict[Recipe, Summary] = {}
         """Summaries of the recipes that have had a holder, the oldest summary first."""
+        self._full_quotas: list[Holding] = []
         self._problem = ""
         self._client: Client | None = None
         """Client of the previous update."""
@@ -87,18 +93,18 @@ class HistoryFollower:
         """Return the model with the events, the times and the summaries."""
         holdings = {holding.id: holding for holding in model.holdings}
         for (path, kind), summary in self._summaries.items():
-            if summary and holdings.setdefault(path, Holding(path, kind)).kind is kind:
+            if summary.text and holdings.setdefault(path, Holding(path, kind)).kind is kind:
                 holdings[path] = holdings[path]._replace(summary=summary)
         unread_ms = [each.until_ms for each in self._unread]
         unread_ms += [_end_ms(tenure_of(place)) for changed in self._changed.values() for place in changed.lost]
         gaps = [gap_event(max(unread_ms), "earlier changes are not read yet")] if unread_ms else []
         return replace(
             model,
-            holdings=list(holdings.values()),
+            holdings=[*holdings.values(), *self._full_quotas],
             events=sorted({*model.events, *self._events.newest(), *tenure_events(self._losses.values()), *gaps}),
             losses=[self._losses[key] for key in sorted(self._losses, reverse=True)],
             held_since=dict(self._held_since),
-            why_events_missing=self._problem or ("ACLs hide some" if self.is_filtered else ""),
+            why_events_missing=self._problem or (HIDDEN if self.is_filtered else ""),
         )
 
     async def update(self, clients: Sequence[Client], model: ClusterView, seconds: float) -> None:
@@ -112,15 +118,29 @@ class HistoryFollower:
             self._zxid, self._unread, self.is_filtered = 0, [], False  # the new client may be an operator
         client = self._client = clients[0]
         problem = ""
-        for read, share in (self._read_changes, 0.5), (self._read_locks, 0.3), (self._read_summaries, 0.2):
+        for read, share in (
+            (self._read_quotas, 0.0),
+            (self._read_changes, 0.4),
+            (self._read_locks, 0.3),
+            (self._read_summaries, 0.3),
+        ):
             try:
                 await read(client, model, trio.current_time() + share * seconds)
             except NoAuth:
                 self._unread, self.is_filtered = [], True
             except (CoordError, trio.TooSlowError) as error:
                 problem = f"cannot read the history: {str(error) or 'no answer'}"
-                break
         self._problem = problem
+
+    async def _read_quotas(self, client: Client, model: ClusterView, _deadline: float) -> None:
+        with trio.fail_after(QUERY_TIMEOUT):
+            found = await read_quotas(client)
+        self._full_quotas = [
+            Holding(path, HoldingKind.ZNODE, summary=Summary(str(use.fullest)), quota=use)
+            for use in found.quotas
+            if use.is_nearly_full
+            for path in within_chroot([use.path], model.chroot) or ["/"]  # a quota above the chroot limits all of it
+        ]
 
     async def _read_changes(self, client: Client, model: ClusterView, deadline: float) -> None:
         reader = HistoryReader(client)
@@ -161,7 +181,7 @@ class HistoryFollower:
         lifetime, recipe, tenure = place.lifetime, place.role.recipe, tenure_of(place)
         parent, name = split(lifetime.path)
         if recipe.kind in WITH_SUMMARY and len(self._summaries) < MAX_IDLE_RECIPES:
-            self._summaries.setdefault(recipe, "")
+            self._summaries.setdefault(recipe, Summary())
         change = lifetime.deletion or lifetime.creation
         if change is None or place.role.rule in (Rule.WAITS, Rule.AUXILIARY):
             return
@@ -233,12 +253,19 @@ class HistoryFollower:
 
     async def _read_summaries(self, client: Client, model: ClusterView, deadline: float) -> None:
         held = {Recipe(each.path, each.kind): len(each.holders) for each in model.holdings if each.kind in WITH_SUMMARY}
-        for recipe in [*(each for each in held if each not in self._summaries), *self._summaries]:
-            summary = ""
+        # The servers name the queues that have items, also those that no consumer has ever used.
+        named = within_chroot({path for status in model.statuses for path in status.queues}, model.chroot)
+        found = held.keys() | {Recipe(path, Container.QUEUE) for path in named}
+        new = sorted(found - self._summaries.keys())
+        for recipe in filter(
+            None, chain(*zip_longest(new, list(self._summaries)))
+        ):  # in turns, so that neither starves
+            summary = Summary()
             with trio.fail_after(QUERY_TIMEOUT), suppress(NoAuth):
                 summary = await read_summary(client, recipe, held.get(recipe, 0), model.wall_ms)
             self._summaries.pop(recipe, None)
-            if summary:
+            is_needed = recipe in held or summary.dead_letters or summary.oldest_due_age
+            if summary.text and (is_needed or len(self._summaries) < MAX_IDLE_RECIPES):
                 self._summaries[recipe] = summary
             if trio.current_time() >= deadline:
                 return

@@ -1,22 +1,25 @@
 """Turn the list of sessions and leases into *holdings*: one for each recipe, and one for each other znode.
 
-`coord.admin.history.holders` decides which contenders hold. Other znodes of several owners in one directory are
-listed as a group.
+`coord.admin.history.holders` decides which contenders hold.
 """
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from enum import IntEnum, auto
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from coord.admin import Actor, HoldingKind
 from coord.admin.history.holders import Lifetime, Place, places_of
 from coord.admin.recognition import Container, Recipe, Rule, is_permit, is_permit_count, number_of
+from coord.core.state.znodes.quotas import QuotaUse
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.paths import parent_of, split
+from coord_protocol.paths import split
 from coord_protocol.turns import MAX_PERMITS
 
 LEASE_ID_PREFIX: Final = "#"
-"""First character of the `Holding.id` of a session or lease without znodes. All other ids are paths."""
+"""First character of the `Holding.id` of a session or lease without znodes. The id of a quota begins with
+"quota". All other ids are paths."""
 
 WITH_QUEUE: Final = frozenset(
     {HoldingKind.LOCK, HoldingKind.ELECTION, HoldingKind.SEMAPHORE, HoldingKind.JOB, Container.PARTITIONS}
@@ -54,8 +57,28 @@ class QueuedZnode(NamedTuple):
         return self.znode.rpartition("/")[2]
 
 
+class Trouble(IntEnum):
+    """Kind of trouble of a holding, the most urgent first."""
+
+    EXPIRING = auto()
+    QUOTA = auto()
+    DEAD_LETTERS = auto()
+    OLD_JOB = auto()
+    LONG_WAIT = auto()
+
+
+class Summary(NamedTuple):
+    """State of a recipe with a kind in `WITH_SUMMARY`."""
+
+    text: str = ""
+    """Description for the user; "" if the state is unknown."""
+    dead_letters: int = 0
+    oldest_due_age: float = 0.0
+    """Seconds for which the oldest due item of a queue has waited for a consumer."""
+
+
 class Holding(NamedTuple):
-    """A recipe in use, a znode, a lease or a session: one line of the list."""
+    """A recipe in use, a znode, a lease, a session, or a nearly full quota: one line of the list."""
 
     path: str
     """Path of the recipe or znode; "" for a lease or session without znodes."""
@@ -65,12 +88,22 @@ class Holding(NamedTuple):
     """Contenders that wait, in the order of the queue."""
     permits: int = 0
     """Maximum number of holders of a semaphore; 0 if unknown."""
-    summary: str = ""
-    """State of a recipe with a kind in `WITH_SUMMARY`; "" until it is read."""
+    summary: Summary = Summary()
+    trouble: Mapping[Trouble, str] = MappingProxyType({})
+    """A short text for each trouble, the most urgent first."""
+    quota: QuotaUse | None = None
+    """The quota of the znode, if the line is about that quota."""
+
+    @property
+    def label(self) -> str:
+        """The kind, as the list shows it."""
+        return "quota" if self.quota else self.kind
 
     @property
     def id(self) -> str:
         """Identifier that is unique in a list, and stays the same in later lists."""
+        if self.quota:
+            return f"quota {self.quota.path}"
         return self.path or f"{LEASE_ID_PREFIX}{self.holders[0].lease.lease_id}"
 
     @property
@@ -104,11 +137,10 @@ def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes], tokens: 
         return [QueuedZnode(p.lifetime.path, owners[p.lifetime.path], p.identifier, p.role.part) for p in places]
 
     by_path: dict[str, Holding] = {}
-    others: defaultdict[str, list[QueuedZnode]] = defaultdict(list)
+    others: list[QueuedZnode] = []
     for (path, kind), places in sorted(recipes.items(), key=lambda item: item[0].kind not in WITH_QUEUE):
         if path in by_path or path in owners:  # a path is one row, also if it mixes recipes
-            for each in queued(places):
-                others[parent_of(each.znode)].append(each)
+            others += queued(places)
             continue
         waiting = (place for place in places if not place.has_held and place.role.rule is not Rule.AUXILIARY)
         limit = 0
@@ -117,13 +149,7 @@ def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes], tokens: 
             limit = first.permits if first.rule is Rule.TURN and first.permits <= MAX_PERMITS else permits.get(path, 0)
         by_path[path] = Holding(path, kind, queued(place for place in places if place.has_held), queued(waiting), limit)
     holdings = [Holding("", HoldingKind(each.kind), [QueuedZnode("", each)]) for each in leases if not each.znodes]
-    for path, children in others.items():
-        if path != "/" and path not in by_path and len({child.lease.lease_id for child in children}) > 1:
-            named = [child if child.lease.name else child._replace(identifier=child.basename) for child in children]
-            holdings.append(Holding(path, HoldingKind.GROUP, named))
-        else:
-            holdings += map(single_znode, children)
-    return [*by_path.values(), *holdings]
+    return [*by_path.values(), *map(single_znode, others), *holdings]
 
 
 def paths_to_read(leases: Iterable[LeaseInfo]) -> dict[str, int]:

@@ -12,22 +12,23 @@ from typing import Final, TypeVar
 import msgspec
 
 from coord.admin import Admin, History, HoldingKind, PastChange, Tenure
+from coord.admin.queues import ItemState, read_queue
 from coord.admin.recognition import INNER_NAMES, Container, Recipe, recipe_of
 from coord.admin.requests import child_pages
 from coord.cli.common.diffs import differences
 from coord.cli.common.formatting import count, duration
 from coord.cli.common.znode_documents import ms_of
-from coord.cli.tui.holdings import name_of
+from coord.cli.tui.holdings import Summary, name_of
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Entry, Timeline, Versions, ZnodeLine
 from coord_client import Client, EventType
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
-from coord_protocol.queues import DEAD, ITEMS
 
 T = TypeVar("T")
 
 MAX_LOCK_CHANGES: Final = 2000  # two for each holder
+MAX_ITEMS: Final = 100  # of a queue, in each state
 MAX_NAMES: Final = 10_000  # of one directory; the newest are read
 MAX_LISTED_BYTES: Final = 4096  # a longer value is read only for the selected znode
 MAX_VERSIONS: Final = 50
@@ -50,8 +51,8 @@ async def read_holders(client: Client, recipe: Recipe, since: int) -> History[Te
 async def read_timeline(client: Client, known: Timeline, kind: HoldingKind | Container) -> Timeline:
     """Return `known` with the newer tenures. The first call reads the newest tenures, however old they are."""
     path, since, tenures, gap = known.path, known.zxid, known.tenures, known.gap
-    if kind is Container.QUEUE:  # the query would read all items; the page shows only the losses
-        return replace(known, zxid=0)
+    if kind is Container.QUEUE:  # the history has all items, so the page shows the present items and the losses
+        return replace(known, zxid=0, queue=await read_queue(client, path, limit=MAX_ITEMS))
     # `holders` has no limit, so the newest changes decide on its period.
     changed = await Admin(client).history.changes(
         path,
@@ -123,7 +124,7 @@ async def _read_entry(client: Client, path: str, known: Entry | None, now_ms: in
         with suppress(NoNode, NoAuth):
             recipe = await _find_recipe(client, path, data) if stat.num_children else None
     return Entry(
-        stat, data, recipe, f"{recipe.kind}: {await read_summary(client, recipe, 0, now_ms)}" if recipe else ""
+        stat, data, recipe, f"{recipe.kind}: {(await read_summary(client, recipe, 0, now_ms)).text}" if recipe else ""
     )
 
 
@@ -139,32 +140,35 @@ async def _find_recipe(client: Client, path: str, own_data: bytes) -> Recipe | N
     return next((recipe for recipe in recipes if recipe and recipe.path == path), None)
 
 
-async def read_summary(client: Client, recipe: Recipe, held: int, now_ms: int) -> str:
-    """Describe the state of a job or a `Container`; "" if it is deleted or its data is invalid.
+async def read_summary(client: Client, recipe: Recipe, held: int, now_ms: int) -> Summary:
+    """Describe the state of a job or a `Container`. The text is "" if the recipe is deleted or its data is invalid.
 
     `held` is the number of its holders.
     """
     path, kind = recipe
-
-    async def children(name: str) -> int | None:
-        stat = await client.exists(join(path, name))
-        return None if stat is None else stat.num_children
-
     with suppress(NoNode):
-        data, stat = await client.get(path)
         if kind is Container.QUEUE:
-            items, dead = await children(ITEMS), await children(DEAD)
-            return f"{_number(stat.num_children if items is None else items, 'item')}, {count(dead or 0)} dead"
+            return await _read_queue_summary(client, path)
         if kind is Container.PARTITIONS:
             assignment = _decoded((await client.get(join(path, "assignment"))).data, dict[str, list[object]])
-            if assignment is None:
-                return ""
-            total = sum(map(len, assignment.values()))
-            return f"{count(held)} of {count(total)} owned, {_number(await children('workers') or 0, 'worker')}"
+            if assignment is not None:
+                total, workers = sum(map(len, assignment.values())), await client.exists(join(path, "workers"))
+                owned = f"{count(held)} of {count(total)} owned"
+                return Summary(f"{owned}, {_number(workers.num_children if workers else 0, 'worker')}")
         if kind is HoldingKind.JOB:
-            record, age = _decoded(data, dict[str, object]), duration(max(now_ms - stat.mtime, 0) / 1000)
-            return "" if record is None else f"run by {record.get('worker')} {age} ago"
-    return ""
+            data, stat = await client.get(path)
+            if _decoded(data, dict[str, object]) is not None:
+                return Summary(f"ran {duration(max(now_ms - stat.mtime, 0) / 1000)} ago")
+    return Summary()
+
+
+async def _read_queue_summary(client: Client, path: str) -> Summary:
+    try:
+        queue = await read_queue(client, path, limit=0)
+    except NoNode:  # the items of kazoo's queue are its children
+        return Summary(_number((await client.get(path)).stat.num_children, "item"))
+    numbers = [f"{count(queue.number_of(state))} {state}" for state in ItemState if queue.number_of(state)]
+    return Summary(", ".join(numbers) or "empty", queue.dead, queue.oldest_due_age or 0.0)
 
 
 def _decoded(data: bytes, shape: type[T]) -> T | None:

@@ -3,21 +3,26 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import tzinfo
+from math import ceil
 from typing import Generic, TypeVar
 
 from rich.cells import cell_len
 
 from coord.admin.history.pages import CLOCK_TOLERANCE
 from coord.cli.common.formatting import count
-from coord.cli.tui.frame import DOT, RULE, Line, fitted, shortened
+from coord.cli.tui.frame import DOT, RULE, Line, Piece, fitted, shortened, shortened_apart
+from coord.cli.tui.model import HIDDEN
 from coord.cli.tui.styles import HEADING, LABEL, TITLE, TROUBLE
-from coord_protocol.printable import printable_time
+from coord_protocol.printable import printable, printable_time
 
 T = TypeVar("T")
 
 GAP = "  "
 HEADINGS = 2  # lines above the first row of the list and of the details
-NARROW = 60  # cells; screens up to this width use abbreviations
+NARROW = 60  # cells; screens up to this width leave out parts of the title and the footer
+MEDIUM = 100  # cells from which two full names and a status leave room for more
+WIDE = 160  # cells from which the names of further contenders fit too
+STEP = 8  # cells; free width widens a column in such steps, so that it rarely moves when its cells change
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,50 +30,53 @@ class Column(Generic[T]):
     """One column of a list whose rows are of type `T`."""
 
     heading: str
-
-    cell: Callable[[T, int], Line | str]
-    """Function that returns a row's cell, given the row and the column's width. It returns either text, which is then
-    cut or padded, or styled pieces of exactly that width."""
+    cell: Callable[[T], str]
 
     least: int
     """Minimum width in cells."""
 
     share: int = 0
-    """Weight for distributing spare width; 0 if the column never grows."""
-
-    most: int = 1 << 16
-    """Maximum width in cells."""
+    """Weight for distributing spare width, up to the width of the longest cell; 0 if the column never grows."""
 
     rank: int = 0
     """Priority for removal. If there is too little room, the column with the highest rank is removed first. A column
     with rank 0 is never removed."""
 
     to_right: bool = False
-    is_path: bool = False
-    """Whether long texts are cut in the middle. This suits paths and names of workers, which differ at their ends."""
+    is_name: bool = False
+    """Whether the cells are names or paths, which must stay different when they are shortened."""
+
+    style: str = ""
+    """Style of the cells in rows that have no style."""
 
 
-def widths_of(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], int]]:
-    """Return the columns that fit, in order, each with its width."""
+def table(columns: Sequence[Column[T]], rows: Sequence[T], width: int, style: Callable[[T], str]) -> list[Line]:
+    """Return the line of headings, and a line for each row. `style` returns the style of a row, or ""."""
     kept = list(columns)
-    while len(kept) > 1 and _needed(kept) > width:
-        least_wanted = max(kept, key=lambda column: column.rank)
-        if not least_wanted.rank:
-            break
+    while _needed(kept) > width and (least_wanted := max(kept, key=lambda column: column.rank)).rank:
         kept.remove(least_wanted)
-    widths = {id(column): column.least for column in kept}
-    room = width - _needed(kept)
-    growing = [column for column in kept if column.share]
-    while room > 0 and growing:
-        total = sum(column.share for column in growing)
-        gained = 0
-        for column in growing:
-            more = min(max(room * column.share // total, 1), column.most - widths[id(column)], room - gained)
-            widths[id(column)] += more
-            gained += more
-        room -= gained
-        growing = [column for column in growing if widths[id(column)] < column.most]
-    return [(column, widths[id(column)]) for column in kept]
+    cells = [[printable(column.cell(each)) for each in rows] for column in kept]
+    styles = [HEADING, *map(style, rows)]
+    lines: list[list[Piece]] = [[] for _ in styles]
+    for column, texts, size in zip(kept, cells, _widths(kept, cells, width), strict=True):
+        short = shortened_apart(texts, size) if column.is_name else {}
+        gap = "" if column is kept[-1] else GAP
+        for line, text, own in zip(lines, [column.heading, *texts], styles, strict=True):
+            line.append((fitted(short.get(text, text), size, to_right=column.to_right) + gap, own or column.style))
+    return list(lines)
+
+
+def _widths(columns: Sequence[Column[T]], cells: Sequence[Sequence[str]], width: int) -> list[int]:
+    """Return the width of each column. Columns grow until their cells fit, and then to a multiple of `STEP`."""
+    widths, room = [column.least for column in columns], width - _needed(columns)
+    longest = [max(map(cell_len, texts), default=0) for texts in cells]
+    for limits in longest, [ceil(each / STEP) * STEP for each in longest]:
+        while room > 0 and (growing := [n for n, each in enumerate(columns) if each.share and widths[n] < limits[n]]):
+            for n in growing:
+                more = min(columns[n].share, limits[n] - widths[n], room)
+                widths[n] += more
+                room -= more
+    return widths
 
 
 def _needed(columns: Sequence[Column[T]]) -> int:
@@ -86,25 +94,6 @@ def visible(rows: int, selected: int, room: int | None) -> range:
     return range(first, first + fitting)
 
 
-def heading(columns: Sequence[tuple[Column[T], int]]) -> Line:
-    cells = [fitted(column.heading, width, to_right=column.to_right) for column, width in columns]
-    return [(GAP.join(cells), HEADING)]
-
-
-def row(columns: Sequence[tuple[Column[T], int]], item: T, style: str = "") -> Line:
-    """Return the line for `item`, with the columns and widths from `widths_of`."""
-    line: list[tuple[str, str]] = []
-    for column, width in columns:
-        if line:
-            line.append((GAP, style))
-        cell = column.cell(item, width)
-        if isinstance(cell, str):
-            line.append((fitted(cell, width, to_right=column.to_right, is_path=column.is_path), style))
-        else:
-            line += cell
-    return line
-
-
 def ruled(title: str, style: str, text: str, width: int) -> Line:
     """Return a line with a title, a text, and a rule up to the end of the line."""
     text = shortened(text, width - cell_len(title) - 2)
@@ -117,7 +106,9 @@ def list_title(title: str, problem: str, matching: int, total: int, order: str, 
     facts = [number, order, f'filter "{wanted}"' if wanted else ""]
     if problem:
         title += f" (incomplete: {problem})"
-    return ruled(title, TROUBLE if problem else TITLE, " " + f" {DOT} ".join(filter(None, facts)), width)
+    return ruled(
+        title, TITLE if problem in ("", HIDDEN) else TROUBLE, " " + f" {DOT} ".join(filter(None, facts)), width
+    )
 
 
 def clock(ms: int, now_ms: int, zone: tzinfo | None) -> str:

@@ -1,20 +1,20 @@
 """List of all holdings: recipes with their queues, znodes, and leases. Only the visible lines are rendered."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
-
-from rich.cells import cell_len
 
 from coord.admin import HoldingKind
 from coord.admin.recognition import Container
-from coord.cli.common.formatting import duration
-from coord.cli.tui.frame import CUT, RULE, SELECTED, Line, shortened
-from coord.cli.tui.holdings import Holding, QueuedZnode, single_znode
-from coord.cli.tui.layout import GAP, NARROW, Column, heading, list_title, row, visible, widths_of
+from coord.cli.common.formatting import count, duration
+from coord.cli.tui.frame import DOT, IN_TROUBLE, RULE, SELECTED, Line
+from coord.cli.tui.holdings import Holding, QueuedZnode, Trouble, single_znode
+from coord.cli.tui.layout import MEDIUM, WIDE, Column, list_title, table, visible
 from coord.cli.tui.model import ClusterView
 from coord.cli.tui.screen import Screen, Sort, position_in, rows_of
-from coord.cli.tui.styles import LABEL, remaining_bar
-from coord_protocol.printable import printable
+from coord.cli.tui.styles import LABEL, TROUBLE, URGENT
+
+MIN_STATUS: Final = 9  # cells, as in "2 waiting"; beyond that, names take precedence over a healthy status
+MAX_NAMED: Final = 3  # contenders that the last column names; the details list all
 
 _ABBREVIATIONS: Final = {
     "election": "elect",
@@ -23,7 +23,6 @@ _ABBREVIATIONS: Final = {
     "partitions": "parts",
     "service": "svc",
 }
-_BEFORE_SUMMARY: Final = 4  # columns; the summary of a recipe takes the place of all further columns
 
 
 def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: int, room: int | None) -> list[Line]:
@@ -33,23 +32,16 @@ def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: 
     selected = rows[position] if rows and room is not None else None  # `--once` has no selection
     if room is None:
         shown = [line for holding in shown for line in _with_members(holding)]
-    placed = widths_of(_columns(model, shown, selected, width), width)
-    lines = [
-        _list_heading(model, screen, len(rows), width),
-        heading(placed),
-        *(_row(placed, holding, "bold" if holding is selected else "", width) for holding in shown),
-    ]
+
+    def style(holding: Holding) -> str:
+        colour = URGENT if Trouble.EXPIRING in holding.trouble else TROUBLE if holding.trouble else ""
+        return f"bold {colour}".strip() if holding is selected else colour
+
+    lines = [_title(model, screen, rows, width), *table(_columns(model, shown, selected, width), shown, width, style)]
     if not rows and model.members:
         empty = "the present holders are unknown" if model.are_holdings_old else "nothing is held"
         lines.append([(f"  {'nothing matches the filter' if screen.page.filter else empty}", LABEL)])
     return lines[:room]
-
-
-def _row(placed: Sequence[tuple[Column[Holding], int]], holding: Holding, style: str, width: int) -> Line:
-    if not holding.summary:
-        return row(placed, holding, style)
-    line = row(placed[:_BEFORE_SUMMARY], holding, style)
-    return [*line, (shortened(GAP + holding.summary, width - sum(cell_len(text) for text, _ in line)), style)]
 
 
 def _with_members(holding: Holding) -> list[Holding]:
@@ -61,87 +53,75 @@ def _with_members(holding: Holding) -> list[Holding]:
 def _columns(
     model: ClusterView, shown: Sequence[Holding], selected: Holding | None, width: int
 ) -> list[Column[Holding]]:
-    """Return the columns of the list. The holder's column grows with the longest name, and may displace the bar."""
-    longest = max((cell_len(printable(_holder(holding))) for holding in shown), default=0)
-    for_holder = max(min(longest, (width - 20) * 2 // 5), 10)  # up to 10 cells of 40, and 24 of 80
-    for_path = max([64, *(cell_len(printable(holding.path or "")) for holding in shown)])
-    kind: Column[Holding] = Column("kind", lambda holding, _: holding.kind, 10)
-    waiting: Column[Holding] = Column("waiting", _waiting, 8, share=3, rank=1)
-    if width <= NARROW:
-        kind = Column("kind", lambda holding, _: _ABBREVIATIONS.get(holding.kind, holding.kind), 5)
-        waiting = Column("wait", lambda holding, _: str(len(holding.waiting) or ""), 4, rank=1, to_right=True)
+    """Return the columns. Their choice depends only on the width, so no column appears when a holder changes."""
+
+    def mark(holding: Holding) -> str:
+        return (SELECTED if holding is selected else " ") + (IN_TROUBLE if holding.trouble else "")
+
+    def of_first(cell: Callable[[Holding, QueuedZnode], str]) -> Callable[[Holding], str]:
+        return lambda holding: cell(holding, holding.holders[0]) if holding.holders else ""
+
+    for_trouble = max((len(_status(holding)) for holding in shown if holding.trouble), default=0)
+    kind: Column[Holding] = Column("kind", lambda holding: holding.label, 10, style=LABEL)
+    held = Column("held", of_first(lambda holding, each: held_for(model, holding, each)), 7, to_right=True, style=LABEL)
+    ttl = Column("ttl", of_first(lambda _, each: duration(each.lease.ttl_ms / 1000)), 6, to_right=True, style=LABEL)
+    if width < MEDIUM:
+        kind = Column("kind", lambda holding: _ABBREVIATIONS.get(holding.label, holding.label), 5, rank=2, style=LABEL)
     return [
-        Column("", lambda holding, _: [(SELECTED if holding is selected else " ", "bold")], 1),
+        Column("", mark, 2),
         kind,
-        Column(
-            "path",
-            lambda holding, _: holding.path or RULE,
-            16 if width >= 80 else 12,
-            share=4,
-            most=for_path,
-            is_path=True,
-        ),
-        Column(
-            "holder",
-            lambda holding, _: _holder(holding),
-            for_holder,
-            share=2,
-            most=max(longest, 10),
-            is_path=True,
-        ),
-        Column(
-            "held",
-            lambda holding, _: "".join(held_for(model, holding, each) for each in holding.holders[:1]),
-            7,
-            rank=2,
-            to_right=True,
-        ),
-        Column("", _bar, 6, share=1, most=16, rank=4),
-        Column("left", lambda holding, _: _left(holding), 7, rank=3, to_right=True),
-        waiting,
+        Column("path", lambda holding: holding.path or RULE, 10, share=5, is_name=True),
+        Column("holder", _holder, 10, share=5, is_name=True),
+        *([held] if width >= MEDIUM else []),
+        Column("left", _left, 6, to_right=True),
+        *([ttl] if width >= WIDE else []),
+        Column("status", _status, max(min(for_trouble, width // 4), MIN_STATUS), share=1, rank=1, style=LABEL),
+        *([Column("details", _remarks, 7, share=1, style=LABEL)] if width >= WIDE else []),
     ]
 
 
-def _list_heading(model: ClusterView, screen: Screen, matching: int, width: int) -> Line:
-    listed = len(rows_of(model.holdings, Screen(shows_all=screen.shows_all))) if screen.page.filter else matching
-    order = "the longest queue first" if screen.sort is Sort.WAITING else f"by {screen.sort}"
+def _title(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: int) -> Line:
+    listed = len(rows_of(model.holdings, Screen(shows_all=screen.shows_all))) if screen.page.filter else len(rows)
+    in_trouble = sum(bool(holding.trouble) for holding in rows)
+    facts = [f"{count(in_trouble)} in trouble"] if in_trouble else []
+    facts += [] if screen.sort is Sort.TROUBLE else [f"by {screen.sort}"]
     what = "LAST KNOWN" if model.are_holdings_old else "HELD"
-    return list_title(what, model.why_incomplete, matching, listed, order, screen.page.filter, width)
+    return list_title(what, model.why_incomplete, len(rows), listed, f" {DOT} ".join(facts), screen.page.filter, width)
 
 
 def held_for(model: ClusterView, holding: Holding, holder: QueuedZnode) -> str:
     """Return how long `holder` has held. If the history does not know it, the age of its znode is an upper bound."""
     if (since := model.holds_since(holding, holder)) is not None:
         return duration(max(model.wall_ms - since, 0) / 1000)
-    detail = model.details.get(holder.znode)
-    return "" if detail is None else f"≤{duration(max(model.wall_ms - detail.created_ms, 0) / 1000)}"
+    return f"≤{duration(model.age_of(holder))}" if holder.znode in model.details else ""
+
+
+def _holder_names(holding: Holding) -> list[str]:
+    names = [holder.name for holder in holding.holders]
+    return list(dict.fromkeys(names)) if isinstance(holding.kind, Container) else names  # one worker holds many parts
 
 
 def _holder(holding: Holding) -> str:
-    names = [holder.name for holder in holding.holders]
-    if isinstance(holding.kind, Container):  # one worker holds several parts
-        names = sorted(set(names))
+    names = _holder_names(holding)
     return "".join(names[:1]) + (f" +{len(names) - 1}" if len(names) > 1 else "")
 
 
-def _bar(holding: Holding, cells: int) -> Line | str:
-    return "" if holding.first_to_expire is None else remaining_bar(holding.first_to_expire, cells)
-
-
 def _left(holding: Holding) -> str:
-    """Return the remaining time. A "!" marks less than a fifth of the TTL, because colours may not be visible."""
-    if (lease := holding.first_to_expire) is None:
-        return ""
-    return ("!" if lease.remaining_ms * 5 < lease.ttl_ms else "") + duration(lease.remaining_ms / 1000)
+    return "" if (lease := holding.first_to_expire) is None else duration(lease.remaining_ms / 1000)
 
 
-def _waiting(holding: Holding, cells: int) -> str:
-    """Return the number of waiting contenders, followed by as many of their names as fit into `cells`."""
-    if not holding.waiting:
-        return ""
-    text = f"{len(holding.waiting)}:"
-    for contender in holding.waiting:
-        if len(text) >= cells:
-            break
-        text += f" {printable(contender.name)}"
-    return text if len(text) <= cells else text[: cells - 1] + CUT
+def _status(holding: Holding) -> str:
+    waiting = f"{count(len(holding.waiting))} waiting" if holding.waiting else ""
+    return ", ".join(holding.trouble.values()) or holding.summary.text or waiting
+
+
+def _remarks(holding: Holding) -> str:
+    """Return what the status leaves out: the state behind the trouble, the next contenders, or the other holders."""
+    if holding.trouble and holding.summary.text:
+        return holding.summary.text
+    is_queued = holding.waiting and not isinstance(holding.kind, Container)
+    word, names = (
+        ("next", [each.name for each in holding.waiting]) if is_queued else ("also", _holder_names(holding)[1:])
+    )
+    more = f" +{count(len(names) - MAX_NAMED)}" if len(names) > MAX_NAMED else ""
+    return f"{word} {', '.join(names[:MAX_NAMED])}{more}" if names else ""

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from coord.admin import Tenure
 from coord.admin.history.holders import role_in
+from coord.admin.queues import QueueItem, QueueListing
 from coord.admin.recognition import Recipe
 from coord.cli.common.diagnosis import Diagnosis
 from coord.cli.tui.holdings import WITH_QUEUE, Holding, QueuedZnode
@@ -21,9 +22,15 @@ from coord_protocol.extensions import LeaseInfo
 OWN_NAME: Final = "coord top"
 """Name of the sessions that `coord top` opens."""
 
+LATE: Final = "late"
+"""`why_silent` of a server whose answer is overdue."""
+
 NO_HISTORY: Final = "the servers' history lacks the earlier changes"
 NOT_LOADED: Final = "earlier changes are left out; see `coord history`"
 """Reasons for a gap."""
+
+HIDDEN: Final = "ACLs hide some"
+"""Reason for an incomplete list. It is no trouble: each application of a shared cluster sees only its own part."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +79,11 @@ class Sample:
 
     is_cut_short: bool = False
     """Whether `leases` lacks leases or znodes, because reading all of them would have taken too long."""
+
+    is_filtered: bool = False
+    """Whether ACLs have hidden a part of a session or lease."""
+
+    chroot: str = ""
 
 
 class Topic(StrEnum):
@@ -127,6 +139,9 @@ class Timeline:
     """Zxid up to which the tenures were read; None before the first read."""
 
     is_filtered: bool = False
+
+    queue: QueueListing | None = None
+    """The first items in each state, if the path is a queue."""
 
 
 class Entry(NamedTuple):
@@ -222,11 +237,17 @@ class ClusterView:
     cluster_id: str = ""
     version: str = ""
     leader: int | None = None
-    outage: Diagnosis | None = None
-    """Diagnosis of a cluster whose servers answer, but have no leader; otherwise None."""
+    diagnosis: Diagnosis | None = None
+    """Diagnosis of a cluster whose servers answer, but that needs a repair; otherwise None."""
 
     term: int = 0
     members: Sequence[MemberView] = ()
+    former_addresses: Sequence[str] = ()
+    """Addresses that were asked, but belong to no member any more."""
+
+    chroot: str = ""
+    """Path on the servers to which all paths of the model are relative, except the paths in the members' statuses."""
+
     sessions: int = 0
     leases: int = 0
     ephemerals: int = 0
@@ -268,6 +289,11 @@ class ClusterView:
     page_problem: str = ""
     """Reason why the last read of `timeline`, `directory` or `versions` has failed; otherwise ""."""
 
+    def age_of(self, contender: QueuedZnode) -> float:
+        """Return the seconds for which a contender has waited and held; 0 if its znode is not read yet."""
+        detail = self.details.get(contender.znode)
+        return 0.0 if detail is None else max(self.wall_ms - detail.created_ms, 0) / 1000
+
     def holds_since(self, holding: Holding, holder: QueuedZnode) -> int | None:
         """Return the time in ms at which `holder` became a holder; None if it is unknown."""
         since, detail = self.held_since.get(holder.znode), self.details.get(holder.znode)
@@ -275,12 +301,21 @@ class ClusterView:
             return since
         return max(since or 0, detail.created_ms)  # either time may belong to an earlier znode with the same path
 
+    def items_of(self, path: str) -> Sequence[QueueItem]:
+        """Return the listed items of the queue `path`; nothing for other paths, and before the first read."""
+        return self.timeline.queue.items if self.timeline.path == path and self.timeline.queue else ()
+
     def past_holders(self, path: str) -> list[Tenure]:
         """Return the tenures of the timeline of `path`, and then the older losses. The timeline has a limit."""
         tenures = self.timeline.tenures if self.timeline.path == path else ()
         listed = {(each.token, each.znode) for each in tenures}
         lost = (each for each in self.losses if role_in(each).recipe.path == path)
         return [*tenures, *(each for each in lost if (each.token, each.znode) not in listed)]
+
+    @property
+    def statuses(self) -> list[ServerStatus]:
+        """Statuses of the members that answer."""
+        return [member.status for member in self.members if member.status is not None]
 
     @property
     def answering(self) -> int:

@@ -19,6 +19,7 @@ import trio
 from coord.admin import Admin
 from coord.admin.operators import as_operator
 from coord.admin.requests import collect_leases
+from coord.cli.common.chroot import within_chroot
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import (
     NOT_COORD,
@@ -31,7 +32,7 @@ from coord.cli.common.survey import (
     members_to_ask,
     statuses_of,
 )
-from coord.cli.tui.model import OWN_NAME, Sample, ServerAnswer
+from coord.cli.tui.model import LATE, OWN_NAME, Sample, ServerAnswer
 from coord.cli.tui.reading import DetailReader
 from coord.core.status import Role, ServerStatus
 from coord_client import Client
@@ -47,8 +48,6 @@ STATUS_TIMEOUT: Final = 1.0  # seconds to connect for a query without a session,
 RECONNECT_DELAY: Final = 0.5  # seconds between attempts to open a session
 ALL_DETAILS_TIMEOUT: Final = 5.0  # seconds
 CLOSE_TIMEOUT: Final = 0.5  # seconds to close the sessions
-
-LATE: Final = "late"
 
 
 class ServerPoller:
@@ -94,7 +93,7 @@ class ServerPoller:
                 # An error ends this block only if the first connection fails, or the operator socket fails. In other
                 # cases the client reconnects by itself. The next query without a session finds the reason.
                 with suppress(CoordError):
-                    async with self._servers.at(self.address).connect(
+                    async with self._servers.at(self.address, chroot=self._servers.chroot).connect(
                         session_timeout=SESSION_TIMEOUT,
                         retry_timeout=RETRY_TIMEOUT,
                         connect_timeout=CONNECT_TIMEOUT,
@@ -221,19 +220,20 @@ class ClusterPoller:
                 asking.start_soon(source.ask)
         if all(source.is_settled for source in self.sources):
             self._add_new_members()
-        leases, is_cut_short = None, False
+        leases, is_cut_short, is_filtered, chroot = None, False, False, self._servers.chroot
         for client in self.clients:
-            leases, is_cut_short = await _read_leases_in_time(client)
-            if leases is not None:
+            found, is_cut_short = await _read_leases_in_time(client)
+            if found is not None:
+                is_filtered, leases = any(lease.is_filtered for lease in found), _of_chroot(found, chroot)
                 with trio.move_on_after(ANSWER_TIMEOUT):
                     await self._reader.update(client, leases, opened_znodes)
                 break
-        if any(lease.is_filtered for lease in leases or ()):
+        if is_filtered:
             self.ask_for_operator_rights()
         answers = list(map(_with_history, self.sources, self.answers))
         if len(self._servers.addresses) == 1:
             answers = _without_repeats(answers)
-        return Sample(trio.current_time(), answers, leases, self._reader.details, is_cut_short)
+        return Sample(trio.current_time(), answers, leases, self._reader.details, is_cut_short, is_filtered, chroot)
 
     async def with_all_details(self, sample: Sample) -> Sample:
         """Return the sample with the details that its limits have left out."""
@@ -304,6 +304,15 @@ def _without_repeats(answers: list[ServerAnswer]) -> list[ServerAnswer]:
         if key not in best or not answer.why_silent:
             best[key] = answer
     return list(best.values())
+
+
+def _of_chroot(leases: list[LeaseInfo], chroot: str) -> list[LeaseInfo]:
+    """Return the leases with the paths that the user can type. Leases with znodes only elsewhere are left out."""
+    if not chroot:
+        return leases
+    for lease in leases:
+        lease.znodes = within_chroot(lease.znodes, chroot)
+    return [lease for lease in leases if lease.znodes or not lease.znode_count]
 
 
 async def _read_leases_in_time(client: Client) -> tuple[list[LeaseInfo] | None, bool]:

@@ -21,7 +21,7 @@ def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> 
     current = next((each for each in leases if each.lease_id == lease.lease_id), None)
     lines: list[Line] = [
         [(f" revoke {lease.kind} {lease.lease_id:#x}?", TROUBLE)],
-        [("   name ", LABEL), (shortened(target.name, width - 8, is_path=True), "")],
+        [("   name ", LABEL), (shortened(target.name, width - 8, is_name=True), "")],
     ]
     if lease.address:
         lines.append([("   from ", LABEL), (lease.address, "")])
@@ -34,6 +34,9 @@ def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> 
     lines.append([(f" znodes that will be deleted: {count(current.znode_count)}", "")])
     fitting = max(room - len(lines), 1)
     lines += [[("   " + shortened(znode, width - 3), "")] for znode in znodes[:fitting]]
-    if len(znodes) > fitting:
-        lines[-1] = [(f"   {CUT} and {count(len(znodes) - fitting + 1)} more", LABEL)]
+    if (more := current.znode_count - len(znodes[:fitting])) > 0:  # also those that ACLs or the chroot hide
+        if len(znodes) >= fitting:
+            lines.pop()
+            more += 1
+        lines.append([(f"   {CUT} and {count(more)} more", LABEL)])
     return lines[:room]

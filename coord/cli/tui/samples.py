@@ -11,10 +11,10 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from coord.cli.common.diagnosis import diagnose, lag_of, leader_status
-from coord.cli.common.survey import member_ids
+from coord.cli.common.survey import NO_ANSWER, member_ids
 from coord.cli.tui.events import MemberEvents
 from coord.cli.tui.holdings import Holding, holdings_of
-from coord.cli.tui.model import ClusterView, MemberView, Sample, ServerAnswer
+from coord.cli.tui.model import HIDDEN, LATE, ClusterView, MemberView, Sample, ServerAnswer
 from coord.core.status import ServerStatus
 
 KEPT: Final = 240  # samples; more than the width of any terminal
@@ -57,7 +57,7 @@ class Rates:
 def _why_incomplete(sample: Sample) -> str:
     if sample.is_cut_short:
         return "too long, see `coord session list`"
-    return "ACLs hide some" if any(lease.is_filtered for lease in sample.leases or ()) else ""
+    return HIDDEN if sample.is_filtered else ""
 
 
 class Samples:
@@ -85,12 +85,15 @@ class Samples:
             tokens = {path: each.token for path, each in sample.details.items()}
             self._holdings = holdings_of(sample.leases, data, tokens)
         diagnosis = diagnose(statuses)
+        known, servers = _freshest(sample.answers), self._members(sample)
         model = ClusterView(
             at=sample.at,
             wall_ms=self._wall_ms,
             leader=diagnosis.leader,
-            outage=diagnosis if statuses and diagnosis.leader is None else None,
-            members=self._members(sample),
+            diagnosis=diagnosis if statuses and diagnosis.remedies else None,
+            members=[each for each in servers if not _is_former(each, known)],
+            former_addresses=[each.address for each in servers if each.address and _is_former(each, known)],
+            chroot=sample.chroot,
             watches=sum(status.watches for status in statuses),
             holdings=self._holdings,
             are_holdings_old=sample.leases is None,
@@ -100,7 +103,6 @@ class Samples:
             events=self._events.newest(),
             details=sample.details,
         )
-        known = _freshest(sample.answers)
         if known is None:
             return model
         return replace(
@@ -168,6 +170,16 @@ def _freshest(answers: Sequence[ServerAnswer]) -> ServerStatus | None:
     statuses = [(not answer.why_silent, answer.status) for answer in answers if answer.status is not None]
     _, status = max(statuses, key=lambda one: (one[0], one[1].term, one[1].applied_index), default=(False, None))
     return status
+
+
+def _is_former(server: MemberView, newest: ServerStatus | None) -> bool:
+    """Return whether a server is not a member according to the `newest` status, as after `coord member replace`."""
+    if newest is None or newest.member not in newest.members:
+        return False
+    if server.number is not None:
+        return server.number not in newest.members
+    # Each member whose address is known has an entry of its own, so a further silent address is not a member's.
+    return server.why_silent in (NO_ANSWER, LATE) and all(member.client for member in newest.members.values())
 
 
 def _unseen_members(answers: Sequence[ServerAnswer]) -> set[int]:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from coord.admin import HoldingKind, Tenure
 from coord.admin.history.holders import is_loss
-from coord.cli.tui.holdings import WITH_QUEUE, WITH_SUMMARY, Holding, QueuedZnode
+from coord.cli.tui.holdings import Holding, QueuedZnode
 from coord.cli.tui.model import ClusterEvent, ClusterView, Directory, Topic
 from coord_protocol.paths import is_valid_path, join, split
 
@@ -31,6 +31,7 @@ class View(StrEnum):
     HOLDERS = "holders"
     EVENTS = "events"
     TREE = "tree"
+    MEMBERS = "members"
 
     DETAILS = "details"
     """One holding, with its past holders."""
@@ -39,7 +40,7 @@ class View(StrEnum):
     """One znode, with its history."""
 
 
-MAIN_VIEWS: Final = {"1": View.HOLDERS, "2": View.EVENTS, "3": View.TREE}
+MAIN_VIEWS: Final = {"1": View.HOLDERS, "2": View.EVENTS, "3": View.TREE, "4": View.MEMBERS}
 """The views that have a key and a command."""
 
 
@@ -61,6 +62,9 @@ class Page:
 class Sort(StrEnum):
     """Sort orders of the list. The key `s` selects the next order."""
 
+    TROUBLE = "trouble"
+    """Trouble first, and then by kind and path. A row moves only when its trouble begins or ends."""
+
     REMAINING = "remaining"
     """Shortest remaining time first."""
 
@@ -74,13 +78,26 @@ class Sort(StrEnum):
         return sorts[(sorts.index(self) + 1) % len(sorts)]
 
 
-_FIRST: Final = WITH_QUEUE | WITH_SUMMARY
+_RANKS: Final[Mapping[str, int]] = {
+    HoldingKind.LEASE: 1,
+    HoldingKind.SEMAPHORE: 2,
+    HoldingKind.LOCK: 2,
+    HoldingKind.ZNODE: 3,
+}
+"""Place of a kind in the list; 0 for the other kinds. Locks come and go, so they follow the rows that stay."""
 
 _ORDERS: Final[Mapping[Sort, Callable[[Holding], Any]]] = {
+    Sort.TROUBLE: lambda holding: (
+        min(holding.trouble, default=inf),
+        holding.kind is HoldingKind.SESSION,
+        _RANKS.get(holding.kind, 0),
+        not holding.path,
+        holding.id,
+    ),
     Sort.REMAINING: lambda holding: (lease.remaining_ms if (lease := holding.first_to_expire) else inf, holding.id),
     Sort.HOLDER: lambda holding: ([each.name for each in holding.holders[:1]], holding.id),
     Sort.PATH: lambda holding: (not holding.path, holding.id),
-    Sort.WAITING: lambda holding: (-len(holding.waiting), holding.kind not in _FIRST, not holding.path, holding.id),
+    Sort.WAITING: lambda holding: (-len(holding.waiting), _RANKS.get(holding.kind, 0), not holding.path, holding.id),
 }
 
 
@@ -104,7 +121,7 @@ class Screen:
     previous: tuple[Page, ...] = ()
     """The pages to which Escape returns, the last one first."""
 
-    sort: Sort = Sort.WAITING
+    sort: Sort = Sort.TROUBLE
 
     is_typing: bool = False
     """Whether the user is typing the filter, so that keys are added to it."""
@@ -196,8 +213,11 @@ def row_ids(model: ClusterView, screen: Screen) -> list[str]:
             return names_of(model.directory, page)
         case View.DETAILS:
             holding = opened(model.holdings, screen)
-            tenures = model.past_holders(page.subject)
-            return [*(each.znode for each in (holding.contenders if holding else ())), *map(tenure_id, tenures)]
+            znodes = [each.znode for each in (holding.contenders if holding else ())]
+            items = [each.name for each in model.items_of(page.subject)]
+            return [*znodes, *items, *map(tenure_id, model.past_holders(page.subject))]
+        case View.MEMBERS:
+            return []
         case View.VALUE:
             return list(map(str, range(len(model.versions.value) + len(model.versions.changes))))
 
@@ -248,7 +268,7 @@ def _press_in_page(screen: Screen, key: str, model: ClusterView) -> Screen:
             return replace(screen, page=replace(page, filter=""))
         case "esc" | "left" | "h" if screen.previous:
             return replace(screen, page=screen.previous[-1], previous=screen.previous[:-1])
-        case "/" if page.view in MAIN_VIEWS.values():
+        case "/" if page.view in (View.HOLDERS, View.EVENTS, View.TREE):
             return replace(screen, is_typing=True)
         case "s" if page.view is View.HOLDERS:
             return replace(screen, sort=screen.sort.next())
@@ -269,6 +289,8 @@ def _press_on_row(screen: Screen, key: str, model: ClusterView, position: int, r
         return replace(screen, page=Page(view, subject), previous=(*screen.previous, replace(page, selected=row)))
 
     match page.view, "enter" if key in ("right", "l") else key:
+        case View.HOLDERS, "enter" | "x" if (listed := rows_of(model.holdings, screen)[position]).quota:
+            return open_page(View.TREE, listed.path)
         case View.HOLDERS, "enter":
             return open_page(View.DETAILS, row)
         case View.HOLDERS, "x":
@@ -313,7 +335,9 @@ def _run(screen: Screen, command: str) -> Screen:
         return replace(screen, is_done=True)
     view = next((view for view in MAIN_VIEWS.values() if view.startswith(word)), None)
     if view is None or (path and not (view is View.TREE and is_valid_path(path))):
-        return replace(screen, notice=f"unknown command {command!r}; type holders, events, tree, tree /PATH or quit")
+        return replace(
+            screen, notice=f"unknown command {command!r}; type holders, events, tree [/PATH], members or quit"
+        )
     return _switch(screen, view, path or "/")
 
 

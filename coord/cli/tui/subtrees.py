@@ -3,8 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from coord.cli.tui.frame import Line
-from coord.cli.tui.layout import Column, heading, row, widths_of
+from coord.cli.common.chroot import within_chroot
+from coord.cli.tui.frame import IN_TROUBLE, Line
+from coord.cli.tui.layout import Column, table
 from coord.cli.tui.styles import LABEL, TROUBLE
 from coord.core.status import ServerStatus
 
@@ -23,9 +24,9 @@ class SubtreeRow(NamedTuple):
     """Whether a server needs a quorum round for reads of this chain subtree."""
 
 
-def subtree_rows(statuses: Sequence[ServerStatus]) -> tuple[list[SubtreeRow], int]:
-    """Return a row for each subtree in the newest status, and the number of further subtrees that the status leaves
-    out."""
+def subtree_rows(statuses: Sequence[ServerStatus], chroot: str) -> tuple[list[SubtreeRow], int]:
+    """Return a row for each subtree of the chroot in the newest status, and the number of further subtrees that the
+    status leaves out."""
     newest = max(statuses, key=lambda status: (not status.is_filtered, status.applied_index), default=None)
     if newest is None:
         return [], 0
@@ -44,7 +45,7 @@ def subtree_rows(statuses: Sequence[ServerStatus]) -> tuple[list[SubtreeRow], in
             rows.append(SubtreeRow(subtree.path, subtree.policy, _counted("unmerged", unmerged)))
         else:
             rows.append(SubtreeRow(subtree.path, subtree.policy, ""))
-    return rows, newest.more_subtrees
+    return [row._replace(path=path) for row in rows for path in within_chroot([row.path], chroot)], newest.more_subtrees
 
 
 def _chain(statuses: Sequence[ServerStatus]) -> tuple[str, bool]:
@@ -70,22 +71,16 @@ def _counted(what: str, numbers: Mapping[int, int]) -> str:
     return f"{what} {', '.join(counted) or '0'}"
 
 
-def subtrees(statuses: Sequence[ServerStatus], width: int, height: int | None) -> list[Line]:
-    """Return the lines of the list of subtrees; no lines if no subtree has a policy."""
-    rows, more = subtree_rows(statuses)
+def subtrees(rows: Sequence[SubtreeRow], more: int, width: int) -> list[Line]:
+    """Return the lines of the list of subtrees; no lines without rows. `more` is the number of omitted subtrees."""
     if not rows:
         return []
     columns: list[Column[SubtreeRow]] = [
-        Column("", lambda each, _: " ", 1),
-        Column("subtree", lambda each, _: each.path, 12, share=1, most=max(40, width // 4), is_path=True),
-        Column("policy", lambda each, _: each.policy, 23, rank=1),
-        Column("state", lambda each, _: each.state, 20, share=3),
+        Column("", lambda each: IN_TROUBLE if each.has_trouble else "", 1),
+        Column("subtree", lambda each: each.path, 12, share=1, is_name=True),
+        Column("policy", lambda each: each.policy, 23, rank=1),
+        Column("state", lambda each: each.state, 20, share=3),
     ]
-    placed = widths_of(columns, width)
-    most = len(rows) if height is None else max(height // 8, 3)
-    rows.sort(key=lambda each: not each.state)  # CRDT and chain subtrees first, because the last rows may not fit
-    lines = [heading(placed)]
-    lines += [row(placed, each, TROUBLE if each.has_trouble else "") for each in rows[:most]]
-    if more := more + len(rows[most:]):
-        lines.append([(f"   … and {more} more subtrees with a policy", LABEL)])
-    return lines
+    rows = sorted(rows, key=lambda each: not each.state)  # CRDT and chain subtrees first: the last rows may not fit
+    lines = table(columns, rows, width, lambda each: TROUBLE if each.has_trouble else "")
+    return [*lines, [(f"   … and {more} more subtrees with a policy", LABEL)]] if more else lines

@@ -16,16 +16,15 @@ from coord.admin.history.holders import is_loss, role_in
 from coord.cli.common.formatting import count, duration
 from coord.cli.common.znode_documents import ms_of
 from coord.cli.tui.events import why_ended
-from coord.cli.tui.frame import DOT, FAILS, SELECTED, Line, fitted, joined
+from coord.cli.tui.frame import DOT, FAILS, SELECTED, Line, fitted, joined, shortened_apart
 from coord.cli.tui.holdings import name_of
-from coord.cli.tui.layout import Column, clock, heading, row, ruled, visible, widths_of
-from coord.cli.tui.model import ClusterView, Timeline
+from coord.cli.tui.layout import Column, clock, ruled, table, visible
+from coord.cli.tui.model import HIDDEN, ClusterView, Timeline
 from coord.cli.tui.screen import Screen, tenure_id
 from coord.cli.tui.styles import LABEL, TITLE, TROUBLE
 
 HELD: Final = "▆"
 UNKNOWN: Final = "?"
-MAX_LANE_NAME: Final = 24  # cells
 MIN_ROOM_FOR_LANES: Final = 6  # lines
 
 _STYLES: Final = {HELD: "cyan", FAILS: TROUBLE, UNKNOWN: TROUBLE, DOT: LABEL}
@@ -37,7 +36,7 @@ def timeline(model: ClusterView, screen: Screen, width: int, room: int) -> list[
     if past.path != screen.page.subject or past.zxid is None:
         return [ruled("HISTORY", TITLE, f" {model.page_problem or 'reading'}", width)][:room]
     tenures = model.past_holders(past.path)
-    problem = model.page_problem or ("ACLs hide some" if past.is_filtered else "")
+    problem = model.page_problem or (HIDDEN if past.is_filtered else "")
     facts = f" {count(len(tenures))} {DOT} the newest first" + (f" {DOT} {problem}" if problem else "")
     selected = next((place for place, each in enumerate(tenures) if tenure_id(each) == screen.page.selected), None)
     notes = []
@@ -51,30 +50,28 @@ def timeline(model: ClusterView, screen: Screen, width: int, room: int) -> list[
     for_lanes = min(names, (room - 3) // 3) + 1 if tenures and room >= MIN_ROOM_FOR_LANES else 0
     shown = [tenures[place] for place in visible(len(tenures), selected or 0, room - for_lanes - len(footer))]
     lanes = _lanes(past, shown, model.wall_ms, screen.zone, width, for_lanes - 1) if for_lanes and shown else []
-    placed = widths_of(_columns(shown, model.wall_ms, screen), width)
-    table = [heading(placed), *(row(placed, tenure, TROUBLE if is_loss(tenure) else "") for tenure in shown)]
-    table = table if tenures else [[("   no holders to list", LABEL)]]
-    return [ruled("HISTORY", TITLE, facts, width), *lanes, *table, *footer][:room]
+    rows = table(_columns(shown, model.wall_ms, screen), shown, width, lambda each: TROUBLE if is_loss(each) else "")
+    rows = rows if tenures else [[("   no holders to list", LABEL)]]
+    return [ruled("HISTORY", TITLE, facts, width), *lanes, *rows, *footer][:room]
 
 
 def _columns(shown: Sequence[Tenure], now_ms: int, screen: Screen) -> list[Column[Tenure]]:
     def time(moment: datetime | None, otherwise: str) -> str:
         return otherwise if moment is None else clock(ms_of(moment), now_ms, screen.zone)
 
-    def held(tenure: Tenure, _: int) -> str:
+    def held(tenure: Tenure) -> str:
         since, until = _period(tenure, now_ms)
         return UNKNOWN if since is None else duration((until - since) / 1000)
 
-    for_names = max((cell_len(_with_part(each)) for each in shown), default=0)
     for_times = max((len(time(moment, "")) for each in shown for moment in (each.since, each.until)), default=0)
     return [
-        Column("", lambda each, _: SELECTED if tenure_id(each) == screen.page.selected else "", 1),
-        Column("holder", lambda each, _: _with_part(each), 10, share=1, most=max(for_names, 12), is_path=True),
-        Column("token", lambda each, _: str(each.token), 8, rank=3, to_right=True),
-        Column("from", lambda each, _: time(each.since, UNKNOWN), max(for_times, 8), rank=1),
-        Column("until", lambda each, _: time(each.until, "now"), max(for_times, 8), rank=4),
+        Column("", lambda each: SELECTED if tenure_id(each) == screen.page.selected else "", 1),
+        Column("holder", _with_part, 18, share=3, is_name=True),
+        Column("token", lambda each: str(each.token), 8, rank=3, to_right=True),
+        Column("from", lambda each: time(each.since, UNKNOWN), max(for_times, 8), rank=1),
+        Column("until", lambda each: time(each.until, "now"), max(for_times, 8), rank=4),
         Column("held", held, 7, rank=2, to_right=True),
-        Column("end", lambda each, _: why_ended(each), 15, share=1),
+        Column("end", why_ended, 15, share=1),
     ]
 
 
@@ -90,7 +87,8 @@ def _lanes(
     names = list(dict.fromkeys(map(_name, shown)))
     own = sorted(names if len(names) <= room else names[: room - 1])
     labels = own if len(names) <= room else [*own, f"{len(names) - len(own)} others"]
-    for_label = min(max(map(cell_len, labels)), MAX_LANE_NAME, width // 4)
+    for_label = min(max(map(cell_len, labels)), width // 4)
+    short = shortened_apart(labels, for_label)
     cells = max(width - for_label - 6, 1)
 
     def cell_at(ms: int) -> int:
@@ -108,7 +106,7 @@ def _lanes(
             lane[end - 1] = FAILS
     lines: list[Line] = [
         [
-            (f"   {fitted(label, for_label, is_path=True)}  ", ""),
+            (f"   {fitted(short[label], for_label)}  ", ""),
             *(("".join(run), _STYLES[mark]) for mark, run in groupby(lane)),
         ]
         for label, lane in zip(labels, lanes, strict=True)

@@ -4,17 +4,18 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import Final
 
-from rich.cells import cell_len, chop_cells
+from rich.cells import chop_cells
 
 from coord.admin import HoldingKind
 from coord.admin.recognition import Container
 from coord.cli.common.formatting import count, duration
 from coord.cli.tui.frame import DOT, SELECTED, Line, shortened
 from coord.cli.tui.holdings import WITH_QUEUE, Holding
-from coord.cli.tui.layout import Column, clock, heading, list_title, row, ruled, visible, widths_of
+from coord.cli.tui.layout import Column, clock, list_title, ruled, table, visible
 from coord.cli.tui.model import ClusterView, Entry, ZnodeLine
 from coord.cli.tui.screen import Screen, names_of, position_in
 from coord.cli.tui.styles import LABEL, TITLE, TROUBLE
+from coord.cli.tui.subtrees import subtree_rows
 from coord_protocol.paths import join
 from coord_protocol.printable import printable
 
@@ -27,42 +28,40 @@ _DIFF_STYLES: Final = {"+": "cyan", "-": "magenta"}
 def directory(model: ClusterView, screen: Screen, width: int, room: int) -> list[Line]:
     """Return at most `room` lines: the children around the selected one, and below them a preview of that child."""
     page, listed = screen.page, model.directory
-    path = shortened(page.subject, max(width // 2, 1), is_path=True)
+    path = shortened(page.subject, max(width // 2, 1), is_name=True)
     if listed.path != page.subject or listed.stat is None:
         return [ruled(f"TREE {path}", TITLE, f" {model.page_problem or 'reading'}", width)][:room]
     names = names_of(listed, page)
     position = position_in(names, page)
     for_list = min(len(names) + 3, room * 3 // 5) if room >= MIN_ROOM_FOR_PREVIEW and names else room
     shown = [names[place] for place in visible(len(names), position, for_list)]
-    placed = widths_of(_columns(model, shown, names[position] if names else "", width), width)
+    current = names[position] if names else ""
     is_cut_short = len(listed.names) < listed.stat.num_children
     problem = model.page_problem or ("only the newest, see `coord ls`" if is_cut_short else "")
     lines = [
         list_title(f"TREE {path}", problem, len(names), listed.stat.num_children, "", page.filter, width),
-        heading(placed),
-        *(row(placed, name, "bold" if name == names[position] else "") for name in shown),
+        *table(_columns(model, current), shown, width, lambda name: "bold" if name == current else ""),
     ]
     if not names:
         return [*lines, [(f"  {'nothing matches the filter' if page.filter else 'no children'}", LABEL)]][:room]
     lines += [[]] * (for_list - len(lines))
-    selected, for_preview = join(listed.path, names[position]), room - for_list
+    selected, for_preview = join(listed.path, current), room - for_list
     if for_preview and model.versions.path == selected:
         value = model.versions.value[: max(for_preview // 3, 1)]
         lines += _znode_lines(model, screen, selected, value, 0, width, for_preview)
     return lines[:room]
 
 
-def _columns(model: ClusterView, shown: Sequence[str], selected: str, width: int) -> list[Column[str]]:
+def _columns(model: ClusterView, selected: str) -> list[Column[str]]:
     parent, entries = model.directory.path, model.directory.entries
-    holdings = {holding.path: holding for holding in model.holdings}
-    statuses = [member.status for member in model.members if member.status is not None]
-    policies = {subtree.path: subtree.policy for status in statuses for subtree in status.subtrees}
+    holdings = {holding.id: holding for holding in model.holdings}
+    policies = {row.path: row.policy for row in subtree_rows(model.statuses, model.chroot)[0]}
 
-    def name(child: str, _: int) -> str:
+    def name(child: str) -> str:
         stat = entries.get(child, _NOT_READ).stat
         return f"{child}/" if stat and stat.num_children else child
 
-    def what(child: str, _: int) -> str:
+    def what(child: str) -> str:
         path, (stat, _data, _recipe, summary) = join(parent, child), entries.get(child, _NOT_READ)
         if described := (_held(holdings[path]) if path in holdings else "") or summary or policies.get(path):
             return described
@@ -70,23 +69,22 @@ def _columns(model: ClusterView, shown: Sequence[str], selected: str, width: int
             return "1 child" if stat.num_children == 1 else f"{count(stat.num_children)} children"
         return "ephemeral" if stat and stat.ephemeral_owner else ""
 
-    def changed(child: str, _: int) -> str:
+    def changed(child: str) -> str:
         stat = entries.get(child, _NOT_READ).stat
         return duration(max(model.wall_ms - stat.mtime, 0) / 1000) if stat and stat.mtime else ""
 
-    for_name, for_what = (max((cell_len(cell(each, 0)) for each in shown), default=0) for cell in (name, what))
     return [
-        Column("", lambda child, _: SELECTED if child == selected else "", 1),
-        Column("name", name, max(min(for_name, width // 3), 4), is_path=True),
-        Column("what", what, max(min(for_what, width // 2), 4)),
+        Column("", lambda child: SELECTED if child == selected else "", 1),
+        Column("name", name, 4, share=4, is_name=True),
+        Column("what", what, 4, share=4),
         Column("changed", changed, 7, rank=2, to_right=True),
-        Column("value", lambda child, _: _value(entries.get(child, _NOT_READ)), 12, share=1, rank=1),
+        Column("value", lambda child: _value(entries.get(child, _NOT_READ)), 12, share=1, rank=1),
     ]
 
 
 def _held(holding: Holding) -> str:
-    if holding.summary or not holding.holders or isinstance(holding.kind, Container):
-        return holding.summary and f"{holding.kind}: {holding.summary}"
+    if holding.summary.text or not holding.holders or isinstance(holding.kind, Container):
+        return holding.summary.text and f"{holding.kind}: {holding.summary.text}"
     if holding.kind in (HoldingKind.GROUP, HoldingKind.SERVICE):
         return f"{holding.kind} of {count(len(holding.holders))}"
     name = holding.holders[0].name
@@ -128,7 +126,7 @@ def _znode_lines(
             yield [(f" {time}  ", LABEL), (change.text, TROUBLE if change.text.startswith("GAP") else "")]
 
     versions = model.versions
-    what = f"VALUE {shortened(path, max(width - 20, 1), is_path=True)}"
+    what = f"VALUE {shortened(path, max(width - 20, 1), is_name=True)}"
     lines = chain(
         [ruled(what, TITLE, f" {model.page_problem}".rstrip() or ("" if value else " is empty"), width)],
         chain.from_iterable(wrapped(text, "") for text in value[first:]),

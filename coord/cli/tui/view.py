@@ -1,7 +1,7 @@
 """The whole screen, as a pure function of the model, the user's choices and the size.
 
-From top to bottom: cluster, members, subtrees with a policy, the page, keys. The list of holdings shares its room with
-the newest events. The other pages have the room of the members too, unless the screen is tall.
+From top to bottom: the cluster in two lines, the members and subtrees if one of them is in trouble, the page, the keys.
+The list of holdings shares its room with the newest events.
 
 No information is shown by colour alone, and no styles differ only in red and green.
 """
@@ -13,24 +13,23 @@ from coord.cli.common.formatting import count, duration, milliseconds, rate
 from coord.cli.tui.details import details
 from coord.cli.tui.event_list import event_page, newest_events
 from coord.cli.tui.frame import FAILS, LEADS_MARK, Frame, Line, joined, sparkline
-from coord.cli.tui.layout import HEADINGS, NARROW, clock
+from coord.cli.tui.layout import HEADINGS, MEDIUM, NARROW, clock, ruled
 from coord.cli.tui.listing import listing
-from coord.cli.tui.members import members
-from coord.cli.tui.model import ClusterView, Series
+from coord.cli.tui.members import is_in_trouble, members
+from coord.cli.tui.model import ClusterView
 from coord.cli.tui.question import question
 from coord.cli.tui.screen import CONFIRMATION, MAIN_VIEWS, Screen, View, rows_of
 from coord.cli.tui.styles import LABEL, LEADS, TITLE, TROUBLE
-from coord.cli.tui.subtrees import subtrees
+from coord.cli.tui.subtrees import subtree_rows, subtrees
 from coord.cli.tui.tree import directory, znode
 from coord_protocol.printable import printable
 
 FEWEST_ROWS: Final = 3  # rows that the list of holdings keeps; the other parts of the screen shrink first
 MIN_FULL_HEIGHT: Final = 16  # lines; a screen with fewer lines shows the cluster in one line
-MIN_TALL_HEIGHT: Final = 40  # lines; a screen with so many lines shows the members above each page
+MAX_TROUBLED_SUBTREES: Final = 3  # above the list of holdings
+MAX_SPARK_CELLS: Final = 30
 MAX_NOTICE_LINES: Final = 6
 EVENTS_WITHOUT_HEIGHT: Final = 10
-
-_PAGES: Final = {View.EVENTS: event_page, View.TREE: directory, View.DETAILS: details, View.VALUE: znode}
 
 
 class ScreenSize(NamedTuple):
@@ -49,17 +48,17 @@ def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
     if screen.shows_help:
         return Frame([*Frame([title, *_help()], width, height and height - 1).lines, *footer[-1:]], *size)
     top = [title]
-    if height is None or height >= (MIN_FULL_HEIGHT if screen.page.view is View.HOLDERS else MIN_TALL_HEIGHT):
-        statuses = [member.status for member in model.members if member.status is not None]
-        top += [*_totals(model, width), *members(model, width, height), *_outage(model, width)]
-        top += [*subtrees(statuses, width, height)]
-    else:
-        top += _outage(model, width)
+    if height is None or height >= MIN_FULL_HEIGHT:
+        top.append(_activity(model, width))
+        if screen.page.view is View.HOLDERS:
+            top += _cluster_trouble(model, width, height)
+    if model.leader is None or screen.page.view in (View.HOLDERS, View.MEMBERS):
+        top += _diagnosis(model, width)
     if height is None:
         return Frame([*top, *_holders(model, screen, width, None)], width)
     del top[max(height - len(footer) - HEADINGS - FEWEST_ROWS, 1) :]
     room = max(height - len(top) - len(footer), 0)
-    page = _PAGES.get(screen.page.view, _holders)(model, screen, width, room)
+    page = _PAGES[screen.page.view](model, screen, width, room)
     return Frame([*top, *page, *[[]] * (room - len(page)), *footer], width, height)
 
 
@@ -73,16 +72,34 @@ def _holders(model: ClusterView, screen: Screen, width: int, room: int | None) -
     return [*lines, *[[]] * (room - len(events) - len(lines)), *events]
 
 
+def _members(model: ClusterView, _: Screen, width: int, room: int) -> list[Line]:
+    """Return the page of the members, with the subtrees that have a policy."""
+    facts = f" of cluster {model.cluster_id}, version {model.version}" if model.cluster_id else ""
+    lines = [ruled("MEMBERS", TITLE, facts, width), *members(model, width, None)]
+    lines += [[(f"   {address} is not a member's address", LABEL)] for address in model.former_addresses]
+    return [*lines, [], *subtrees(*subtree_rows(model.statuses, model.chroot), width)][:room]
+
+
+_PAGES: Final = {
+    View.HOLDERS: _holders,
+    View.EVENTS: event_page,
+    View.TREE: directory,
+    View.MEMBERS: _members,
+    View.DETAILS: details,
+    View.VALUE: znode,
+}
+
+
 def _room_for_events(room: int | None, wanted: int, events: int) -> int:
     """Return the number of events to show.
 
-    Events get a quarter of the `room`. They get more if the list, which needs `wanted` lines, leaves more free.
+    Events get a sixth of the `room`. They get more if the list, which needs `wanted` lines, leaves more free.
     """
     if room is None:
         return min(events, EVENTS_WITHOUT_HEIGHT)
     if room <= FEWEST_ROWS + HEADINGS + 3:
         return 0
-    return min(max((room - 3) // 4, room - 2 - wanted, 2), events)
+    return min(max(room // 6, room - 2 - wanted, 2), events)
 
 
 # Cluster.
@@ -92,30 +109,32 @@ def _title(model: ClusterView, screen: Screen, width: int) -> Line:
     second = model.wall_ms - model.wall_ms % 1000
     now = clock(second, second, screen.zone).replace(".000", "") if model.wall_ms and width > NARROW else ""
     right: Line = [(" PAUSED " if screen.is_paused else "", "reverse"), (f" {now}".rstrip(), "")]
-    cluster = f" {model.cluster_id}" if model.cluster_id and width >= 100 else ""
+    root: Line = [("  root ", LABEL), (model.chroot, "")] if model.chroot else []
     is_short = width < NARROW
-    left: Line = [(" coord top ", TITLE), (cluster, ""), ("  ", ""), *_leadership(model, is_short=is_short)]
+    left: Line = [(" coord top ", TITLE), ("  ", ""), *_leadership(model, is_short=is_short), *root]
     return joined(left, right, width)
 
 
-def _totals(model: ClusterView, width: int) -> list[Line]:
-    counts: list[tuple[str, str]] = []
-    for label, number in (
-        ("sessions", model.sessions),
-        ("leases", model.leases),
-        ("ephemerals", model.ephemerals),
-        ("znodes", model.znodes),
-        ("watches", model.watches),
-    ):
-        counts += [(" " if not counts else "  ", ""), (f"{label} ", LABEL), (count(number), "")]
-    version: Line = [(f"version {model.version}", LABEL)] if model.version and width >= 80 else []
-    left_half = width // 2
-    request_rate = _metric(
-        "requests/s", rate(model.requests[-1] if model.requests else None), model.requests, left_half
-    )
-    newest = next((value for value in reversed(model.latency_ms) if value is not None), None)
-    writes = _metric("write", milliseconds(newest), model.latency_ms, width - left_half)
-    return [joined(counts, version, width), [*request_rate, *writes]]
+def _activity(model: ClusterView, width: int) -> Line:
+    """Return the line with the cluster's totals, its rate of requests, and its latency."""
+    totals = {"sessions": model.sessions, "leases": model.leases, "znodes": model.znodes}
+    if width >= MEDIUM:
+        totals |= {"ephemerals": model.ephemerals, "watches": model.watches}
+    line = [piece for label, number in totals.items() for piece in ((f" {label} ", LABEL), (f"{count(number)} ", ""))]
+    latency = next((value for value in reversed(model.latency_ms) if value is not None), None)
+    requests: Line = [(" requests/s ", LABEL), (f"{rate(model.requests[-1] if model.requests else None):<6}", "")]
+    writes: Line = [(" write ", LABEL), (f"{milliseconds(latency):<8}", "")]
+    cells = min(max(width - sum(len(text) for text, _ in [*line, *requests, *writes]) - 2, 0) // 2, MAX_SPARK_CELLS)
+    for metric, series in [(requests, model.requests), (writes, model.latency_ms)][: 2 if width > NARROW else 1]:
+        line += [*metric, (f"{sparkline(series, cells).lstrip():<{cells}} ", LABEL)]
+    return line
+
+
+def _cluster_trouble(model: ClusterView, width: int, height: int | None) -> list[Line]:
+    """Return the members if one is in trouble, and the subtrees that are in trouble; nothing for a healthy cluster."""
+    lines = members(model, width, height) if model.diagnosis or any(map(is_in_trouble, model.members)) else []
+    rows = [row for row in subtree_rows(model.statuses, model.chroot)[0] if row.has_trouble]
+    return [*lines, *subtrees(rows[:MAX_TROUBLED_SUBTREES], len(rows[MAX_TROUBLED_SUBTREES:]), width)]
 
 
 def _leadership(model: ClusterView, *, is_short: bool) -> Line:
@@ -128,39 +147,33 @@ def _leadership(model: ClusterView, *, is_short: bool) -> Line:
     total = len(model.members)
     here = f"  {model.answering}/{total}" if is_short else f"  {model.answering} of {total} answer"
     here_style = TROUBLE if model.answering < total else ""
-    if model.outage is not None:
-        return [(f"{FAILS} {model.outage.summary.partition(':')[0]}", TROUBLE), (here, here_style)]
+    if model.leader is None and model.diagnosis is not None:
+        return [(f"{FAILS} {model.diagnosis.summary.partition(':')[0]}", TROUBLE), (here, here_style)]
     if is_short:
         return [(f"{LEADS_MARK} {model.leader} leads", LEADS), (here, here_style)]
     return [(f"{LEADS_MARK} member {model.leader} leads", LEADS), (f" term {model.term}", ""), (here, here_style)]
 
 
-def _outage(model: ClusterView, width: int) -> list[Line]:
-    """Return the diagnosis of an outage. The remedies precede the details, which a low screen cuts off."""
-    if (outage := model.outage) is None:
+def _diagnosis(model: ClusterView, width: int) -> list[Line]:
+    """Return the diagnosis and its remedies. In an outage, the details follow, which a low screen cuts off."""
+    if (found := model.diagnosis) is None:
         return []
-    texts = [(text, TROUBLE) for text in (outage.summary, *(f"next: {remedy}" for remedy in outage.remedies))]
+    texts = [(text, TROUBLE) for text in (found.summary, *(f"next: {remedy}" for remedy in found.remedies))]
     return [
         [(line, style)]
-        for text, style in [*texts, *((detail, "") for detail in outage.details)]
+        for text, style in [*texts, *((detail, "") for detail in found.details if found.leader is None)]
         for line in textwrap.wrap(printable(text), max(width, 4), initial_indent=" ", subsequent_indent="   ")
     ]
-
-
-def _metric(label: str, value: str, series: Series, width: int) -> Line:
-    """Return a label, a number and its sparkline, in exactly `width` cells."""
-    text = f" {label} "
-    line = sparkline(series, max(width - len(text) - 10, 0))
-    return [(text, LABEL), (f"{value:<8}", ""), (line, "cyan"), (" " * (width - len(text) - 8 - len(line)), "")]
 
 
 # Keys.
 
 # The most important keys come first: a narrow screen leaves out the last ones.
 _KEYS: Final = {
-    View.HOLDERS: ("q quit", "? help", "enter details", "/ filter", "x end", "s sort", "p pause"),
-    View.EVENTS: ("q quit", "? help", "enter details", "/ filter", "a all", "esc back", "p pause"),
+    View.HOLDERS: ("q quit", "? help", "enter open", "/ filter", "x end", "s sort", "p pause"),
+    View.EVENTS: ("q quit", "? help", "enter open", "/ filter", "a all", "esc back", "p pause"),
     View.TREE: ("q quit", "? help", "enter open", "v value", "esc up", "/ filter", "t timeline"),
+    View.MEMBERS: ("q quit", "? help", "esc back", "p pause"),
     View.DETAILS: ("q quit", "? help", "esc back", "↑↓ select", "x end", "n next loss", "p pause"),
     View.VALUE: ("q quit", "? help", "esc back", "↑↓ scroll"),
 }
@@ -181,7 +194,11 @@ def _footer(screen: Screen, width: int) -> Line:
             ("  enter keeps it, esc drops it", LABEL),
         ]
     if screen.command is not None:
-        return [(f" :{screen.command}", "bold"), ("_", "blink"), ("  holders, events, tree, tree /PATH, quit", LABEL)]
+        return [
+            (f" :{screen.command}", "bold"),
+            ("_", "blink"),
+            ("  holders, events, tree [/PATH], members, quit", LABEL),
+        ]
     main = next(page.view for page in (screen.page, *reversed(screen.previous)) if page.view in MAIN_VIEWS.values())
     tabs = [(f" {key} {each} ", "reverse" if each is main else "") for key, each in MAIN_VIEWS.items()]
     line = tabs if width > NARROW else []
@@ -197,7 +214,7 @@ def _footer(screen: Screen, width: int) -> Line:
 def _help() -> list[Line]:
     """Return the help. Its list of keys fits a screen of 40 × 10."""
     keys = (
-        ("1 2 3 :", "holders, events, tree"),
+        ("1 2 3 4 :", "choose a page"),
         ("↑↓ j k", "move; also page keys, home"),
         ("enter esc", "open the row; go back"),
         ("/", "filter the list"),
@@ -208,12 +225,12 @@ def _help() -> list[Line]:
     )
     terms = (
         ("lock", "also kazoo's Election, Curator's LeaderSelector"),
-        ("group", "directory with a znode for each of its members"),
         ("+2", "two more holders; the details list them"),
         ("held", "time since it became the holder; ≤ at most"),
         ("GAP ?", "the earlier past is unknown, or left out"),
         ("left", "time until the first holder expires if silent"),
-        ("!", "less than a fifth of the ttl is left"),
+        ("!", "trouble: a third of the ttl left, dead letters,"),
+        ("", "a full quota, or a wait or job longer than --slow"),
         ("lag", "entries committed, but not applied there yet"),
         ("rtt", "from the leader to the member and back"),
         ("requests", "include the few that this screen makes"),

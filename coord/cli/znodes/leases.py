@@ -8,6 +8,7 @@ from typing import Any, Final, Literal
 import click
 
 from coord.admin import Admin
+from coord.cli.common.chroot import within_chroot
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.formatting import duration
@@ -47,7 +48,7 @@ id_argument = click.argument("lease_id", type=Parsed("ID", parse_id), metavar="I
 def lease() -> None:
     """List and show leases, and revoke any of them.
 
-    Requires coord servers: ZooKeeper has no leases. Paths are absolute on the servers, also if --servers has a ROOT.
+    Requires coord servers: ZooKeeper has no leases. If --servers has a ROOT, only the znodes below it are named.
     """
 
 
@@ -72,6 +73,7 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
     info = cluster.read(lambda client: read_unfiltered(client, look_up, lambda info: info.is_filtered), is_list=True)
     if info.is_filtered:
         click.echo(HIDDEN_BY_ACLS, err=True)
+    _apply_chroot([info], cluster.chroot)
     if as_json:
         click.echo(json.dumps(_document(info)))
         return
@@ -154,7 +156,17 @@ def _list(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
     infos = cluster.read(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
     if _is_any_filtered(infos):
         click.echo(HIDDEN_BY_ACLS, err=True)
+    _apply_chroot(infos, cluster.chroot)
     _print_all(infos, kind, as_json=as_json)
+
+
+def _apply_chroot(infos: Sequence[LeaseInfo], chroot: str) -> None:
+    """Replace the paths on the server by the paths that the user can type. Warn if this leaves out a path."""
+    total = sum(len(info.znodes) for info in infos)
+    for info in infos:
+        info.znodes = within_chroot(info.znodes, chroot)
+    if outside := total - sum(len(info.znodes) for info in infos):
+        click.echo(f"warning: znodes outside of {chroot} are left out: {outside}", err=True)
 
 
 def _is_any_filtered(infos: Sequence[LeaseInfo]) -> bool:

@@ -1,6 +1,7 @@
 """`coord top` without a terminal: one frame, an image, and errors."""
 
 import json
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -87,6 +88,36 @@ async def test_top_lists_the_owners_of_partitions(coord_address: str) -> None:
     (row,) = json.loads(result.stdout)["holdings"]
     assert (row["kind"], row["path"], row["summary"]) == ("partitions", "/orders", "2 of 2 owned, 1 worker")
     assert {each["part"]: each["name"] for each in row["holders"]} == {"0": "w1", "1": "w1"}
+
+
+async def test_chroot_has_its_own_paths_and_its_trouble_without_any_worker(coord_address: str) -> None:
+    async def coord_in(chroot: str, *arguments: str) -> str:
+        result = await trio.to_thread.run_sync(
+            CliRunner().invoke, main, [*arguments, "--servers", coord_address + chroot]
+        )
+        assert result.exit_code == 0, result.output
+        return result.stdout
+
+    async with connect(coord_address) as client, client.lock("/shopping"), client.lease(60.0) as lease:
+        await client.queue("/shop/unserved").put(b"job")
+        await client.queue("/shop/failed").put(b"job")
+        with suppress(ValueError):
+            async with client.queue("/shop/failed", max_attempts=1).take():
+                raise ValueError("503")
+        for path in "/shop/up", "/elsewhere":
+            await lease.create(path)
+        await coord_in("", "quota", "set", "/shop", "--max-znodes", "12")
+
+        top = json.loads(await coord_in("/shop", "top", "--json", "--slow", "0.001"))
+        (listed,) = json.loads(await coord_in("/shop", "lease", "list", "--json"))
+
+    assert [(each["kind"], each["path"], list(each["trouble"])) for each in top["holdings"]] == [
+        ("quota", "/", ["quota"]),
+        ("queue", "/failed", ["dead_letters"]),
+        ("queue", "/unserved", ["long_wait"]),
+        ("lease", "/up", []),
+    ]
+    assert listed["znodes"] == ["/up"]
 
 
 def test_top_names_servers_that_do_not_answer() -> None:

@@ -2,103 +2,70 @@
 
     uv run python -m tests.cli.tui.picture coord/docs/images/coord-top.svg
 
-It starts a local cluster of three, three workers that use every recipe, a lock with kazoo clients, and a lease. It
-kills the leader and restarts it, and then kills a worker. After a minute, `coord top` saves its
-screen. The command fails unless the picture shows the killed leader, and no other member, as gone.
+It starts a local cluster of three, and the `pods` of an application. It kills a pod, and later freezes a pod that
+holds a lock. Then `coord top` saves its screen. The command fails unless the picture shows each kind of trouble.
 """
 
-import re
+import signal
+import subprocess
 import sys
 import tempfile
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import trio
-from kazoo.client import KazooClient
 
-from coord.testing.local.cluster import LocalCluster
+from coord.testing.local.cluster import running
 from coord.testing.local.processes import end, open_process
-from coord_client import Client, connect
-from coord_protocol.errors import CoordError
+from coord_client import connect
+from tests.cli.tui.pods import FROZEN, PODS, SESSION_TIMEOUT, add_bad_jobs
 from tests.cli.tui.tmux import terminal
 
-COLUMNS, LINES = 126, 34
-CLIENT_PORTS, PEER_PORTS = (2181, 2182, 2183), (2281, 2282, 2283)
-LEADER_DIES_AT, LEADER_IS_BACK_AT, WORKER_DIES_AT, PICTURE_AT = 25.0, 30.0, 40.0, 60.0  # seconds
+COLUMNS, LINES = 126, 26
+BAD_JOBS_AT, POD_DIES_AT, PICTURE_AT = 8.0, 30.0, 78.0  # seconds
+MAX_ZNODES = 230  # a little more than the pods need below /webhooks
+TROUBLE = ("time runs low", "% full", "74 dead", "job held", "job waits", "waiting for")
 
 
 @asynccontextmanager
-async def workers(servers: str) -> AsyncIterator[list[trio.Process]]:
-    processes = []
-    for name in ("w1", "w2", "w3"):
-        with open("/dev/null", "wb") as nowhere:
-            command = [sys.executable, "-m", "tests.cli.application", servers, name]
-            processes.append(await open_process(command, nowhere.fileno()))
+async def pods(servers: str) -> AsyncIterator[dict[str, trio.Process]]:
+    processes = {}
     try:
+        for name in PODS:
+            command = [sys.executable, "-m", "tests.cli.tui.pods", name]
+            processes[name] = await open_process(command, subprocess.DEVNULL, {"COORD_SERVERS": servers})
         yield processes
     finally:
-        await end(processes)
-
-
-async def hold_in_turn(servers: str, name: str, path: str, seconds: float) -> None:
-    """Acquire the lock for `seconds`, again and again, even if servers fail."""
-    while True:
-        with suppress(CoordError):
-            async with connect(servers, name=name, session_timeout=8.0) as client:
-                while True:
-                    async with client.lock(path):
-                        await trio.sleep(seconds)
-
-
-async def announce_maintenance(client: Client) -> None:
-    async with client.lease(900.0, name="maintenance by ada") as notice:
-        notice.detach()
-
-
-@asynccontextmanager
-async def kazoo_readers(servers: str) -> AsyncIterator[None]:
-    """Run two kazoo clients that share a lock."""
-    readers = [KazooClient(servers, timeout=8.0) for _ in range(2)]
-    for number, reader in enumerate(readers, 1):
-        await trio.to_thread.run_sync(reader.start)
-        await trio.to_thread.run_sync(reader.ReadLock("/catalogue/rebuild", f"search-{number}").acquire)
-    try:
-        yield
-    finally:
-        for reader in readers:
-            await trio.to_thread.run_sync(reader.stop)
+        await end(processes.values())
 
 
 async def main(path: Path) -> None:
+    coord = [sys.executable, "-m", "coord"]
     with tempfile.TemporaryDirectory(prefix="coord-picture-") as directory:
-        async with LocalCluster(Path(directory), CLIENT_PORTS, PEER_PORTS) as cluster:
-            await cluster.start()
-            async with (
-                terminal(COLUMNS, LINES) as window,
-                workers(cluster.servers) as processes,
-                kazoo_readers(cluster.servers),
-                connect(cluster.servers, name="ada") as client,
-                trio.open_nursery() as nursery,
-            ):
-                nursery.start_soon(hold_in_turn, cluster.servers, "reindex", "/catalogue/rebuild", 5.0)
-                await announce_maintenance(client)
-                await window.enter(f"{sys.executable} -m coord top --servers {cluster.servers} --svg {path.absolute()}")
-                await window.until_shown("3 of 3 answer")
-                begun = trio.current_time()
-                await trio.sleep_until(begun + LEADER_DIES_AT)
-                leader = await cluster.leader()
-                await cluster.kill(leader)
-                await trio.sleep_until(begun + LEADER_IS_BACK_AT)
-                await cluster.start(leader)
-                await trio.sleep_until(begun + WORKER_DIES_AT)
-                processes[0].kill()
-                await trio.sleep_until(begun + PICTURE_AT)
+        async with (
+            running(Path(directory)) as cluster,
+            terminal(COLUMNS, LINES) as window,
+            pods(cluster.servers) as processes,
+            connect(cluster.servers, name="ada") as client,
+        ):
+            begun, servers = trio.current_time(), ["--servers", cluster.servers]
+            await window.enter(" ".join([*coord, "top", *servers, "--svg", str(path.absolute())]))
+            await trio.sleep_until(begun + BAD_JOBS_AT)
+            await add_bad_jobs(client)
+            await trio.run_process([*coord, "quota", "set", "/webhooks", "--max-znodes", str(MAX_ZNODES), *servers])
+            async with client.lease(900.0, name="maintenance by ada") as notice:
+                notice.detach()
+            await trio.sleep_until(begun + POD_DIES_AT)
+            processes[next(name for name in PODS if name.startswith("api"))].kill()
+            await trio.sleep_until(begun + PICTURE_AT - SESSION_TIMEOUT / 2)
+            processes[FROZEN].send_signal(signal.SIGSTOP)
+            try:
+                await window.until_shown(*TROUBLE)
                 await window.press("q")
                 await window.until_prompt()
-                nursery.cancel_scope.cancel()
-    gone = set(re.findall(r"member (\d) is gone", path.read_text().replace("&#160;", " ")))
-    assert gone == {str(leader)}, f"member {leader} was killed, but the picture shows these members as gone: {gone}"
+            finally:
+                processes[FROZEN].kill()
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ from coord.cli.tui.model import (
     ZnodeLine,
 )
 from coord.cli.tui.samples import Samples
+from coord.cli.tui.trouble import with_trouble
 from coord.core.status import (
     ChainStatus,
     DurationStatistics,
@@ -41,6 +42,7 @@ from coord_protocol.extensions import LeaseInfo
 from tests import statuses
 
 NOON_MS: Final = 43_200_000  # on 1 January 1970, in UTC
+SLOW: Final = 660.0  # seconds; some contenders of `model` have waited longer, and some have not
 ADDRESSES: Final = {1: "10.0.0.1:2181", 2: "10.0.0.2:2181", 3: "10.0.0.3:2181"}
 
 
@@ -167,10 +169,10 @@ def entry(data: bytes = b"", children: int = 0, summary: str = "") -> Entry:
 
 
 ENTRIES: Final = {
-    "bank": entry(children=3, summary="queue: 3 items, 0 dead"),
+    "bank": entry(children=3, summary="queue: 3 items"),
     "catalogue": entry(children=3),
     "config": entry(b"pool: 20\nhost: db2"),
-    "jobs": entry(children=2, summary="queue: 1,200 items, 3 dead"),
+    "jobs": entry(children=2, summary="queue: 3 dead, 1,200 due"),
     "logo": entry(b"\x89PNG"),
     "pool": entry(children=2),
 }
@@ -228,7 +230,7 @@ def model(*, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] 
         seen = history.observe(Sample(sample.at, answers, held, details))
     past = tenure_events(TENURES)
     return replace(
-        seen,
+        with_trouble(seen, SLOW),
         events=sorted([*seen.events, *past, gap_event(*GAP)]),
         held_since={each.znode: ms_of(each.since) for each in TENURES if each.since},
         timeline=Timeline("/pool/leader", TENURES, GAP, 48_213),

@@ -42,7 +42,7 @@ async def test_shows_lock_shared_by_kazoo_and_coord_clients(tmp_path: Path) -> N
 
             nursery.start_soon(wait_for_it)
             async with watching(servers.address(1), window):
-                await window.until_shown("3 of 3 answer", LOCK, "1: w2")
+                await window.until_shown("3 of 3 answer", LOCK, "1 waiting")
 
                 await window.press("Enter")
                 await window.until_shown(f"lock {LOCK} · 1 waiting", "holds  a kazoo client", "HISTORY 1")
@@ -127,6 +127,7 @@ async def test_signal_ends_program_cleanly(tmp_path: Path, which: signal.Signals
 
 async def test_screen_fits_after_resize(tmp_path: Path) -> None:
     async with running(tmp_path, 1) as servers, terminal(160, 50) as window, watching(servers.servers, window):
+        await window.press("4")
         await window.until_shown("disk p50")
         for width, height in ((40, 10), (80, 24), (120, 40)):
             await window.resize(width, height)

@@ -19,7 +19,7 @@ from coord.cli.tui.model import ClusterView, Timeline
 from coord.cli.tui.screen import Page, Screen, Sort, View
 from coord.cli.tui.terminal import ansi_lines
 from coord.cli.tui.view import ScreenSize, view
-from tests.cli.tui.keystrokes import after
+from tests.cli.tui.keystrokes import AT_ELECTION, after
 from tests.cli.tui.scene import kazoo, lease_info, model, status, tenure, with_policies
 
 FOLDER = Path(__file__).parent / "frames"
@@ -75,7 +75,7 @@ def test_lost_members(lost: dict[int, str], name: str) -> None:
 @pytest.mark.parametrize(("size", "name"), [(SMALL, "policies-small"), (USUAL, "policies"), (WIDE, "policies-wide")])
 def test_subtrees_with_a_policy(size: ScreenSize, name: str) -> None:
     """Member 3 was cut off and is back: it has writes to merge, and is not in the chain yet."""
-    check(view(with_policies(model()), Screen(), size), name)
+    check(view(with_policies(model()), after("4") if size is WIDE else Screen(), size), name)
 
 
 @pytest.mark.parametrize(
@@ -96,16 +96,18 @@ def test_timeline_follows_the_selection_into_the_past() -> None:
     tenures = [tenure(f"w{n}.", n, n * 60 - 7000, n * 60 - 6950, DeletionReason.RELEASED) for n in range(100, 0, -1)]
     seen = replace(model(), timeline=Timeline("/pool/leader", tenures, None, 1))
 
-    newest, oldest = (view(seen, after("enter", key, seen=seen), USUAL).text for key in ("home", "end"))
+    newest, oldest = (
+        view(seen, after("enter", key, start=AT_ELECTION, seen=seen), USUAL).text for key in ("home", "end")
+    )
 
     assert ("w100." in newest, "w1." in newest) == (True, False)
     assert ("w100." in oldest, "w1." in oldest) == (False, True)
 
 
 def test_details_scroll_to_the_selected_member() -> None:
-    seen = model(leases=[lease_info(number, "", f"/g/w{number:03}") for number in range(100)])
+    seen = model(leases=[lease_info(number, "", f"/g/{number:032x}-w{number:03}") for number in range(100)])
 
-    assert "▶  is in  w099" in view(seen, after("enter", "end", seen=seen), TINY).text
+    assert "▶   is in  10.0.1.99 0x63" in view(seen, after("enter", "end", seen=seen), TINY).text
 
 
 @pytest.mark.parametrize("name", ["\x1b[2J\x9b\r\n\u202e" * 100, "[/bold][link=x]", "名" * 1000, " " * 500 + "0x9?"])
@@ -157,6 +159,7 @@ def test_selected_line_is_always_visible() -> None:
         lambda size, seen: view(seen, Screen(shows_help=True), size),
         lambda size, seen: view(seen, after("x"), size),
         lambda size, seen: view(seen, after("2", "end"), size),
+        lambda size, seen: view(seen, after("4"), size),
         lambda size, seen: view(seen, after("3", "j", "j"), size),
         lambda size, seen: view(seen, after("3", "j", "j", "v", "end"), size),
         lambda size, seen: view(seen, Screen(notice="long " * 100), size),
@@ -189,7 +192,7 @@ def test_screen_is_readable_without_colours() -> None:
 
     assert "★  2       leader" in text
     assert "✗  3       no answer 7.0 s" in text
-    assert "!1.4 s" in text
+    assert any(line[1] == "!" and "1.4 s" in line and "time runs low" in line for line in text.split("\n") if line)
 
 
 def test_no_color_option_removes_colours() -> None:
@@ -207,4 +210,4 @@ def test_zxids_of_a_restored_cluster_are_not_cut() -> None:
     zxid, seen = 1_885_950_000_000_123, model()
     restored = [replace(each, status=status(number, applied=zxid)) for number, each in enumerate(seen.members, 1)]
 
-    assert view(replace(seen, members=restored), Screen(), WIDE).text.count(f"{zxid}  {zxid}") == 3
+    assert view(replace(seen, members=restored), after("4"), WIDE).text.count(f"{zxid}  {zxid}") == 3

@@ -131,10 +131,12 @@ async def test_idle_queue_stays_listed_until_it_is_deleted(client: Client) -> No
     async with queue.take():
         pass
 
-    rows = [(each.kind, each.path, each.summary) for each in (await updated(follower, client)).holdings if each.path]
+    rows = [
+        (each.kind, each.path, each.summary.text) for each in (await updated(follower, client)).holdings if each.path
+    ]
     await client.delete("/mails", recursive=True)
 
-    assert rows == [("queue", "/mails", "2 items, 0 dead")]
+    assert rows == [("queue", "/mails", "2 due")]
     assert not any(each.path for each in (await updated(follower, client)).holdings)
 
 

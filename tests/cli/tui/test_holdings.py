@@ -83,11 +83,13 @@ def test_curator_client_with_a_permit_and_the_inner_lock_waits() -> None:
 
 
 @pytest.mark.parametrize("name", ["db{}", "member_{:010d}", "block-{:010d}", "thread-{:010d}"])
-def test_other_siblings_form_a_group_without_a_queue(name: str) -> None:
-    holding = the_holding(*(lease_info(number, "", "/g/" + name.format(number)) for number in (2, 1)))
+@pytest.mark.parametrize("kind", ["lease", "session"])
+def test_other_siblings_have_a_row_each(name: str, kind: str) -> None:
+    leases = [lease_info(number, f"w{number}", "/g/" + name.format(number), kind=kind) for number in (1, 2)]
 
-    assert (holding.path, holding.kind, holding.waiting) == ("/g", HoldingKind.GROUP, ())
-    assert [each.name for each in holding.holders] == [name.format(1), name.format(2)]
+    rows = [(holding.path, names(holding.holders)) for holding in holdings_of(leases, {}, {})]
+
+    assert sorted(rows) == [(f"/g/{name.format(number)}", [f"w{number}"]) for number in (1, 2)]
 
 
 PARENTS = ["", "/-__lock__", "/leases", "/a", "/a-__lock__", "/a/leases", "/a/locks", "/a/leases/leases"]

@@ -1,5 +1,6 @@
 """Tests of reading the data of one page from a real server: timelines, directories and versions."""
 
+import re
 from collections.abc import AsyncIterator
 from contextlib import suppress
 
@@ -8,8 +9,11 @@ import pytest
 from coord.admin import Admin, DeletionReason, HoldingKind
 from coord.admin.recognition import Container, Recipe
 from coord.cli.tui import inspection
+from coord.cli.tui.holdings import Holding
 from coord.cli.tui.inspection import read_entries, read_names, read_summary, read_timeline, read_versions
-from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Timeline, Versions
+from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, ClusterView, Directory, Timeline, Versions
+from coord.cli.tui.screen import Page, Screen, View
+from coord.cli.tui.view import ScreenSize, view
 from coord_client import ACL, Client, Create, connect
 from coord_protocol.records import Permission
 from examples.replicated_bank import Account
@@ -90,10 +94,10 @@ async def test_directory_has_values_and_queues(client: Client) -> None:
     assert (first.entries["config"].data, second.entries["config"].data) == (b"on", b"off")
     assert first.entries["closed"].stat is None
     assert first.entries["config"].summary == first.entries["own"].summary == ""
-    assert first.entries["mails"].summary == "queue: 3 items, 0 dead"
+    assert first.entries["mails"].summary == "queue: 3 items"
     assert [each.entries["jobs"].summary for each in (first, second)] == [
-        "queue: 2 items, 1 dead",
-        "queue: 1 item, 1 dead",
+        "queue: 1 held, 1 dead, 1 due",
+        "queue: 1 dead, 1 due",
     ]
 
 
@@ -138,10 +142,24 @@ async def test_summary_ignores_invalid_data_but_no_programming_error(client: Cli
     for data in b"", b"\xff", b"[1]", b"null", b"[" * 100_000:
         for path in "/r", "/r/assignment":
             await client.set(path, data)
-        assert [await read_summary(client, recipe, 0, 0) for recipe in (job, partitions)] == ["", ""]
+        assert [(await read_summary(client, recipe, 0, 0)).text for recipe in (job, partitions)] == ["", ""]
     for path in "/r", "/r/assignment":
         await client.set(path, b'{"worker": 1}')
 
-    assert await read_summary(client, partitions, 0, 0) == ""
+    assert (await read_summary(client, partitions, 0, 0)).text == ""
     with pytest.raises(TypeError):
         await read_summary(client, job, 0, "now")  # type: ignore[arg-type]
+
+
+async def test_details_of_a_queue_list_its_items(coord_address: str) -> None:
+    async with connect(coord_address) as client:
+        dead, due = await client.queue("/jobs").put_all([b"bad job", b"good job"])
+        with suppress(ValueError):
+            async with client.queue("/jobs", max_attempts=1).take():
+                raise ValueError("503")
+        timeline = await read_timeline(client, Timeline("/jobs"), Container.QUEUE)
+    model = ClusterView(0.0, 0, holdings=[Holding("/jobs", Container.QUEUE)], timeline=timeline)
+
+    text = view(model, Screen(Page(View.DETAILS, "/jobs"), (Page(),)), ScreenSize(120, 24)).text
+
+    assert re.search(rf"{dead} +dead .*ValueError: 503 +bad job\n +{due} +due .*good job", text)

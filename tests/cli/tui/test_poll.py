@@ -10,8 +10,8 @@ import trio
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import NO_ANSWER, NOT_COORD, OTHER_CLUSTER
 from coord.cli.tui import poll
-from coord.cli.tui.model import Sample, ServerAnswer
-from coord.cli.tui.poll import ANSWER_TIMEOUT, LATE, ClusterPoller, following
+from coord.cli.tui.model import LATE, Sample, ServerAnswer
+from coord.cli.tui.poll import ANSWER_TIMEOUT, ClusterPoller, following
 from coord.cli.tui.samples import Samples
 from coord.core.frontend import pages
 from coord.testing.local.cluster import LocalCluster, running
@@ -150,10 +150,10 @@ async def test_server_without_quorum_still_reports_its_status(tmp_path: Path) ->
         with trio.fail_after(TEST_TIMEOUT):
             while True:
                 model = Samples().observe(await cluster.sample(()))
-                if model.are_holdings_old and model.outage and model.answering == 1:
+                if model.are_holdings_old and model.diagnosis and model.answering == 1:
                     break
                 await trio.sleep(0.05)
-        assert model.outage.summary == "quorum lost: 1 of 3 members runs"
+        assert model.diagnosis.summary == "quorum lost: 1 of 3 members runs"
 
         await servers.start(1)
         with trio.fail_after(TEST_TIMEOUT):

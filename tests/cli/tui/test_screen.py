@@ -10,8 +10,8 @@ from coord.cli.tui.holdings import Holding
 from coord.cli.tui.model import NOT_LOADED, ClusterView, Timeline, Topic
 from coord.cli.tui.screen import Page, Screen, Sort, View, events_of, press, rows_of, tenure_id
 from coord.cli.tui.view import ScreenSize, view
-from tests.cli.tui.keystrokes import MODEL, after
-from tests.cli.tui.scene import LEASES, model, tenure
+from tests.cli.tui.keystrokes import AT_ELECTION, MODEL, after
+from tests.cli.tui.scene import LEASES, lease_info, model, tenure
 
 HOLDINGS = MODEL.holdings
 
@@ -24,14 +24,14 @@ def selected(screen: Screen) -> Holding:
     return next(holding for holding in HOLDINGS if holding.id == screen.page.selected)
 
 
-def test_default_order_is_longest_queue_first() -> None:
-    assert paths(Screen())[:4] == ["/pool/leader", "/billing/invoice-run", "/catalogue", "/downloads"]
+def test_default_order_is_trouble_first() -> None:
+    assert paths(Screen())[:3] == ["/services/api/10.0.2.7:8080", "/locks/reports/2026-11-25", "/catalogue"]
 
 
 def test_sort_key_cycles_through_orders() -> None:
     orders = [after(*["s"] * times, start=Screen(sort=Sort.REMAINING)).sort for times in range(5)]
 
-    assert orders == [Sort.REMAINING, Sort.HOLDER, Sort.PATH, Sort.WAITING, Sort.REMAINING]
+    assert orders == [Sort.REMAINING, Sort.HOLDER, Sort.PATH, Sort.WAITING, Sort.TROUBLE]
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_q_is_a_letter_in_the_filter() -> None:
 def test_enter_shows_details_and_escape_returns() -> None:
     looking = after("down", "enter")
 
-    assert looking.page.subject == looking.previous[0].selected == "/billing/invoice-run"
+    assert looking.page.subject == looking.previous[0].selected == "/locks/reports/2026-11-25"
     assert after("esc", start=looking).page.subject == ""
     assert after("s", start=looking) == looking, "there is nothing to sort"
 
@@ -104,8 +104,8 @@ def test_hand_overs_do_not_bury_a_loss_in_the_events_or_in_the_timeline() -> Non
     seen = replace(MODEL, events=sorted(tenure_events([*routine, lost])), timeline=timeline, losses=[lost])
 
     for keys in "", "2", "enter":
-        assert "victim" in view(seen, after(*keys.split(), seen=seen), ScreenSize(80, 24)).text
-    assert after("enter", "n", seen=seen).page.selected == tenure_id(lost)
+        assert "victim" in view(seen, after(*keys.split(), start=AT_ELECTION, seen=seen), ScreenSize(80, 24)).text
+    assert after("enter", "n", start=AT_ELECTION, seen=seen).page.selected == tenure_id(lost)
     assert len(events_of(seen, after("2", "a", seen=seen))) == len(seen.events)
 
 
@@ -145,7 +145,7 @@ def test_wrong_command_changes_no_page(command: str) -> None:
 
 
 def test_past_holder_cannot_be_ended() -> None:
-    assert after("enter", "end", "x").question is None
+    assert after("enter", "end", "x", start=AT_ELECTION).question is None
 
 
 def test_idle_sessions_are_shown_on_demand() -> None:
@@ -163,7 +163,7 @@ def confirmed(screen: Screen) -> str | None:
 
 
 def test_question_keeps_its_target_when_the_list_changes() -> None:
-    assert confirmed(after(*"yes", "enter", start=after("x"), seen=model(leases=LEASES[1:]))) == "w1"
+    assert confirmed(after(*"yes", "enter", start=after("x", start=AT_ELECTION), seen=model(leases=LEASES[1:]))) == "w1"
 
 
 @pytest.mark.parametrize("keys", ["x", "x y", "x y e s esc", "x y e s s", "x y e s backspace", "p r o x y"])
@@ -180,4 +180,6 @@ def test_one_of_several_holders_or_a_waiting_client_must_be_selected() -> None:
 
 
 def test_filter_matches_znodes_of_a_group() -> None:
-    assert paths(Screen(Page(filter="workers/w2"))) == ["/pool/workers"]
+    party = model(leases=[lease_info(n, "", f"/party/{n:032x}-guest{n}") for n in (1, 2)])
+
+    assert [row.path for row in rows_of(party.holdings, Screen(Page(filter="guest2")))] == ["/party"]

@@ -30,10 +30,11 @@ class StatusRequests:
 
 
 def _without_paths(status: ServerStatus) -> ServerStatus:
-    """Return the status without the subtrees."""
+    """Return the status without the subtrees and the queues."""
     return replace(
         status,
         subtrees=(),
+        queues=(),
         more_subtrees=status.more_subtrees + len(status.subtrees),
-        is_filtered=status.is_filtered or bool(status.subtrees),
+        is_filtered=status.is_filtered or bool(status.subtrees or status.queues),
     )

@@ -1,6 +1,8 @@
 """The status of one member: the document that `coord status`, `coord top` and the metrics are made from."""
 
 from dataclasses import replace
+from itertools import islice
+from math import ceil
 from typing import Annotated, Final
 
 from coord.core.frontend.frontend import Frontend
@@ -25,11 +27,16 @@ from coord.core.status import (
     SubtreeStatus,
 )
 from coord.version import __version__
+from coord_protocol.paths import parent_of
 from coord_protocol.policies import policy_path
 
 MAX_SUBTREES: Final[Annotated[int, Limit(smallest=1)]] = 20
 """Number of subtrees in a status. There may be thousands of policies, and monitoring asks each second."""
 
+MAX_ITEM_DIRECTORIES: Final[Annotated[int, Limit(smallest=1)]] = 100
+"""Number of directories of items whose queues a status names. A queue has up to two such directories."""
+
+MAX_QUEUE_PATH: Final = 250  # characters; longer paths are left out, so that the status fits into a frame
 MAX_DISK_SILENCE: Final = 10.0  # seconds; far longer than a sync of a slow disk
 
 
@@ -113,6 +120,7 @@ class StatusCollector:
             events=context.reporter.event_log.events(),
             operator_socket=context.config.operator_socket,
             subtrees=subtrees,
+            queues=self._queues(viewer),
             more_subtrees=0
             if machine.indexes.policies is None
             else len(machine.indexes.policies.reads) - len(subtrees),
@@ -132,6 +140,16 @@ class StatusCollector:
             for path in sorted(policies.first(MAX_SUBTREES))
             if not viewer.is_spent and viewer.sees(path) and viewer.sees_data(policy_path(path))
         )
+
+    def _queues(self, viewer: Viewer) -> tuple[str, ...]:
+        """Return the queues in this second's part of the directories of items, as far as `viewer` may see them."""
+        directories = self._context.machine.indexes.queues.directories
+        parts = ceil(len(directories) / MAX_ITEM_DIRECTORIES) or 1
+        start = int(self._context.clock.now) % parts * MAX_ITEM_DIRECTORIES
+        paths = (
+            path for path in islice(directories, start, start + MAX_ITEM_DIRECTORIES) if len(path) <= MAX_QUEUE_PATH
+        )
+        return tuple(sorted({parent_of(path) for path in paths if not viewer.is_spent and viewer.sees(path)}))
 
     def _member(self, member: MemberId) -> MemberStatus:
         context = self._context
