@@ -54,7 +54,7 @@ async def test_cluster_survives_full_disks(small_disk: Path) -> None:
         await client.delete("/lock")
         async with connect(cluster.servers) as other:
             with pytest.raises(QuotaExceeded):
-                await other.create("/new", b"")
+                await fill(other)  # the servers share the disk, and their snapshots may have made a little room
         assert all(process.poll() is None for process in cluster.processes.values())
 
         subprocess.run(["mount", "-o", "remount,size=600m", str(small_disk)], check=True)

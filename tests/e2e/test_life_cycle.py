@@ -268,7 +268,7 @@ async def unfinished_items(life: Life) -> None:
     if life.event.kept:
         due = [(b"held", 1, None), (b"delayed", 1, None)] if is_exported else [(b"held", 2, None)]
         assert await take_all(later) == due
-        assert await take_all(later.dead_letters) == [(b"dead", 1, "KeyError: 'bug'")]
+        assert await take_all(later.dead_letters) == [(b"dead", 1 if is_exported else 2, "KeyError: 'bug'")]
     assert await later.size() == (1 if life.event.kept and not is_exported else 0)
 
 
