@@ -1,6 +1,7 @@
 """Whatever clients have stored, an operator's commands work, and show what ACLs hide from other users."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -48,6 +49,9 @@ USES: Final = {
     "quota set": "/flood --max-znodes 5",
     "quota list": "",
     "quota clear": "/flood",
+    "queue list": "/jobs",
+    "queue retry": "/jobs --dead",
+    "queue drop": "/jobs item-100-0000000000 --yes",
     "lease list": "--json",
     "lease show": "{session}",
     "lease revoke": "{lease}",
@@ -90,6 +94,11 @@ def flood(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Flood
                 Create(f"/zookeeper/quota/{name[:500]}"),
                 Create(f"/zookeeper/quota/{name[:500]}/zookeeper_limits", b"count=1"),
             )
+        jobs = client.queue("/jobs", max_attempts=1)
+        jobs.put_all([NAME.encode()] * MANY)
+        for _ in range(MANY):
+            with suppress(ValueError), jobs.take():
+                raise ValueError(NAME)
         for _ in range(MAX_FRAME_BYTES // MAX_META_BYTES + 2):
             with client.lease(60, meta=b"\x1b" * MAX_META_BYTES) as lease:
                 lease.detach()

@@ -14,7 +14,7 @@ from coord_protocol.extensions import (
 from coord_protocol.jute import Record
 from coord_protocol.multi import decode_multi_response, find_failure
 from coord_protocol.queues import ClaimResponse, CreateDelayedRequest
-from coord_protocol.records import Permission
+from coord_protocol.records import EventType, Permission
 from coord_protocol.requests import OpCode
 from tests.conformance.conditions import set_quota, set_room, without
 from tests.conformance.exemptions import Exemption
@@ -60,6 +60,21 @@ def test_item_is_consumed_once_and_audited(kind: Kind) -> None:
 
     assert take_lines(stage.world)[1] == f"claim {stage.root} {unless_exempt(kind, Code.OK).name.lower()}"
     assert list(stage.content()) == ([stage.root + ITEM] if Exemption.MULTI.covers(kind) else [])
+
+
+def test_end_of_a_delay_wakes_a_consumer(kind: Kind) -> None:
+    """The entry at the end of the delay changes no znode."""
+    stage = Stage(kind)
+    client = stage.session()
+    delayed = OpCode.CREATE_DELAYED, CreateDelayedRequest(f"{stage.root}/item-100-", b"", OPEN, 500)
+    assert commit(client, delayed) == unless_exempt(kind, Code.OK)
+    if Exemption.MULTI.covers(kind):
+        return
+    assert not ClaimResponse.decode(client.ask(*claiming(stage.root, waits=True))[1]).path
+
+    stage.world.pass_time(0.6)
+
+    assert client.take_events() == [(EventType.ITEM_FREE, stage.root)]
 
 
 def test_operations_need_their_permissions(kind: Kind) -> None:

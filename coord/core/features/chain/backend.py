@@ -53,7 +53,10 @@ class ChainBackend(Backend, OutputBarrier):
         return zxid if self._machine.indexes.touches_chain else NO_GATE
 
     def gate_for_event(self, path: str, zxid: int) -> int:
-        return zxid if self._is_in_chain(path) else NO_GATE
+        if not self._is_in_chain(path):
+            return NO_GATE
+        # An entry that changes nothing can wake a consumer. The chain does not pass that entry on.
+        return zxid if self._machine.indexes.touches_chain else min(zxid, self._machine.chain_index)
 
     def gate_for_read(self, operation: Operation, frame: bytes) -> int:
         if self._machine.chain_index <= self.stable_index:

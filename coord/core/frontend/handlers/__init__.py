@@ -9,6 +9,7 @@ leases           the writes for coord's leases
 claims           the claim of an item
 consumers        wakes the consumers that wait for an item
 items            the list of a queue's items
+quotas           the list of quotas and their use
 contending       a contender's entry into the queue of a lock
 control          ping, sync, setWatches and closeSession
 authentication   `auth` and SASL, and the refusal of clients that lack a required identity
