@@ -18,8 +18,10 @@ Two rules keep items from some consumers:
   `Health`.
 
 The children of an item have the item's ACL. Claiming and settling need the permissions READ and DELETE on the item's
-directory. A full quota refuses these children only if their path and ACL take more than 2 KiB, because a full queue
-could not be emptied otherwise. An item or a child of an item cannot be the root of a CRDT subtree.
+directory. A full quota does not refuse these children, because a full queue could not be emptied otherwise. But if
+their path and ACL take more than 2 KiB, the item is delayed by a minute instead of being claimed.
+
+An item or a child of an item cannot be the root of a CRDT subtree.
 """
 
 import re

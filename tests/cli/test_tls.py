@@ -48,6 +48,8 @@ ARGUMENTS = {
     "lock": "/lock -- true",
     "elect": "/lock --once -- true",
     "once": "/once --every 60 -- true",
+    "queue retry": "/a --dead",
+    "queue drop": "/a --dead --yes",
     "admin bench": "--sessions 2 --keys 2 --duration 0.1 --warmup 0",
 }
 """Arguments of the commands that need more than a path."""

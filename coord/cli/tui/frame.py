@@ -7,7 +7,7 @@ the widths.
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from os.path import commonprefix
+from itertools import zip_longest
 from typing import Final
 
 from rich.cells import cell_len, set_cell_size
@@ -110,7 +110,8 @@ def shortened_apart(names: Iterable[str], width: int) -> dict[str, str]:
     """
     short = {name: shortened(name, width, is_name=True) for name in names}
     for alike in _alike(short):
-        start = max(len(commonprefix(alike)) - CONTEXT, 0)  # noqa: RUF071  (characters are meant)
+        difference = next(place for place, letters in enumerate(zip_longest(*alike)) if len(set(letters)) > 1)
+        start = max(difference - CONTEXT, 0)
         head = shortened(alike[0][:start], width // 4)
         for name in alike:
             short[name] = head + shortened(name[start:], width - cell_len(head), is_name=True)

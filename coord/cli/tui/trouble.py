@@ -20,7 +20,7 @@ DEFAULT_SLOW: Final = 60.0
 the session of a dead holder is not slow."""
 
 # The elections of kazoo and Curator have the znodes of locks. Their candidates wait for days, and only the path tells.
-_names_election = re.compile(r"leader|(?<![a-z])elect|master|primary", re.IGNORECASE).search
+_names_election = re.compile(r"leader|(?<![a-z])elect", re.IGNORECASE).search
 
 
 def with_trouble(model: ClusterView, slow: float) -> ClusterView:

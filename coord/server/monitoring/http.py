@@ -131,7 +131,7 @@ class HttpServer:
 
     async def _serve_request(self, stream: trio.SocketStream) -> None:
         http = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
-        has_body = True
+        has_body, subtrees = True, b""
         try:
             with trio.move_on_after(REQUEST_TIMEOUT):
                 request = http.next_event()
@@ -146,7 +146,7 @@ class HttpServer:
             async with self._answering:  # an answer blocks the main loop, so a turn must run between two answers
                 answer = self._answer(request)
             if answer.content_type == CONTENT_TYPE:  # outside of the lock, so that health probes do not wait
-                answer = answer._replace(body=answer.body + await self._subtrees.text())
+                subtrees = await self._subtrees.text()
             has_body = request.method != b"HEAD"
         status, content_type, body, headers = answer
         head = h11.Response(
@@ -154,12 +154,13 @@ class HttpServer:
             headers=[
                 ("Content-Type", content_type),
                 *headers,
-                ("Content-Length", str(len(body))),
+                ("Content-Length", str(len(body) + len(subtrees))),
                 ("Connection", "close"),
             ],
         )
-        parts = [http.send(head), http.send(h11.Data(data=body if has_body else b"")), http.send(h11.EndOfMessage())]
-        await stream.send_all(b"".join(part for part in parts if part is not None))
+        await stream.send_all(http.send(head) + (body if has_body else b""))
+        if has_body and subtrees:  # this text can have megabytes, so all connections share it
+            await stream.send_all(subtrees)
         await stream.send_eof()
         for _ in range(MAX_IGNORED_READS):
             if not await stream.receive_some(READ_BYTES):

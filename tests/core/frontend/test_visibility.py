@@ -2,6 +2,8 @@
 
 from typing import Final
 
+import pytest
+
 from coord.core.state.znodes.acl import OPEN, digest_of
 from coord.core.status import ServerStatus, decode_status
 from coord_protocol.errors import Code
@@ -84,6 +86,23 @@ def test_status_omits_a_policy_whose_znode_the_client_may_not_read() -> None:
     status = status_at(connected(world))
 
     assert ([subtree.path for subtree in status.subtrees], status.more_subtrees) == (["/open"], 1)
+
+
+def test_status_names_all_visible_queues_within_a_few_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.core.replica.reporting.status.MAX_ITEM_DIRECTORIES", 2)
+    world = World()
+    owner = owner_of_paths(world)
+    queues = [f"/open/jobs-{number}" for number in range(4)]
+    for queue in (*queues, "/closed/jobs"):
+        for path in queue, f"{queue}/items", f"{queue}/items/item-100-0000000000":
+            create(owner, path)
+
+    named = []
+    for _ in range(3):
+        named += status_at(connected(world)).queues
+        world.pass_time(1, step=0.1)
+
+    assert sorted(named) == queues
 
 
 def test_server_without_a_quorum_shows_no_protected_path() -> None:

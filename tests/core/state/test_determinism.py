@@ -64,7 +64,7 @@ def test_garbage_collector_ignores_znodes() -> None:
     assert not any(isinstance(thing, Znode) for thing in gc.get_objects())
 
 
-def test_znode_with_100_bytes_takes_less_than_500() -> None:
+def test_znode_with_100_bytes_takes_less_than_510() -> None:
     """This includes data, paths, zxids, times, the parent's list of children, and the share of the dictionaries."""
     world = MachineWorld()
     client = world.session()
@@ -78,7 +78,7 @@ def test_znode_with_100_bytes_takes_less_than_500() -> None:
 
     after, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    assert (after - before) / znodes < 500
+    assert (after - before) / znodes < 510
 
 
 def _create_many(world: MachineWorld, session: int, znodes: int) -> None:

@@ -15,7 +15,15 @@ from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
 from coord_protocol.policies import policy_path
-from coord_protocol.queues import MAX_TEXT_LENGTH, RESERVATION_MS, SHORT_TEXT_BYTES, Health, Settlement, item_prefix
+from coord_protocol.queues import (
+    LONGEST_RETRY_DELAY_MS,
+    MAX_TEXT_LENGTH,
+    RESERVATION_MS,
+    SHORT_TEXT_BYTES,
+    Health,
+    Settlement,
+    item_prefix,
+)
 from coord_protocol.records import EventType
 from tests.core.state import make
 from tests.core.state.world import (
@@ -537,8 +545,29 @@ def test_long_inner_znodes_stay_within_a_limit(world: MachineWorld, client: Clie
         if isinstance(claimed := client.claim(directory), Claimed):
             assert settle(client, claimed, Settlement.RETRY, error="broken") == Code.OK
 
-    assert claimed == Code.QUOTA_EXCEEDED
+    assert claimed is None
     assert world.machine.state_bytes <= limit + 100
+
+
+def test_item_without_room_for_its_claim_blocks_no_other_item(world: MachineWorld, client: Client) -> None:
+    put(client, b"long", acl=[*ANYONE, *[(READ, "digest", f"{number}:x") for number in range(100)]])
+    put(client, b"short")
+    reach_limit(client, "state")
+
+    assert client.claim(ITEMS) is None
+    assert drain(client) == [b"short"]
+
+    world.do(make.command(bodies.LimitState(2**30)))
+    world.pass_time(LONGEST_RETRY_DELAY_MS + 1)
+    assert take(client).attempt == 1
+
+
+def test_claim_ends_although_the_error_cannot_be_replaced(world: MachineWorld, client: Client) -> None:
+    client.multi(ensuring(f"{put(client)}/error/child"))
+    claimed = take(client)
+
+    assert settle(client, claimed, Settlement.RETRY, error="broken") == Code.OK
+    assert not world.exists(claimed.path)
 
 
 @pytest.mark.parametrize("limits", [b"countHardLimit=1", b"byteHardLimit=2"])

@@ -26,6 +26,7 @@ from coord_protocol.queues import (
     DEAD,
     ERROR,
     ITEMS,
+    LONGEST_RETRY_DELAY_MS,
     MAX_TEXT_LENGTH,
     RESERVATION_MS,
     SHORT_TEXT_BYTES,
@@ -54,8 +55,9 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
         return None
     item = tree.znodes[path]
     attempt, claim_path = min(item.attempts + 1, MAX_INT32), f"{path}/{CLAIM_PREFIX}{transaction.zxid}"
-    if not _has_room(transaction, claim_path, item.acl):
-        return Code.QUOTA_EXCEEDED
+    if not _has_room(transaction, claim_path, item.acl):  # a refusal would also block the items behind this item
+        transaction.schedule(path, item.attempts, _due_after(tree, LONGEST_RETRY_DELAY_MS), item.standing)
+        return None
     transaction.add(claim_path, _data_of(transaction, claim_path, request.holder), item.acl, is_ephemeral=True)
     if item.standing:
         transaction.schedule(claim_path, 0, 0, item.standing)
@@ -106,7 +108,8 @@ def settle(transaction: Transaction, request: Settle) -> Code | None:
     if request.how not in _REMOVALS:
         _reschedule(transaction, path, named, request)
         transaction.remove(request.path)
-        return _set_error(transaction, path, request.error)
+        _set_error(transaction, path, request.error)
+        return None
     if is_claim:
         # Otherwise the index would sort the item among the free items between the two removals.
         item = tree.znodes[path]
@@ -141,7 +144,8 @@ def _remove(transaction: Transaction, path: str, request: Settle) -> Code | None
     transaction.schedule(moved, attempts, transaction.tree.clock_ms, Standing.OPEN.value)
     if error is not None and not request.error:
         transaction.add(f"{moved}/{ERROR}", _data_of(transaction, f"{moved}/{ERROR}", _text_of(error)), error.acl)
-    return _set_error(transaction, moved, request.error)
+    _set_error(transaction, moved, request.error)
+    return None
 
 
 def create_delayed(transaction: Transaction, request: CreateDelayed) -> Created | Code:
@@ -203,15 +207,12 @@ def _text_of(error: Znode | None) -> str:
     return "" if error is None else (error.data or b"")[: 4 * MAX_TEXT_LENGTH].decode(errors="replace")
 
 
-def _set_error(transaction: Transaction, path: str, text: str) -> Code | None:
-    """Replace the error of an item, unless `text` is empty. An error without room is dropped: the claim must end."""
-    if text:
-        error, acl = f"{path}/{ERROR}", transaction.tree.znodes[path].acl
-        if refusal := _remove_if_exists(transaction, error):
-            return refusal
-        if _has_room(transaction, error, acl):
-            transaction.add(error, _data_of(transaction, error, text), acl)
-    return None
+def _set_error(transaction: Transaction, path: str, text: str) -> None:
+    """Replace the error of an item, unless `text` is empty. An error that cannot be stored is dropped, because the
+    claim must end."""
+    error, acl = f"{path}/{ERROR}", transaction.tree.znodes[path].acl
+    if text and not _remove_if_exists(transaction, error) and _has_room(transaction, error, acl):
+        transaction.add(error, _data_of(transaction, error, text), acl)
 
 
 def _remove_if_exists(transaction: Transaction, path: str) -> Code | None:
