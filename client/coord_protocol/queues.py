@@ -77,7 +77,7 @@ class Health(IntEnum):
     HEALTHY = 0
 
     SUSPECT = 1
-    """The consumer gets a reserved item only when it has been due for a second. So idle consumers get it first."""
+    """The consumer gets a reserved item only after a wait of up to a second. So idle consumers get it first."""
 
     FAILING = 2
     """Like SUSPECT, and only while no item of the directory is held. So the item also waits for busy consumers."""

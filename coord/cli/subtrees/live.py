@@ -12,9 +12,10 @@ from coord.admin.recognition import Container, recipe_of
 from coord.cli.subtrees.document import Content, tree_order
 from coord.cli.subtrees.reading import StoredZnode
 from coord.cli.subtrees.writing import creation, in_batches
-from coord_client import Client, Create, EventType
+from coord_client import Client, Create, Delete, EventType
 from coord_protocol.errors import NodeExists, NoNode
-from coord_protocol.paths import SEQUENCE_DIGITS, is_within, parent_of
+from coord_protocol.paths import SEQUENCE_DIGITS, is_within, join, parent_of, split
+from coord_protocol.queues import DEAD, ITEMS
 
 MAX_ATTEMPTS: Final = 5
 """Attempts to write. An attempt fails if a program creates or deletes one of the znodes after the comparison."""
@@ -52,11 +53,26 @@ def plan_live(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content]) 
 async def append_items(client: Client, items: Sequence[Item]) -> None:
     """Add the items to their queues, in their order. A consumer may take an item before it has its descendants."""
     for batch in in_batches(client, items, lambda item: creation(client, *item[0]).size):
-        creates = [_create(item[0][0][:-SEQUENCE_DIGITS], item[0][1], sequence=True) for item in batch]
-        for ((old, _), *descendants), new in zip(batch, await client.transaction(*creates), strict=True):
+        numbered = await client.transaction(*(_numbering(*item[0]) for item in batch))
+        for ((old, own), *descendants), result in zip(batch, map(str, numbered), strict=True):
+            new = join(parent_of(old), split(result)[1])
+            if new != result:
+                await client.transaction(Delete(result), _create(new, own, sequence=False))
             for path, content in descendants:
                 with suppress(NoNode, NodeExists):
                     await client.transaction(_create(f"{new}{path.removeprefix(old)}", content, sequence=False))
+
+
+def _numbering(path: str, content: Content) -> Create:
+    """Return the create that gives an item its new name.
+
+    A dead letter needs a name that no later item gets. So an ephemeral znode, which is no item, takes a number of the
+    queue's items.
+    """
+    directory, name = split(path[:-SEQUENCE_DIGITS])
+    if split(directory)[1] == DEAD:
+        return Create(join(join(parent_of(directory), ITEMS), name), sequence=True, ephemeral=True)
+    return _create(join(directory, name), content, sequence=True)
 
 
 def _create(path: str, content: Content, *, sequence: bool) -> Create:

@@ -230,13 +230,15 @@ def test_long_operations_show_a_progress_bar_on_a_terminal(coord_address: str, t
 
 @pytest.mark.ci
 def test_live_import_that_fails_halfway_warns_of_duplicate_items(shell: Shell, client: Client) -> None:
-    items = {"/dead/item-100-0000000000": "x" * 600_000, "/items/item-100-0000000001": "refused"}
+    items = {"/a/items/item-100-0000000000": "x" * 600_000, "/items/item-100-0000000001": "refused"}
 
-    loaded = load(shell, {"/dead": "", "/items": {"data": "", "acl": ["world:anyone:r"]}, **items}, "--live")
+    loaded = load(
+        shell, {"/a": "", "/a/items": "", "/items": {"data": "", "acl": ["world:anyone:r"]}, **items}, "--live"
+    )
 
     assert loaded.code != 0
     assert "another run appends all items again" in loaded.stderr
-    assert len(client.get_children("/app/dead")) == 1
+    assert len(client.get_children("/app/a/items")) == 1
 
 
 @pytest.mark.parametrize("defect", ["large item", "large child", "invalid ACL"])

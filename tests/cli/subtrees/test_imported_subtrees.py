@@ -128,6 +128,21 @@ def test_held_and_delayed_items_are_free_in_a_copy_and_can_be_removed(shell: She
     assert taken == [(b"held", 1, None), (b"delayed", 1, None), (b"later", 1, None), (b"dead", 1, "ValueError: broken")]
 
 
+@on_coord
+def test_live_import_gives_dead_letters_names_that_no_item_gets(shell: Shell, client: Client) -> None:
+    old, new = client.queue("/old", max_attempts=1), client.queue("/new")
+    old.put_all([b"dead", b"waiting"])
+    with pytest.raises(ValueError, match="broken"), old.take():
+        raise ValueError("broken")
+    new.put(b"first")
+
+    assert copy(shell, "--live").code == 0
+
+    new.put(b"later")
+    assert new.requeue_dead_letters() == 1
+    assert new.size() == 4
+
+
 def test_interrupted_load_of_a_queue_continues(coord_address: str) -> None:
     shell = Shell(coord_address)
     with connect(coord_address) as client:

@@ -329,23 +329,25 @@ async def test_run_continues_after_errors_and_an_expired_session(
         assert caplog.text.count("KeyError: 'bug'") == 2
 
 
-async def test_item_that_kills_its_consumers_moves_too(autojump_clock: object) -> None:
+async def test_dead_letter_tells_that_its_last_consumer_has_died(autojump_clock: object) -> None:
     server = InlineServer()
     async with server.expiring_in_time(), client_of(server) as client:
-        queue = client.queue("/jobs", max_attempts=2)
-        await queue.put_all([b"fatal", b"good"])
+        queue = client.queue("/jobs", max_attempts=3)
+        await queue.put(b"fatal")
+        with suppress(KeyError):
+            async with queue.take():
+                raise KeyError("bug")
         for _ in range(2):
             with suppress(LockLost):
                 async with queue.take():
                     server.expire(client.session_id)
                     await anyio.sleep_forever()
 
-        assert [value for _, value, _ in await consume_for(10, queue)] == [b"good"]
+        assert await consume_for(10, queue) == []
 
-        assert await queue.size() == 0
         async with queue.dead_letters.take(timeout=0) as dead:
-            assert dead.value == b"fatal"
-            assert dead.last_error
+            assert dead.attempt == 3 + 1
+            assert dead.last_error == "its last consumer has died, or has lost the item; earlier error: KeyError: 'bug'"
 
 
 async def test_fence_ends_with_the_block_although_the_item_is_kept(autojump_clock: object) -> None:

@@ -15,7 +15,7 @@ from coord_client._session.watches import Watch
 from coord_client.recipes._common.contender import loss_mark
 from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.queue._retries import ConsumerHealth, Verdict
-from coord_protocol.errors import NoAuth, NoNode, NotEmpty, SessionExpired
+from coord_protocol.errors import NoAuth, NodeExists, NoNode, NotEmpty, SessionExpired
 from coord_protocol.paths import join, parent_of, split
 from coord_protocol.queues import (
     ERROR,
@@ -70,35 +70,43 @@ class Claims:
 
     async def settle(self, claim: str, verdict: Verdict) -> None:
         """End the claim whose znode is `claim`. Raises `NoNode` if the claim has ended."""
-        send, end = partial(commit, self._client.session, self._client.default_acl, ()), settlement(claim, verdict)
+        send, end = partial(commit, self._client.session, self._client.default_acl, ()), [settlement(claim, verdict)]
+        if not verdict.is_attempt:
+            end = [settlement(claim, Verdict(Settlement.UNDO)), settlement(parent_of(claim), verdict)]
         if verdict.is_lost:
             with suppress(NoAuth):  # a consumer need not have the permission to write
-                await send(first=[loss_mark(claim), end])
+                await send(first=[loss_mark(claim), *end])
                 return
-        await send(first=[end])
+        await send(first=end)
 
     async def settle_free(self, names: Collection[str] | None, how: Settlement) -> list[str]:
         """Move or delete the named items, or else all items. Skip held items, and return the other names."""
         client, settled = self._client, []
         await self.require_coord()
-        await client.sync(self.directory)
-        try:
-            children = await client.get_children(self.directory, in_pages=True)
-        except NoNode:
-            return []
-        found = sorted(name for name in children if is_item_name(name) and (names is None or name in names))
+        found = sorted(filter(is_item_name, await self._candidates(names)))
         for start in range(0, len(found), SETTLED_AT_ONCE):
             batch = found[start : start + SETTLED_AT_ONCE]
             while batch:
                 operations = [settlement(join(self.directory, name), Verdict(how)) for name in batch]
                 try:
                     await commit(client.session, client.default_acl, operations)
-                except (NoNode, NotEmpty) as error:
+                except (NoNode, NotEmpty, NodeExists) as error:
                     batch.remove(split(error.path)[1])
                 else:
                     settled += batch
                     break
         return settled
+
+    async def _candidates(self, names: Collection[str] | None) -> Collection[str]:
+        """Return the names to settle. Each missing name costs a request, so many names are compared with a list."""
+        if names is not None and len(names) <= SETTLED_AT_ONCE:
+            return names
+        await self._client.sync(self.directory)
+        try:
+            children = await self._client.get_children(self.directory, in_pages=True)
+        except NoNode:
+            return []
+        return children if names is None else [name for name in children if name in names]
 
     async def claim_now(self) -> ItemClaim | None:
         """Claim the first due item, or return None."""

@@ -39,7 +39,8 @@ V = TypeVar("V")
 DEFAULT_MAX_ATTEMPTS: Final = 10
 """With the default delays, these attempts last about four minutes. So a short outage of a database loses no item."""
 
-_UNFINISHED: Final = "no consumer has finished it: each consumer has died, was stopped, or has given it back"
+_HOLDER_DIED: Final = "its last consumer has died, or has lost the item"
+_GIVEN_BACK: Final = "its last attempt was given back or cancelled"
 
 
 @made_by("client.queue(path)")
@@ -274,7 +275,8 @@ class Queue(Generic[V]):
                     break
                 if self._policy.is_exhausted_by(claim.attempt - 1):
                     claim.watch.cancel()
-                    await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.TO_DEAD)))
+                    verdict = Verdict(Settlement.TO_DEAD, is_attempt=False)
+                    await clean_up(self._client, partial(self._return, claim, verdict))
                 elif claim.data is None:
                     error = NoAuth(parent_of(claim.path), "this consumer may not read the item; correct the item's ACL")
                     await clean_up(self._client, partial(self._return, claim, self._on_failure(claim, error)))
@@ -303,10 +305,12 @@ class Queue(Generic[V]):
     async def _return(self, claim: ItemClaim, verdict: Verdict) -> None:
         """End the claim of an item that was not consumed. If the item cannot move, it stays for a minute."""
         item, dead = parent_of(claim.path), join(self.path, DEAD)
-        if verdict.how is Settlement.TO_DEAD and not verdict.error and not claim.error:
-            verdict = verdict._replace(error=_UNFINISHED)
+        text = verdict.error
+        if verdict.how is Settlement.TO_DEAD and not text:  # the error of an earlier attempt alone would mislead
+            text = _GIVEN_BACK if verdict.is_attempt and not verdict.is_lost else _HOLDER_DIED
+            text += f"; earlier error: {claim.error}" if claim.error else ""
         try:
-            await self._claims.settle(claim.path, verdict)
+            await self._claims.settle(claim.path, verdict._replace(error=text))
         except (*TEMPORARY, NoNode):
             raise
         except ApiError as error:

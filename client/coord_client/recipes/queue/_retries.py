@@ -22,6 +22,9 @@ class Verdict(NamedTuple):
     is_lost: bool = False
     """Whether the consumer has lost the item by a time limit. This is not a part of the request."""
 
+    is_attempt: bool = True
+    """False if the item was claimed only to move it. The claim is then undone before the move."""
+
 
 class RetryPolicy(NamedTuple):
     """The arguments of a `Queue` that concern failed items."""

@@ -3,7 +3,7 @@
 Waking all consumers would make each item cost as many claims as there are idle consumers. But a woken consumer may be
 frozen, may have stopped waiting, or may have to leave the item to others. So while an item stays due, twice as many
 consumers are woken after each `CLAIM_TIMEOUT`. Only the log decides which claim gets an item, so a consumer that is
-woken in vain loses nothing.
+woken in vain loses nothing. But its claim costs an entry, so the pauses get long once all consumers were woken.
 """
 
 from collections import Counter, OrderedDict
@@ -19,6 +19,9 @@ from coord_protocol.paths import parent_of
 CLAIM_TIMEOUT: Final = 0.1
 """Seconds for which woken consumers get to claim an item: a round trip and a commit between regions."""
 
+SKIPPED_CHECKS: Final = 9
+"""Number of checks that wake nobody after all consumers were woken in vain. So they claim once per second."""
+
 MAX_WOKEN: Final[Annotated[int, Limit(smallest=1)]] = 256
 """Number of consumers of one queue that are woken at once, and number of queues or delays that a turn checks."""
 
@@ -29,6 +32,8 @@ class _Check(NamedTuple):
     deadline: float
     consumers: int
     """Number of consumers to wake if an item is still due."""
+    skips: int = 0
+    """Number of checks that pass before that."""
 
 
 class ConsumerWakeups:
@@ -68,7 +73,10 @@ class ConsumerWakeups:
             if self._next_check() > self._clock.now:
                 return
             directory, check = self._checks.popitem(last=False)
-            self._wake(directory, check.consumers)
+            if check.skips:
+                self._checks[directory] = _Check(self._clock.now + CLAIM_TIMEOUT, check.consumers, check.skips - 1)
+            else:
+                self._wake(directory, check.consumers)
 
     def on_refused(self, directory: str) -> None:
         """Check a directory soon in which a claim has got no item. Its due items may be left to other consumers now,
@@ -94,4 +102,7 @@ class ConsumerWakeups:
         if self._watches.has_consumers(directory) and items is not None and items.has_due(machine.clock_ms):
             count = min(count, MAX_WOKEN)
             self._watches.wake_consumers(directory, count, machine.applied_index, machine.znodes[directory].acl)
-            self._checks.setdefault(directory, _Check(self._clock.now + CLAIM_TIMEOUT, 2 * count))
+            if directory in self._checks and self._checks[directory].skips:
+                del self._checks[directory]  # a new item must not wait for the long pause
+            skips = SKIPPED_CHECKS if count == MAX_WOKEN and not self._watches.has_consumers(directory) else 0
+            self._checks.setdefault(directory, _Check(self._clock.now + CLAIM_TIMEOUT, 2 * count, skips))

@@ -68,8 +68,8 @@ class Tree:
 
         self.refusal = ""
         """The limit that has refused the latest change, and the remedy. The server adds this text to the reply for a
-        command with `QUOTA_EXCEEDED`, so such a command must have set it, with `refuses` or `refuse`. Not
-        replicated."""
+        command with `QUOTA_EXCEEDED`, so such a command must have set it, with `refuses` or `refuse`. The handshake and
+        logins have no such text. Not replicated."""
 
         self.indexes = Indexes(self.znodes)
         """The values that are derived from the znodes."""
