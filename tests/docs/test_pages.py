@@ -6,12 +6,16 @@
 
 In the first run, only what the page's first `pip install` command names is installed; in the second, what the last one
 names. Both see the znodes that earlier examples leave.
+
+An example contains nothing for the sake of its test. Its set-up, its checks and its end belong into `scenes.py`.
 """
 
 import doctest
 import re
+import subprocess
 import textwrap
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -26,7 +30,10 @@ from tests.docs.reader import (
     installations,
     is_endless,
     run,
+    run_script,
 )
+from tests.docs.scenes import SCENES, Scene
+from tests.waiting import wait_until
 
 NEED_ONLY_THE_CLIENT = (
     *("connecting", "configuration", "elections", "workers", "queues", "partitions", "replicated-state"),
@@ -82,22 +89,57 @@ def program_of(text: str) -> str:
     return text
 
 
-def run_python(text: str, environment: Environment, directory: Path) -> list[str]:
+def scene_of(page: str, text: str) -> Scene:
+    """The scene of an example. Most examples have an empty scene."""
+    return next((scene for mark, scene in SCENES.get(page, {}).items() if mark in text), Scene())
+
+
+def shows(expected: str, output: str) -> bool:
+    """Whether `output` is the expected text, in which `...` stands for anything."""
+    return doctest.OutputChecker().check_output(expected, output, doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE)
+
+
+def run_until_printed(expected: str, environment: Environment, directory: Path) -> tuple[int, str]:
+    """Run an endless example, and kill it. The code is 0 if the example still ran when it had printed the text."""
+    output = directory / "output"
+    command = ["python", "-u", "test_example.py"]
+    with (
+        output.open("w") as file,
+        subprocess.Popen(command, cwd=directory, env=environment, stdout=file, stderr=file) as process,
+    ):
+        try:
+            with suppress(AssertionError):  # the caller reports the output
+                wait_until(lambda: shows(expected, output.read_text()) or process.poll() is not None)
+            return int(process.poll() is not None), output.read_text()
+        finally:
+            process.kill()
+
+
+def run_python(text: str, scene: Scene, environment: Environment, directory: Path) -> list[str]:
     """Run a Python example. Returns the program with its output if it fails."""
-    program = program_of(text).replace(ADDRESS, environment["COORD_SERVERS"])
+    source = "\n".join([textwrap.dedent(scene.before), text, textwrap.dedent(scene.after)])
+    program = program_of(source).replace(ADDRESS, environment["COORD_SERVERS"])
     (directory / "test_example.py").write_text(program)
-    command = ["pytest", "-q", "-p", "no:cacheprovider"] if "def test_" in program else ["python"]
-    code, output = run([*command, "test_example.py"], environment, directory)
-    return [f"{program}\n{output}"] if code else []
+    expected = f"...{scene.prints}..."
+    if scene.is_endless:
+        code, output = run_until_printed(expected, environment, directory)
+    else:
+        command = ["pytest", "-q", "-p", "no:cacheprovider"] if "def test_" in program else ["python"]
+        code, output = run([*command, "test_example.py"], environment, directory)
+    return [f"{program}\n{output}"] if code or not shows(expected, output) else []
 
 
-def run_console(text: str, environment: Environment, directory: Path) -> list[str]:
+def run_console(text: str, scene: Scene, environment: Environment, directory: Path) -> list[str]:
     """Run the commands of a console example. Returns those whose output is not the expected one."""
     complaints = []
+    if scene.before:
+        run_script(scene.before, environment, directory)
     for command, expected in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", text, re.MULTILINE):
         _, output = run(["sh", "-c", command], environment, directory)
-        if not doctest.OutputChecker().check_output(expected, output, doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE):
+        if not shows(expected, output):
             complaints.append(f"$ {command}\nexpected:\n{expected}\nprinted:\n{output}")
+    if scene.after:
+        run_script(scene.after, environment, directory)
     return complaints
 
 
@@ -116,7 +158,9 @@ def test_examples_run_twice(page: str, server: str, install: Callable[[str], Env
         for command in (commands[0], commands[-1])
         for example in examples_in(page)
         if example.language in RUNNERS and not is_endless(page, example)
-        for complaint in RUNNERS[example.language](example.text, install(command) | {"COORD_SERVERS": server}, tmp_path)
+        for complaint in RUNNERS[example.language](
+            example.text, scene_of(page, example.text), install(command) | {"COORD_SERVERS": server}, tmp_path
+        )
     ]
 
     assert not complaints, "\n".join(complaints)
@@ -127,8 +171,21 @@ def test_failures_are_reported(install: Callable[[str], Environment], tmp_path: 
     """Ensures that the test above can fail."""
     environment = install("pip install pytest") | {"COORD_SERVERS": ADDRESS}
 
-    assert run_console("$ echo one two\none ...\n$ echo three\nfour\n", environment, tmp_path) == [
+    assert run_console("$ echo one two\none ...\n$ echo three\nfour\n", Scene(), environment, tmp_path) == [
         "$ echo three\nexpected:\nfour\n\nprinted:\nthree\n"
     ]
-    assert "No module named 'coord" in run_python("import coord_client\n", environment, tmp_path)[0]
-    assert "1 failed" in run_python("def test_x():\n    assert False\n", environment, tmp_path)[0]
+    assert "No module named 'coord" in run_python("import coord_client\n", Scene(), environment, tmp_path)[0]
+    assert "1 failed" in run_python("def test_x():\n    assert False\n", Scene(), environment, tmp_path)[0]
+    assert run_python("print(1)\n", Scene(prints="2"), environment, tmp_path)
+    assert run_python("x = 1\n", Scene(after="assert x == 2"), environment, tmp_path)
+    assert run_python("print(1)\n", Scene(prints="2", is_endless=True), environment, tmp_path)
+    assert not run_python(
+        "print(1)\nsleep(60)\n", Scene("from time import sleep", "", "1", True), environment, tmp_path
+    )
+
+
+@pytest.mark.parametrize("page", SCENES)
+def test_each_scene_belongs_to_one_example(page: str) -> None:
+    texts = [example.text for example in examples_in(page)]
+
+    assert [mark for mark in SCENES[page] if sum(mark in text for text in texts) != 1] == []
