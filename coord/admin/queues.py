@@ -1,26 +1,26 @@
-"""List the items of a queue (`coord_protocol.queues`), and take an item away from its holder.
+"""List the items of a queue (`coord_protocol.queues`), and retry or drop items.
 
 A long list is read in pages, one state after the other. So it may lack an item whose state changes during the call.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from enum import StrEnum
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple, get_args
 
 from coord_client import Client, Delete
-from coord_client._operations.transaction import commit
+from coord_client._operations.transaction import Extension, commit
 from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_client.recipes.queue._claims import settlement
+from coord_client.recipes.queue._claims import SETTLED_AT_ONCE, settlement
 from coord_client.recipes.queue._retries import Verdict
-from coord_protocol.errors import NoNode
+from coord_protocol.errors import NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import join, parent_of, split
 from coord_protocol.queues import (
     DEAD,
     ERROR,
     ITEMS,
+    MAX_TEXT_LENGTH,
     ItemInfo,
     ItemPosition,
     ListedState,
@@ -34,107 +34,59 @@ _START: Final = ItemPosition(0, 0, 0, "")
 _NO_ITEMS: Final = ListItemsResponse(0, 0, 0, 0, 0, [], _START, has_more=False)
 
 
-class ItemState(StrEnum):
-    """State of an item. A list has the states in this order, so that trouble comes first."""
+Section = Literal["held", "dead", "delayed", "due"]
+"""The state of an item as an operator sees it. A dead letter is "dead" even while a consumer holds it."""
 
-    HELD = "held"
-
-    DEAD = "dead"
-    """The item is a dead letter. A consumer of dead letters may hold it."""
-
-    DELAYED = "delayed"
-    DUE = "due"
+SECTIONS: Final[tuple[Section, ...]] = get_args(Section)
+"""The order of a list, in which trouble comes first."""
 
 
-class QueueItem(NamedTuple):
-    """One item in a list. Times are in seconds."""
+class ListedItem(NamedTuple):
+    """One item in a list."""
 
-    name: str
-    state: ItemState
+    state: Section
+    info: ItemInfo
 
-    age: float
-    """Time since the item was added, retried by an operator, or moved to the dead letters."""
-
-    attempt: int
-    """Number of times that the item was taken."""
-
-    holder: str
-    """Name of the client that holds the item; "" if the item is free."""
-
-    held_for: float | None
-    """Time since the holder has taken the item; None if the item is free."""
-
-    due_in: float | None
-    """Time until a delayed item is due; None for other items."""
-
-    error: str
-    """Error of the latest failed attempt; "" if no attempt had an error."""
-
-    data: bytes
-    """Start of the item's data."""
-
-    data_length: int = 0
-    """Length of the whole data in bytes."""
-
-    is_hidden: bool = False
-    """Whether ACLs hide some of the values. These values are 0 or empty."""
+    @property
+    def is_held(self) -> bool:
+        """Whether a consumer holds the item, which may be a dead letter."""
+        return self.state == "held" or bool(self.info.holder or self.info.held_ms)
 
 
 class QueueListing(NamedTuple):
     """The exact numbers of a queue's items in each state, and some of the items."""
 
-    due: int
-    delayed: int
-    held: int
-    dead: int
+    counts: dict[Section, int]
 
-    oldest_due_age: float | None
-    """Seconds for which the oldest of the due items has been due; None if no item is due."""
+    oldest_due_ms: int | None
+    """Time for which the oldest of the due items has been due; None if no item is due."""
 
-    items: list[QueueItem]
+    items: list[ListedItem]
     """Held items begin with the oldest claim. Other items are in the order in which consumers would take them."""
 
-    def number_of(self, state: ItemState) -> int:
-        """Return the number of all items in a state, whether they are listed or not."""
-        return {ItemState.HELD: self.held, ItemState.DEAD: self.dead, ItemState.DELAYED: self.delayed}.get(
-            state, self.due
-        )
 
+async def read_queue(client: Client, path: str, limits: Mapping[Section, int]) -> QueueListing:
+    """Count the items of the queue `path`, and list the items of each state in `limits`, up to the state's limit.
 
-async def read_queue(
-    client: Client,
-    path: str,
-    *,
-    limit: int,
-    states: Collection[ItemState] = tuple(ItemState),
-    waiting_limit: int | None = None,
-) -> QueueListing:
-    """Count the items of the queue `path`, and list up to `limit` items in each of the `states`.
-
-    `waiting_limit` replaces `limit` for due and delayed items. With a limit of 0, the call sends two requests.
+    With empty `limits`, the call sends two requests.
 
     Raises `NoNode` if `path` is no queue, and `NoAuth` if the client may not list one of the queue's directories.
     """
     queued, dead = [await _read_page(client, join(path, name), ListedState.HELD, _START, 0) for name in (ITEMS, DEAD)]
     if not _is_directory(queued) and not _is_directory(dead):
         raise await _no_queue(client, path)
-    queued, dead, items = queued or _NO_ITEMS, dead or _NO_ITEMS, dict[str, QueueItem]()
-    waiting_limit = limit if waiting_limit is None else waiting_limit
-    for state, directory, counts, listed_states, most in (
-        (ItemState.HELD, ITEMS, queued, [ListedState.HELD], limit),
-        (ItemState.DEAD, DEAD, dead, list(ListedState), limit),
-        (ItemState.DELAYED, ITEMS, queued, [ListedState.DELAYED], waiting_limit),
-        (ItemState.DUE, ITEMS, queued, [ListedState.DUE], waiting_limit),
-    ):
-        room = most if state in states else 0
+    queued, dead = queued or _NO_ITEMS, dead or _NO_ITEMS
+    counts, items = dict[Section, int](), dict[str, ListedItem]()
+    for state in SECTIONS:
+        directory, page = (DEAD, dead) if state == "dead" else (ITEMS, queued)
+        listed_states = list(ListedState) if state == "dead" else [ListedState[state.upper()]]
+        counts[state], room = sum(_count(page, listed) for listed in listed_states), limits.get(state, 0)
         for listed in listed_states:
             # The count is a limit too, because the list could otherwise follow a producer for ever.
-            for info in await _read_items(client, join(path, directory), listed, min(room, _count(counts, listed))):
-                items.setdefault(info.name, _item_of(info, state, listed))
+            for info in await _read_items(client, join(path, directory), listed, min(room, _count(page, listed))):
+                items.setdefault(info.name, ListedItem(state, info))
                 room -= 1
-    oldest_due_age = queued.longest_due_ms / 1000 if queued.due else None
-    dead_letters = dead.due + dead.delayed + dead.held
-    return QueueListing(queued.due, queued.delayed, queued.held, dead_letters, oldest_due_age, list(items.values()))
+    return QueueListing(counts, queued.longest_due_ms if queued.due else None, list(items.values()))
 
 
 def _count(page: ListItemsResponse, state: ListedState) -> int:
@@ -178,22 +130,6 @@ async def _read_page(
     return ListItemsResponse.decode(answer.frame, ANSWER_OFFSET)
 
 
-def _item_of(info: ItemInfo, state: ItemState, listed: ListedState) -> QueueItem:
-    return QueueItem(
-        info.name,
-        state,
-        info.age_ms / 1000,
-        info.attempts,
-        info.holder,
-        info.held_ms / 1000 if listed is ListedState.HELD else None,
-        info.delay_ms / 1000 if listed is ListedState.DELAYED else None,
-        info.error,
-        info.data or b"",
-        info.data_length,
-        info.is_hidden,
-    )
-
-
 class FoundItem(NamedTuple):
     """The place of an item, and the znodes that keep consumers from taking it."""
 
@@ -202,18 +138,43 @@ class FoundItem(NamedTuple):
     claims: list[str]
     """Paths of the item's claim, and of the children that a client has created by hand."""
 
+    holder: str
+    """Name of the client that holds the item; "" if the item is free, or if the name is unknown."""
+
 
 async def find_item(client: Client, directories: Sequence[str], name: str) -> FoundItem | None:
     """Return the item with this name in the first directory that has it, or None."""
     for path in (join(directory, name) for directory in directories):
         with suppress(NoNode):
-            return FoundItem(path, [join(path, child) for child in await client.get_children(path) if child != ERROR])
+            claims = [join(path, child) for child in await client.get_children(path) if child != ERROR]
+            holder = b""
+            with suppress(NoNode, NoAuth):
+                holder = (await client.get(claims[0])).data if claims else b""
+            return FoundItem(path, claims, holder.decode(errors="replace")[:MAX_TEXT_LENGTH])
     return None
 
 
-async def seize_item(client: Client, item: FoundItem, how: Settlement) -> None:
-    """Delete the claim of an item, and move or delete the item, in one transaction. The holder's job is cancelled.
+async def settle_items(client: Client, items: Sequence[FoundItem], how: Settlement) -> list[FoundItem]:
+    """Move or delete the items in their order, each in one transaction with the deletion of its claim.
 
-    Raises `NoNode` or `NotEmpty` if the item has changed since it was found.
+    Return the settled items. An item that has changed since it was found is skipped.
     """
-    await commit(client.session, client.default_acl, [*map(Delete, item.claims), settlement(item.path, Verdict(how))])
+    settled = []
+    for start in range(0, len(items), SETTLED_AT_ONCE):
+        batch = list(items[start : start + SETTLED_AT_ONCE])
+        while batch:
+            steps = [(item, op) for item in batch for op in _operations_for(item, how)]
+            try:
+                await commit(client.session, client.default_acl, [op for _, op in steps])
+            except (NoNode, NotEmpty) as error:
+                if error.op_index is None:
+                    raise
+                batch.remove(steps[error.op_index][0])
+            else:
+                settled += batch
+                break
+    return settled
+
+
+def _operations_for(item: FoundItem, how: Settlement) -> list[Delete | Extension]:
+    return [*map(Delete, item.claims), settlement(item.path, Verdict(how))]

@@ -62,9 +62,7 @@ _partition_owner = re.compile(rf"(.*)/owners/([^/]+)/{PARTITION_MARK}[^/]+").ful
 _partition_worker = re.compile(rf"(.*)/(?:workers|lists)/{PARTITION_MARK}[^/]+").fullmatch
 _job_contender = re.compile(rf"(.*)/lock/{JOB_MARK}[^/]+").fullmatch
 _curator_permit = re.compile(rf"(.*)/{CURATOR_PERMITS}/[^/]*{_WORD}lease-{_NUMBER}").fullmatch
-_own_item = re.compile(rf"(.*)/(?:{ITEMS}|{DEAD})/(item-{_ITEM})").fullmatch
-_claim = re.compile(rf"(.*)/(?:{ITEMS}|{DEAD})/(item-{_ITEM})/{CLAIM_PREFIX}[0-9]+").fullmatch
-_item = re.compile(rf"(.*)/(?:({ITEMS}|{DEAD})/item|entry)-{_ITEM}(?(2)(?:/({ERROR}))?)").fullmatch
+_item = re.compile(rf"(.*)/(?:{ITEMS}|{DEAD})/(item-{_ITEM})").fullmatch
 
 
 class HoldingKind(StrEnum):
@@ -167,7 +165,7 @@ def split_item(znode: str) -> ItemId | None:
     >>> split_item("/jobs/dead/item-100-0000000007"), split_item("/jobs/dead")
     (ItemId(queue='/jobs', name='item-100-0000000007'), None)
     """
-    found = _own_item(znode)
+    found = _item(znode)
     return found and ItemId(found[1] or "/", found[2])
 
 
@@ -183,8 +181,8 @@ def role_of(znode: str, data: bytes) -> Role | None:
         return Role(_recipe(found[1], Container.PARTITIONS), Rule.AUXILIARY)
     if found := _job_contender(znode):
         return Role(_recipe(found[1], HoldingKind.JOB), Rule.TURN)
-    if found := _claim(znode):
-        return Role(_recipe(found[1], Container.QUEUE), Rule.ALWAYS, found[2])
+    if name.startswith(CLAIM_PREFIX) and (item := split_item(parent)):
+        return Role(Recipe(item.queue, Container.QUEUE), Rule.ALWAYS, item.name)
     if found := _curator_permit(znode):
         return Role(_recipe(found[1], HoldingKind.SEMAPHORE), Rule.CURATOR_PERMIT)
     if _is_exclusive(name) or _is_shared(name) or _is_candidate(name):
@@ -207,8 +205,11 @@ def recipe_of(znode: str, type_: EventType, data: bytes) -> Recipe | None:
     parent, _, name = znode.rpartition("/")
     if type_ is EventType.NONE:
         return None
-    if type_ is not EventType.DATA_CHANGED and (found := _item(znode)):
-        return _recipe(found[1], Container.QUEUE)
+    if type_ is not EventType.DATA_CHANGED:
+        if item := split_item(parent if name == ERROR else znode):
+            return Recipe(item.queue, Container.QUEUE)
+        if is_entry(name):
+            return _recipe(parent, Container.QUEUE)
     if name == "assignment" and data.startswith(b'{"' + PARTITION_MARK.encode()):
         return _recipe(parent, Container.PARTITIONS)
     if name == "clock" and data == CLOCK_DATA:

@@ -484,7 +484,10 @@ class ServerStatus:
     """Number of subtrees with a policy that are not in `subtrees`."""
 
     queues: tuple[str, ...] = ()
-    """Paths of queues that have items or dead letters. If there are many, each second has another part of them."""
+    """Paths of queues that have items or dead letters. If there are many, each status has a random part of them."""
+
+    has_more_queues: bool = False
+    """Whether `queues` is only a part of the queues."""
 
     unmerged: int = 0
     """Sum of `SubtreeStatus.unmerged` for all subtrees."""

@@ -12,6 +12,7 @@ from coord.cli.common.survey import clone_problem
 from coord.core.status import Part, Role, ServerStatus
 from coord.server.peers.handshake import AuthFailure
 
+MAX_LAG: Final = 10_000  # entries; the members are asked at slightly different times, so a busy cluster shows some lag
 MAX_SILENCE_MS: Final = 1000  # time without a message from a member to the leader; about twenty heartbeats
 
 _ANSWERS_OF_MEMBERS: Final = frozenset(each.value for each in AuthFailure if each is not AuthFailure.NO_MEMBER)

@@ -1,4 +1,4 @@
-"""Short formats for numbers, times and texts."""
+"""Short formats for numbers and times."""
 
 
 def count(number: int) -> str:
@@ -8,15 +8,6 @@ def count(number: int) -> str:
     '1,234,567'
     """
     return f"{number:,}"
-
-
-def shortened(text: str, length: int) -> str:
-    """Cut a text to `length` characters, of which the last is then an ellipsis.
-
-    >>> shortened("refused", 7), shortened("refused", 4)
-    ('refused', 'ref…')
-    """
-    return text if len(text) <= length else f"{text[: length - 1]}…"
 
 
 def duration(seconds: float) -> str:

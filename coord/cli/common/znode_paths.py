@@ -35,17 +35,16 @@ def parse_path(text: str) -> str:
 def item_name(queue: str, text: str) -> str:
     """Return the name of an item of `queue`, given as a name or as a path. Raises `click.UsageError`.
 
-    The path may lack the beginning of `queue`, because a worker with a chroot logs such paths.
-
-    >>> item_name("/shop/jobs", "/jobs/dead/item-100-0000000007")
+    >>> item_name("/jobs", "/jobs/dead/item-100-0000000007")
     'item-100-0000000007'
     """
     if is_item_name(text):
         return text
     if (item := split_item(text)) is None:
         raise click.UsageError(f"{text!r} is not an item: expected a name like item-100-0000000007, or its path")
-    if item.queue != "/" and not queue.endswith(item.queue):
-        raise click.UsageError(f"{text!r} is not an item of the queue {queue!r}")
+    if item.queue != queue:
+        remedy = f"if a worker with another root has logged this path, pass only the name {item.name}"
+        raise click.UsageError(f"{text!r} is not an item of the queue {queue!r}; {remedy}")
     return item.name
 
 

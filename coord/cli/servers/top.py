@@ -14,10 +14,11 @@ from rich.console import Console
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Duration
+from coord.cli.common.shortening import CUT
 from coord.cli.common.survey import describe_problems, exit_code_without_status
 from coord.cli.common.znode_documents import format_id, iso_time
 from coord.cli.tui.app import App, sample_once
-from coord.cli.tui.frame import CUT, Frame
+from coord.cli.tui.frame import RULE, Frame
 from coord.cli.tui.holdings import Holding, QueuedZnode
 from coord.cli.tui.model import ClusterView, Topic
 from coord.cli.tui.screen import Page, Screen, Sort, rows_of
@@ -92,8 +93,10 @@ def top(
     frame: Frame | None
     if once:
         frame = _frame_of_now(_sample(cluster, interval, slow), screen, console)
-        if svg is None:
+        if svg is None and sys.stdout.isatty():
             console.print(frame, end="", crop=False)
+        elif svg is None:
+            console.out(_trimmed(frame))
     else:
         frame = _watch(cluster, interval, slow, screen, console)
     if svg is not None and frame is not None:
@@ -165,6 +168,13 @@ def _frame_of_now(model: ClusterView, screen: Screen, console: Console) -> Frame
         return view(model, screen, ScreenSize(console.width, None))
     frames = (view(model, screen, ScreenSize(width, None)) for width in WIDTHS_IN_PIPE)
     return next(frame for frame in frames if CUT not in frame.text or frame.width == WIDTHS_IN_PIPE[-1])
+
+
+def _trimmed(frame: Frame) -> str:
+    """Return the text of a frame without the padding and the rules that only fill its width."""
+    title, *lines = frame.text.split("\n")
+    lines = [line[: max(len(line.rstrip(RULE)), WIDTHS_IN_PIPE[0])] for line in lines]
+    return "\n".join([re.sub(" {4,}", "   ", title), *lines])
 
 
 def _watch(cluster: ClusterOptions, interval: float, slow: float, screen: Screen, console: Console) -> Frame | None:

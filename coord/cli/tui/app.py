@@ -245,5 +245,7 @@ async def sample_once(servers: ClusterOptions, interval: float) -> tuple[Cluster
             follower = HistoryFollower()
             await follower.update(cluster.clients, model, ONCE_HISTORY_SECONDS)
             model = follower.added_to(model)
+            if not model.why_incomplete and any(status.has_more_queues for status in model.statuses):
+                model = replace(model, why_incomplete="too many queues for one sample, see the live view")
         answers = cluster.answers
     return model, answers

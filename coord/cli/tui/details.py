@@ -6,11 +6,12 @@ from typing import Final
 from rich.cells import cell_len
 
 from coord.admin import HoldingKind
-from coord.admin.queues import ItemState, QueueItem, QueueListing
+from coord.admin.queues import ListedItem, QueueListing
 from coord.admin.recognition import Container
 from coord.cli.common.formatting import count, duration
 from coord.cli.common.queue_items import ITEM_HEADINGS, counts_line, item_cells
-from coord.cli.tui.frame import DOT, IN_TROUBLE, SELECTED, Line, shortened
+from coord.cli.common.shortening import shortened
+from coord.cli.tui.frame import DOT, IN_TROUBLE, SELECTED, Line
 from coord.cli.tui.holdings import LEASE_ID_PREFIX, WITH_QUEUE, Holding, QueuedZnode
 from coord.cli.tui.layout import Column, ruled, table, visible
 from coord.cli.tui.listing import held_for
@@ -90,19 +91,19 @@ def _present(model: ClusterView, screen: Screen, holding: Holding, width: int, r
 def _items(queue: QueueListing, screen: Screen, width: int, room: int) -> list[Line]:
     """Return the items around the selected one, with the cells of `coord queue list`."""
 
-    def cell(heading: str) -> Callable[[QueueItem], str]:
+    def cell(heading: str) -> Callable[[ListedItem], str]:
         return lambda item: item_cells(item)[ITEM_HEADINGS.index(heading)]
 
-    names = [item.name for item in queue.items]
+    names = [item.info.name for item in queue.items]
     about: list[Line] = [  # the columns cut the texts
         [(f"   {heading} ", LABEL), (cell(heading)(item), "")]
         for item in queue.items
-        if item.name == screen.page.selected
+        if item.info.name == screen.page.selected
         for heading in ("error", "data")
     ]
     shown = [queue.items[place] for place in visible(len(names), position_in(names, screen.page), room - len(about))]
-    columns: list[Column[QueueItem]] = [
-        Column("", lambda item: SELECTED if item.name == screen.page.selected else "", 1),
+    columns: list[Column[ListedItem]] = [
+        Column("", lambda item: SELECTED if item.info.name == screen.page.selected else "", 1),
         Column("name", cell("name"), 19),
         Column("state", cell("state"), 15, share=2),
         Column("age", cell("age"), 6, rank=1, to_right=True),
@@ -111,9 +112,9 @@ def _items(queue: QueueListing, screen: Screen, width: int, room: int) -> list[L
         Column("error", cell("error"), width // 4, share=3),
         Column("data", cell("data"), 9, share=2, rank=2),
     ]
-    is_cut = len(names) < sum(map(queue.number_of, ItemState))
+    is_cut = len(names) < sum(queue.counts.values())
     title = ruled("ITEMS", TITLE, f" {counts_line(queue)}" + f" {DOT} `coord queue list` has more" * is_cut, width)
-    return [title, *table(columns, shown, width, lambda item: TROUBLE if item.state is ItemState.DEAD else ""), *about]
+    return [title, *table(columns, shown, width, lambda item: TROUBLE if item.state == "dead" else ""), *about]
 
 
 def _title(holding: Holding, width: int) -> Line:

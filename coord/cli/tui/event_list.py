@@ -5,7 +5,8 @@ from typing import Final
 
 from rich.cells import cell_len
 
-from coord.cli.tui.frame import SELECTED, Line, shortened
+from coord.cli.common.shortening import shortened
+from coord.cli.tui.frame import SELECTED, Line
 from coord.cli.tui.layout import clock, list_title, ruled, visible
 from coord.cli.tui.model import HIDDEN, ClusterEvent, ClusterView, Topic
 from coord.cli.tui.screen import Screen, events_of, position_in
@@ -79,7 +80,7 @@ def _lines(
 
 
 def _with_short_names(text: str, width: int) -> str:
-    """Shorten a sentence to `width` cells, by shortening its longest words.
+    """Shorten a sentence to `width` cells, by shortening its longest words. The end, such as an item's number, stays.
 
     >>> _with_short_names("webhooks-worker-7d9f8b6c5d-x2k4p lost /locks/a", 36)
     'webhooks-worker…-x2k4p lost /locks/a'
@@ -88,4 +89,4 @@ def _with_short_names(text: str, width: int) -> str:
     sizes = list(map(cell_len, words))
     fitting = (most for most in range(width, MIN_WORD, -1) if sum(min(size, most) + 1 for size in sizes) <= width + 1)
     most = next(fitting, MIN_WORD)
-    return shortened(" ".join(shortened(word, most, is_name=True) for word in words), width)
+    return shortened(" ".join(shortened(word, most, is_name=True) for word in words), width, is_name=True)

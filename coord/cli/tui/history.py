@@ -118,18 +118,18 @@ class HistoryFollower:
             self._zxid, self._unread, self.is_filtered = 0, [], False  # the new client may be an operator
         client = self._client = clients[0]
         problem = ""
-        for read, share in (
-            (self._read_quotas, 0.0),
-            (self._read_changes, 0.4),
-            (self._read_locks, 0.3),
-            (self._read_summaries, 0.3),
+        for what, read, share in (
+            ("the quotas", self._read_quotas, 0.0),
+            ("the history", self._read_changes, 0.4),
+            ("the history", self._read_locks, 0.3),
+            ("the state of the recipes", self._read_summaries, 0.3),
         ):
             try:
                 await read(client, model, trio.current_time() + share * seconds)
             except NoAuth:
                 self._unread, self.is_filtered = [], True
             except (CoordError, trio.TooSlowError) as error:
-                problem = f"cannot read the history: {str(error) or 'no answer'}"
+                problem = problem or f"cannot read {what}: {str(error) or 'no answer'}"
         self._problem = problem
 
     async def _read_quotas(self, client: Client, model: ClusterView, _deadline: float) -> None:

@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from coord.admin import Admin, History, HoldingKind, PastChange, Tenure
-from coord.admin.queues import ItemState, read_queue
+from coord.admin.queues import SECTIONS, read_queue
 from coord.admin.recognition import INNER_NAMES, Container, Recipe, recipe_of
 from coord.admin.requests import child_pages
 from coord.cli.common.diffs import differences
@@ -52,7 +52,7 @@ async def read_timeline(client: Client, known: Timeline, kind: HoldingKind | Con
     """Return `known` with the newer tenures. The first call reads the newest tenures, however old they are."""
     path, since, tenures, gap = known.path, known.zxid, known.tenures, known.gap
     if kind is Container.QUEUE:  # the history has all items, so the page shows the present items and the losses
-        return replace(known, zxid=0, queue=await read_queue(client, path, limit=MAX_ITEMS))
+        return replace(known, zxid=0, queue=await read_queue(client, path, dict.fromkeys(SECTIONS, MAX_ITEMS)))
     # `holders` has no limit, so the newest changes decide on its period.
     changed = await Admin(client).history.changes(
         path,
@@ -164,11 +164,11 @@ async def read_summary(client: Client, recipe: Recipe, held: int, now_ms: int) -
 
 async def _read_queue_summary(client: Client, path: str) -> Summary:
     try:
-        queue = await read_queue(client, path, limit=0)
+        queue = await read_queue(client, path, {})
     except NoNode:  # the items of kazoo's queue are its children
         return Summary(_number((await client.get(path)).stat.num_children, "item"))
-    numbers = [f"{count(queue.number_of(state))} {state}" for state in ItemState if queue.number_of(state)]
-    return Summary(", ".join(numbers) or "empty", queue.dead, queue.oldest_due_age or 0.0)
+    numbers = [f"{count(number)} {state}" for state, number in queue.counts.items() if number]
+    return Summary(", ".join(numbers) or "empty", queue.counts["dead"], (queue.oldest_due_ms or 0) / 1000)
 
 
 def _decoded(data: bytes, shape: type[T]) -> T | None:

@@ -10,7 +10,8 @@ from rich.cells import cell_len
 
 from coord.admin.history.pages import CLOCK_TOLERANCE
 from coord.cli.common.formatting import count
-from coord.cli.tui.frame import DOT, RULE, Line, Piece, fitted, shortened, shortened_apart
+from coord.cli.common.shortening import shortened
+from coord.cli.tui.frame import DOT, RULE, Line, Piece, fitted, shortened_apart
 from coord.cli.tui.model import HIDDEN
 from coord.cli.tui.styles import HEADING, LABEL, TITLE, TROUBLE
 from coord_protocol.printable import printable, printable_time

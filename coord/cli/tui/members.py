@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
+from coord.cli.common.diagnosis import MAX_LAG
 from coord.cli.common.formatting import duration, milliseconds, rate
 from coord.cli.tui.frame import FAILS, LEADS_MARK, Line, sparkline
 from coord.cli.tui.layout import Column, table
@@ -10,7 +11,6 @@ from coord.cli.tui.model import ClusterView, MemberView
 from coord.cli.tui.styles import LABEL, TROUBLE
 from coord.core.status import Role, ServerStatus
 
-MAX_LAG: Final = 10_000  # entries; the members are asked at slightly different times, so a busy cluster shows some lag
 SPARK_CELLS: Final = 30
 
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from coord.admin import Tenure
 from coord.admin.history.holders import role_in
-from coord.admin.queues import QueueItem, QueueListing
+from coord.admin.queues import ListedItem, QueueListing
 from coord.admin.recognition import Recipe
 from coord.cli.common.diagnosis import Diagnosis
 from coord.cli.tui.holdings import WITH_QUEUE, Holding, QueuedZnode
@@ -301,7 +301,7 @@ class ClusterView:
             return since
         return max(since or 0, detail.created_ms)  # either time may belong to an earlier znode with the same path
 
-    def items_of(self, path: str) -> Sequence[QueueItem]:
+    def items_of(self, path: str) -> Sequence[ListedItem]:
         """Return the listed items of the queue `path`; nothing for other paths, and before the first read."""
         return self.timeline.queue.items if self.timeline.path == path and self.timeline.queue else ()
 

@@ -5,7 +5,8 @@ imitate the line with the id.
 """
 
 from coord.cli.common.formatting import count
-from coord.cli.tui.frame import CUT, Line, shortened
+from coord.cli.common.shortening import CUT, shortened
+from coord.cli.tui.frame import Line
 from coord.cli.tui.holdings import QueuedZnode
 from coord.cli.tui.model import ClusterView
 from coord.cli.tui.styles import LABEL, TROUBLE

@@ -214,7 +214,7 @@ def row_ids(model: ClusterView, screen: Screen) -> list[str]:
         case View.DETAILS:
             holding = opened(model.holdings, screen)
             znodes = [each.znode for each in (holding.contenders if holding else ())]
-            items = [each.name for each in model.items_of(page.subject)]
+            items = [each.info.name for each in model.items_of(page.subject)]
             return [*znodes, *items, *map(tenure_id, model.past_holders(page.subject))]
         case View.MEMBERS:
             return []

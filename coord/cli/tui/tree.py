@@ -9,7 +9,8 @@ from rich.cells import chop_cells
 from coord.admin import HoldingKind
 from coord.admin.recognition import Container
 from coord.cli.common.formatting import count, duration
-from coord.cli.tui.frame import DOT, SELECTED, Line, shortened
+from coord.cli.common.shortening import shortened
+from coord.cli.tui.frame import DOT, SELECTED, Line
 from coord.cli.tui.holdings import WITH_QUEUE, Holding
 from coord.cli.tui.layout import Column, clock, list_title, ruled, table, visible
 from coord.cli.tui.model import ClusterView, Entry, ZnodeLine

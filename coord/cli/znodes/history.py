@@ -20,8 +20,9 @@ from coord.admin.recognition import INNER_NAMES, ItemId, recipe_of, role_of, spl
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.diffs import differences
 from coord.cli.common.exit_codes import AS_SUPERUSER, ExitCode, Failure
-from coord.cli.common.formatting import count, duration, shortened
+from coord.cli.common.formatting import count, duration
 from coord.cli.common.moments import FORMS, TypedMoment, format_time, moment_type, resolve
+from coord.cli.common.shortening import shortened
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document, format_id, iso_time, ms_of, stat_document
 from coord.cli.common.znode_paths import item_name, path_argument

@@ -3,16 +3,27 @@
 import codecs
 import json
 import shlex
+import shutil
+import sys
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from enum import Enum, auto
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 import click
+from rich.cells import cell_len
 
-from coord.admin.queues import ItemState, QueueItem, QueueListing, find_item, read_queue, seize_item
+from coord.admin.queues import (
+    SECTIONS,
+    FoundItem,
+    ListedItem,
+    QueueListing,
+    Section,
+    find_item,
+    read_queue,
+    settle_items,
+)
 from coord.admin.recognition import split_item
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
@@ -23,14 +34,13 @@ from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document
 from coord.cli.common.znode_paths import item_name, path_argument
 from coord_client import Client
-from coord_protocol.errors import NoNode, NotEmpty
-from coord_protocol.paths import join
+from coord_client._runtime.concurrency import for_each
+from coord_protocol.paths import join, split
 from coord_protocol.printable import printable
 from coord_protocol.queues import DEAD, ITEMS, Settlement, is_item_name
 
 LISTED_BY_DEFAULT: Final = 1000  # items in each state
 WAITING_BY_DEFAULT: Final = 10  # due and delayed items; more would scroll the held and dead items off the screen
-MAX_SEIZURES: Final = 10  # attempts of --force for one item; an attempt fails if the item changes hands meanwhile
 MAX_REFUSALS: Final = 10  # lines in the error message
 
 
@@ -45,7 +55,7 @@ def queue() -> None:
 @queue.command(name="list")
 @path_argument
 @click.option(
-    "-s", "--state", "states", type=click.Choice([state.value for state in ItemState]), multiple=True,
+    "-s", "--state", "states", type=click.Choice(SECTIONS), multiple=True,
     help="List only the items in this state; can be repeated.",
 )  # fmt: skip
 @click.option(
@@ -63,80 +73,88 @@ def list_items(cluster: ClusterOptions, *, path: str, states: tuple[str, ...], m
         coord queue list /jobs --state dead --json
 
     `age` is the time since the item was added, retried, or moved to the dead letters. `attempt` is the number of times
-    that the item was taken. The table cuts long errors; --json has the whole error, and the data's first 200 bytes.
+    that the item was taken. The list cuts long errors; --json has the whole error, and the data's first 200 bytes.
 
     The counts include all items. A line that begins with MORE says that the list leaves out items. With --json, see
     `is_truncated`.
 
     Exits with 1 if PATH is not a queue.
     """
-    wanted = [state for state in ItemState if state in states or not states]
-    limit = LISTED_BY_DEFAULT if most is None else most
-    waiting_limit = WAITING_BY_DEFAULT if most is None and not states else limit
-    listing = cluster.read(
-        lambda client: read_queue(client, path, limit=limit, states=wanted, waiting_limit=waiting_limit), is_list=True
-    )
-    limits = {ItemState.DUE: waiting_limit, ItemState.DELAYED: waiting_limit}
-    truncated = [state for state in wanted if listing.number_of(state) > limits.get(state, limit)]
+    limits: dict[Section, int] = {
+        state: LISTED_BY_DEFAULT if most is None else most for state in SECTIONS if state in states or not states
+    }
+    if most is None and not states:
+        limits["delayed"] = limits["due"] = WAITING_BY_DEFAULT
+    listing = cluster.read(partial(read_queue, path=path, limits=limits), is_list=True)
+    truncated = [state for state, limit in limits.items() if listing.counts[state] > limit]
     if as_json:
         click.echo(json.dumps(_document(path, listing, is_truncated=bool(truncated))))
         return
     click.echo(printable(f"{path}: {counts_line(listing)}"))
     if listing.items:
-        table = PlainTable(*ITEM_HEADINGS)
-        for item in listing.items:
-            table.add_row(*item_cells(item))
-        table.print()
-    if any(item.is_hidden for item in listing.items):
+        _print_items(list(map(item_cells, listing.items)))
+    if any(item.info.is_hidden for item in listing.items):
         click.echo(f"HIDDEN: ACLs hide values of items; to see all, {AS_SUPERUSER}")
     listed = Counter(item.state for item in listing.items)
     for state in truncated:
-        number = listing.number_of(state)
+        number = listing.counts[state]
         left_out = f"{count(number - listed[state])} {state} items are left out"
         click.echo(f"MORE: {left_out}; --state {state} --max {number} lists all")
+
+
+def _print_items(rows: Sequence[Sequence[str]]) -> None:
+    """Print a table. If the terminal is too narrow for it, each text of an item gets its own line."""
+    width = sum(max(map(cell_len, column)) + 2 for column in zip(ITEM_HEADINGS, *rows, strict=True)) + 1
+    if sys.stdout.isatty() and width > shutil.get_terminal_size().columns:
+        for name, state, age, attempt, *texts in rows:
+            click.echo(f"{name}  {state}" + (f"  age {age}  attempt {attempt}" if age else ""))
+            for heading, text in zip(ITEM_HEADINGS[-len(texts) :], texts, strict=True):
+                if text:
+                    click.echo(f"  {heading:<6}  {text}")
+        return
+    table = PlainTable(*ITEM_HEADINGS)
+    for row in rows:
+        table.add_row(*row)
+    table.print()
 
 
 def _document(path: str, listing: QueueListing, *, is_truncated: bool) -> dict[str, Any]:
     return {
         "path": path,
-        "counts": {state: listing.number_of(state) for state in ItemState},
-        "oldest_due_ms": _ms(listing.oldest_due_age),
+        "counts": listing.counts,
+        "oldest_due_ms": listing.oldest_due_ms,
         "items": list(map(_item_document, listing.items)),
         "is_truncated": is_truncated,
     }
 
 
-def _item_document(item: QueueItem) -> dict[str, Any]:
-    start = item.data
-    if item.data_length > len(start):
+def _item_document(item: ListedItem) -> dict[str, Any]:
+    info, start = item.info, item.info.data or b""
+    if info.data_length > len(start):
         with suppress(UnicodeDecodeError):  # a text stays a text, although its last character may be cut
             start = codecs.getincrementaldecoder("utf-8")().decode(start).encode()
     data = data_document(start)
     return {
-        "name": item.name,
+        "name": info.name,
         "state": item.state,
-        "age_ms": _ms(item.age),
-        "attempt": item.attempt,
-        "holder": item.holder or None,
-        "held_ms": _ms(item.held_for),
-        "due_in_ms": _ms(item.due_in),
-        "error": item.error or None,
+        "age_ms": info.age_ms,
+        "attempt": info.attempts,
+        "holder": info.holder or None,
+        "held_ms": info.held_ms if item.is_held else None,
+        "due_in_ms": info.delay_ms or None,
+        "error": info.error or None,
         "data_start": data["data"],  # not `data`, so that no script takes it for the whole
         "encoding": data["encoding"],
-        "data_length": item.data_length,
-        "is_hidden": item.is_hidden,
+        "data_length": info.data_length,
+        "is_hidden": info.is_hidden,
     }
-
-
-def _ms(seconds: float | None) -> int | None:
-    return None if seconds is None else round(seconds * 1000)
 
 
 def _choice_of_items(command: Callable[..., None]) -> Callable[..., None]:
     """Add the arguments and options that `retry` and `drop` share."""
     for decorator in (
         json_option,
-        click.option("--force", is_flag=True, help="Also take held items from their holders, and cancel the jobs."),
+        click.option("--force", is_flag=True, help="Also take held items away from their holders."),
         click.option("--dead", is_flag=True, help="Choose all dead letters."),
         click.argument("items", nargs=-1, metavar="[ITEM]…"),
         path_argument,
@@ -205,8 +223,8 @@ def _choose(cluster: ClusterOptions, path: str, items: Sequence[str], *, dead: b
     named = list(dict.fromkeys(item_name(path, item) for item in items))
 
     async def read_names(client: Client) -> list[str]:
-        listing = await read_queue(client, path, limit=0)
-        if not (dead and listing.dead):
+        listing = await read_queue(client, path, {})
+        if not (dead and listing.counts["dead"]):
             return named
         return sorted(filter(is_item_name, await client.get_children(join(path, DEAD), in_pages=True)))
 
@@ -215,14 +233,23 @@ def _choose(cluster: ClusterOptions, path: str, items: Sequence[str], *, dead: b
 
 def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force: bool, as_json: bool) -> None:
     """Retry or drop the items, and print the result. Raises `Failure` if an item is missing or held."""
-    outcomes = cluster.write(partial(_settle_all, choice=choice, how=how, force=force), is_list=True)
-    settled, held, missing = ([name for name, outcome in outcomes.items() if outcome is each] for each in _Outcome)
+    found, done = cluster.write(partial(_settle_all, choice=choice, how=how, force=force), is_list=True)
+    settled = [name for name in choice.names if name in done]
+    held = [name for name in choice.names if name in found and name not in done]
+    missing = [name for name in choice.names if name not in found]
+    holders = {name: found[name].holder for name in settled if found[name].claims}
     verb = "dropped" if how is Settlement.CONSUME else "retried"
     if as_json:
-        click.echo(json.dumps({"path": choice.queue, verb: settled, "held": held, "missing": missing}))
+        document = {"path": choice.queue, verb: settled, "held": held, "missing": missing, "former_holders": holders}
+        click.echo(json.dumps(document))
     else:
         click.echo(printable(f"{choice.queue}: {verb} {_number_of(settled, 'item')}"))
-    refusals = [f"{name}: a consumer holds the item; --force takes it away, and cancels the job" for name in held]
+        for name, holder in holders.items():
+            remedy = "restart that worker if its job hangs in a thread, which keeps running and keeps its locks"
+            click.echo(printable(f"{name}: taken away from {holder or 'a worker without a name'}; {remedy}"))
+    is_held = "a consumer holds the item; --force takes it away"
+    has_changed = "another client has changed the item meanwhile; repeat the command"
+    refusals = [f"{name}: {is_held if found[name].claims and not force else has_changed}" for name in held]
     if not choice.only_dead:
         history = f"coord history {shlex.quote(choice.queue)}"
         refusals += [f"{name}: no such item; `{history} {name}` shows whether it is done" for name in missing]
@@ -231,36 +258,21 @@ def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force:
         raise Failure("\n".join(refusals[:MAX_REFUSALS] + more), ExitCode.NO)
 
 
-class _Outcome(Enum):
-    SETTLED = auto()
-    HELD = auto()
-    MISSING = auto()
-
-
-async def _settle_all(client: Client, choice: _Choice, how: Settlement, *, force: bool) -> dict[str, _Outcome]:
-    source = client.queue(choice.queue).dead_letters if choice.only_dead else client.queue(choice.queue)
-    settled = await (source.drop if how is Settlement.CONSUME else source.requeue)(choice.names)
-    outcomes = dict.fromkeys(settled, _Outcome.SETTLED)
+async def _settle_all(
+    client: Client, choice: _Choice, how: Settlement, *, force: bool
+) -> tuple[dict[str, FoundItem], set[str]]:
+    """Try once to settle each item. Return the items that exist, and the names of the settled items."""
     directories = [join(choice.queue, name) for name in ([DEAD] if choice.only_dead else [ITEMS, DEAD])]
-    for name in choice.names:
-        if name not in outcomes:
-            outcomes[name] = await _settle_skipped(client, directories, name, how, force=force)
-    return outcomes
+    found: dict[str, FoundItem] = {}
 
+    async def find(name: str) -> None:
+        if (item := await find_item(client, directories, name)) is not None:
+            found[name] = item
 
-async def _settle_skipped(
-    client: Client, directories: Sequence[str], name: str, how: Settlement, *, force: bool
-) -> _Outcome:
-    """Find out why the queue has skipped an item, and settle the item if it is free by now, or with `force`."""
-    for _ in range(MAX_SEIZURES):
-        if (item := await find_item(client, directories, name)) is None:
-            return _Outcome.MISSING
-        if item.claims and not force:
-            break
-        with suppress(NoNode, NotEmpty):
-            await seize_item(client, item, how)
-            return _Outcome.SETTLED
-    return _Outcome.HELD
+    await client.sync(choice.queue)
+    await for_each(choice.names, find)
+    allowed = [found[name] for name in choice.names if name in found and (force or not found[name].claims)]
+    return found, {split(item.path)[1] for item in await settle_items(client, allowed, how)}
 
 
 def _number_of(names: Sequence[str], noun: str) -> str:

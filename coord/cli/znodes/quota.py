@@ -137,7 +137,8 @@ def limits_text(
 
 def _refuse_chroot(cluster: ClusterOptions) -> None:
     if cluster.chroot:
-        raise click.UsageError("quotas belong to the whole cluster: use --servers without a ROOT, and absolute paths")
+        remedy = f"use the operator's profile, or --servers without a ROOT, and a whole path such as {cluster.chroot}"
+        raise click.UsageError(f"quotas belong to the whole cluster: {remedy}")
 
 
 def _directory_of(cluster: ClusterOptions, path: str) -> str:

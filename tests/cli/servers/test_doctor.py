@@ -104,7 +104,7 @@ def test_healthy_cluster_has_no_findings() -> None:
     [
         (probe(3, leader=2), "leader", Verdict.BAD),
         (probe(3, version="0.0.9"), "versions", Verdict.WARN),
-        (probe(3, applied_index=10), "lag", Verdict.WARN),
+        (probe(3, commit_index=20_000), "lag", Verdict.WARN),
         (probe(3, skew=-5.0), "clocks", Verdict.WARN),
         (probe(3, disk=DurationStatistics(p50_ms=20.0, p99_ms=30.0)), "disk of m3:1", Verdict.WARN),
         (probe(3, history=history_of(hours=3, share=0.95)), "history of m3:1", Verdict.WARN),

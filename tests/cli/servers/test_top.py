@@ -9,6 +9,7 @@ import trio
 from click.testing import CliRunner
 
 from coord.cli import main
+from coord.core.replica.reporting.status import MAX_ITEM_DIRECTORIES
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
 from coord_client import Partition, connect
@@ -118,6 +119,19 @@ async def test_chroot_has_its_own_paths_and_its_trouble_without_any_worker(coord
         ("lease", "/up", []),
     ]
     assert listed["znodes"] == ["/up"]
+
+
+async def test_one_sample_says_that_it_lacks_queues_and_a_pipe_gets_no_padding(coord_address: str) -> None:
+    long = "/" + "x" * 300
+    async with connect(coord_address) as client, client.lock(long):
+        for number in range(MAX_ITEM_DIRECTORIES + 1):
+            await client.queue(f"/jobs-{number}").put(b"job")
+        arguments = ["top", "--once", "--interval=0.1", "--filter=xxx", "--servers", coord_address]
+        result = await trio.to_thread.run_sync(CliRunner().invoke, main, arguments)
+
+    assert "incomplete: too many queues" in result.stdout
+    assert long in result.stdout
+    assert max(len(line) for line in result.stdout.splitlines() if long not in line and "holder" not in line) <= 120
 
 
 def test_top_names_servers_that_do_not_answer() -> None:

@@ -58,7 +58,7 @@ def test_quota_applies_and_the_application_cannot_remove_it(folder: Path) -> Non
         client.delete("/zookeeper/quota/small/zookeeper_limits")
 
 
-def test_doctor_names_a_full_quota_with_its_dead_letters_and_its_remedy_works(folder: Path) -> None:
+def test_doctor_names_a_full_quota_and_its_first_remedy_raises_it(folder: Path) -> None:
     (profile,) = app(folder, "add", "full", "--max-znodes=10").lines
 
     def findings(profile: str | Path) -> list[dict[str, str]]:
@@ -70,11 +70,13 @@ def test_doctor_names_a_full_quota_with_its_dead_letters_and_its_remedy_works(fo
         for _ in range(7):
             client.create("/jobs/dead/item-100-", sequence=True)
         (own,), (finding,) = findings(profile), findings(folder / "operator/profile.toml")
-        assert "`coord queue drop /jobs --dead`" in own["remedy"]
+        assert own == finding
+        assert "drop" not in finding["remedy"]
         assert (finding["verdict"], "10 of 10 znodes" in finding["message"]) == ("bad", True)
-        assert finding["message"].endswith("dead letters of /full/jobs: 7")
+        command = finding["remedy"].split("`")[1].split()[1:]
+        assert "use the operator's profile" in coord(*command, "--profile", profile).stderr
 
-        assert as_operator(folder, *finding["remedy"].split("`")[3].split()[1:]).code == 0
+        assert as_operator(folder, *command).code == 0
 
         client.create("/more")
     assert findings(profile) == []

@@ -163,6 +163,14 @@ async def test_hand_overs_displace_no_loss(client: Client, coord_address: str, m
     assert sorted(event.topic for event in model.events) == [Topic.GAP, *[Topic.HAND_OVER] * 3, Topic.LOSS]
 
 
+async def test_failed_read_is_named(coord_address: str) -> None:
+    async with connect(coord_address) as closed:
+        follower = HistoryFollower()
+    await follower.update([closed], ClusterView(0.0, 0), 1.0)
+
+    assert follower.added_to(ClusterView(0.0, 0)).why_events_missing.startswith("cannot read the quotas")
+
+
 async def test_hidden_changes_and_missing_servers_are_reported(client: Client) -> None:
     follower = HistoryFollower()
     assert not (await updated(follower, client)).why_events_missing

@@ -10,7 +10,7 @@ from rich.cells import cell_len
 
 from coord.cli.common.survey import NO_ANSWER, OTHER_CLUSTER
 from coord.cli.tui.frame import shortened_apart
-from coord.cli.tui.model import ClusterView, Detail, Sample, ServerAnswer
+from coord.cli.tui.model import ClusterEvent, ClusterView, Detail, Sample, ServerAnswer, Topic
 from coord.cli.tui.samples import Samples
 from coord.cli.tui.screen import Screen, rows_of
 from coord.cli.tui.styles import TROUBLE, URGENT
@@ -89,6 +89,16 @@ def test_rows_keep_their_order_while_times_and_queues_change() -> None:
 )
 def test_address_of_a_replaced_member_is_no_failure(former: ServerAnswer, answer: str) -> None:
     assert f"{answer} answer" in view(seen(others=(former,)), Screen(), ScreenSize(80, 24)).text
+
+
+def test_event_keeps_the_number_of_its_item() -> None:
+    text = "webhooks-worker-7d9f8b6c5d-x2k4p lost /webhooks/deliveries item-100-0000001234"
+    event = ClusterEvent(NOON_MS, 0, Topic.LOSS, text, "session expired", "/webhooks/deliveries")
+
+    last = view(replace(seen(), events=[event]), Screen(), ScreenSize(80, None)).text.split("\n")[-1]
+
+    assert "x2k4p lost" in last
+    assert last.endswith("0001234: session expired")
 
 
 def test_names_use_the_free_width() -> None:

@@ -47,6 +47,19 @@ async def test_leases_are_listed_and_shown(shell: Shell) -> None:
     assert r"meta db7\x1b[2J" in " ".join(shown.text.split()), "what others wrote does not steer the terminal"
 
 
+@pytest.mark.parametrize("kind", ["lease", "session"])
+async def test_list_with_a_chroot_has_only_paths_that_can_be_typed(shell: Shell, kind: str) -> None:
+    async with connect(shell.servers, name="web") as client, client.lease(30.0, name="web") as lease:
+        await client.create("/shop")
+        for path in "/shop/up", "/shopping":
+            await (lease.create(path) if kind == "lease" else client.create(path, ephemeral=True))
+
+        listed = await run(Shell(f"{shell.servers}/shop"), kind, "list", "--json")
+
+    assert [each["znodes"] for each in listed.document if each["name"] == "web"] == [["/up"]]
+    assert "znodes outside of /shop are left out: 1" in listed.stderr
+
+
 async def test_sessions_are_listed_with_name_and_address(shell: Shell) -> None:
     async with connect(shell.servers, name="worker 7") as client:
         await client.create("/session-list", ephemeral=True)

@@ -7,8 +7,11 @@ from contextlib import suppress
 
 import pytest
 
+import coord_client
+from coord.admin.queues import find_item, settle_items
 from coord_client import ACL, LockLost
 from coord_client.sync import Client, Queue, connect
+from coord_protocol.queues import Settlement
 from tests.cli.commands import Shell
 from tests.waiting import wait_until
 
@@ -88,6 +91,43 @@ def test_one_command_lists_all_dead_letters_and_one_retries_them(shell: Shell, j
 
     assert shell.ask("queue", "retry", "/jobs", "--dead", "--json").document["retried"] == dead
     assert (jobs.size(), jobs.dead_letters.size()) == (1201, 0)
+    due = shell.ask("queue", "list", "/jobs", "--json", "--max=2000").document["items"]
+    assert [item["name"] for item in due] == waiting + dead
+
+
+def test_narrow_terminal_shows_whole_names_and_errors(shell: Shell, jobs: Queue[bytes]) -> None:
+    name, error = jobs.put(b"to: ada"), "the server hooks.example.com has answered with 503"
+    fail(jobs, error)
+    shell.environment["COLUMNS"] = "80"
+
+    with shell.on_terminal("queue", "list", "/jobs") as terminal:
+        terminal.until_shown(f"\n{name}  dead  age ")
+        terminal.until_shown(f"attempt 1\r\n  error   ValueError: {error}\r\n  data    to: ada\r\n")
+
+
+def test_history_names_the_worker_that_fails_all_jobs(shell: Shell, client: Client) -> None:
+    """This is the command of the troubleshooting guide. The queue itself shows nothing, because all jobs get done."""
+    queue = client.queue("/jobs", retry_delay=0)
+    with connect(shell.servers, name="broken") as broken:
+        for _ in range(3):
+            queue.put(b"job")
+            fail(broken.queue("/jobs", retry_delay=0), "wrong password")
+            with queue.take(timeout=10):
+                pass
+
+    failed = [line for line in shell.ask("history", "/jobs", "--since", "10m").lines if "failed" in line]
+
+    assert states(shell) == {}
+    assert sum(bool(re.search("broken .* ValueError: wrong password", line)) for line in failed) == 3
+    assert not any("worker" in line for line in failed)
+
+
+async def test_item_that_is_taken_after_it_was_found_is_skipped(coord_address: str) -> None:
+    async with coord_client.connect(coord_address) as client:
+        queue = client.queue("/jobs")
+        found = [await find_item(client, ["/jobs/items"], name) for name in await queue.put_all([b"a", b"b"])]
+        async with queue.take():
+            assert await settle_items(client, list(filter(None, found)), Settlement.CONSUME) == found[1:]
 
 
 def test_texts_of_clients_are_escaped(shell: Shell) -> None:
@@ -135,7 +175,8 @@ def test_held_item_is_refused_with_a_remedy_that_works(
     with pytest.raises(LockLost), jobs.take() as item:  # noqa: PT012
         refused = shell.ask("queue", *command, "/jobs", name)
         assert (refused.code, "--force" in refused.stderr, states(shell)) == (1, True, {name: "held"})
-        assert shell.ask("queue", *command, "/jobs", name, "--force").code == 0
+        forced = shell.ask("queue", *command, "/jobs", name, "--force")
+        assert (forced.code, forced.lines[-1].startswith(f"{name}: taken away from worker; restart")) == (0, True)
         wait_until(lambda: item.lost is not None)
 
     assert list(states(shell).values()) == left
@@ -168,7 +209,7 @@ def test_path_that_is_no_queue_is_an_error(shell: Shell, client: Client, jobs: Q
         assert errors[2].stderr.endswith("did you mean /jobs?\n")
 
 
-def test_application_and_operator_use_the_path_that_the_worker_logs(shell: Shell, client: Client) -> None:
+def test_application_uses_the_path_that_the_worker_logs_and_the_operator_its_name(shell: Shell, client: Client) -> None:
     client.create("/shop")
     application, ann = Shell(f"{shell.servers}/shop"), "digest:ann:a"
     with connect(application.servers, auth=[("digest", "ann:a")], default_acl=[ACL(31, "auth", "")]) as worker:
@@ -177,7 +218,9 @@ def test_application_and_operator_use_the_path_that_the_worker_logs(shell: Shell
     assert application.ask("queue", "list", "/jobs").code == 4
     assert first in application.ask("queue", "list", "/jobs", COORD_AUTH=ann).text
     assert application.ask("queue", "retry", f"/jobs/dead/{first}", COORD_AUTH=ann).code == 0
-    assert shell.ask("queue", "retry", "/shop/jobs", f"/jobs/dead/{second}", COORD_AUTH=ann).code == 0
+    refused = shell.ask("queue", "retry", "/shop/jobs", f"/jobs/dead/{second}", COORD_AUTH=ann)
+    assert (refused.code, refused.stderr.split()[-1]) == (2, second), "the path may belong to the queue /jobs"
+    assert shell.ask("queue", "retry", "/shop/jobs", second, COORD_AUTH=ann).code == 0
     assert "retried" in application.ask("history", "/jobs", second, COORD_AUTH=ann).text
 
 

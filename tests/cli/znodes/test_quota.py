@@ -2,6 +2,8 @@
 
 import pytest
 
+from coord.core.frontend.handlers.quotas import MAX_PAGE_QUOTAS
+from coord_client.sync import connect
 from tests.cli.commands import Shell
 from tests.servers import SERVER_KINDS
 
@@ -35,6 +37,17 @@ def test_quota_is_counted_and_leaves_no_znodes(server: str, request: pytest.Fixt
     assert ["/limited/a", 50, 2, 5, 6, 4, 7, 8, *overhead] in rows
     assert [ask("quota", "clear", "/limited/a").code for _ in range(2)] == [0, 1]
     assert "limited" not in ask("ls", "/zookeeper/quota").lines
+
+
+@pytest.mark.ci
+def test_list_has_the_quotas_of_all_pages(coord_address: str) -> None:
+    paths = [f"/tenant-{number:03}" for number in range(MAX_PAGE_QUOTAS + 2)]
+    with connect(coord_address) as client:
+        for path in paths:
+            client.create(path)
+            client.create(f"/zookeeper/quota{path}/zookeeper_limits", b"count=5,bytes=-1", make_parents=True)
+
+    assert [row["path"] for row in Shell(coord_address).ask("quota", "list", "--json").document] == paths
 
 
 def test_quota_without_effect_is_refused(coord_address: str) -> None:

@@ -88,7 +88,9 @@ def test_status_omits_a_policy_whose_znode_the_client_may_not_read() -> None:
     assert ([subtree.path for subtree in status.subtrees], status.more_subtrees) == (["/open"], 1)
 
 
-def test_status_names_all_visible_queues_within_a_few_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_names_all_visible_queues_to_a_client_whose_interval_is_the_number_of_parts(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("coord.core.replica.reporting.status.MAX_ITEM_DIRECTORIES", 2)
     world = World()
     owner = owner_of_paths(world)
@@ -97,10 +99,12 @@ def test_status_names_all_visible_queues_within_a_few_seconds(monkeypatch: pytes
         for path in queue, f"{queue}/items", f"{queue}/items/item-100-0000000000":
             create(owner, path)
 
-    named = []
+    named: list[str] = []
     for _ in range(3):
-        named += status_at(connected(world)).queues
-        world.pass_time(1, step=0.1)
+        status = status_at(connected(world))
+        assert status.has_more_queues
+        named += status.queues
+        world.pass_time(3.000_001, step=0.1)  # no real timer is exact
 
     assert sorted(named) == queues
 

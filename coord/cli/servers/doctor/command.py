@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterable
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
@@ -64,8 +64,7 @@ def doctor(cluster: ClusterOptions, *, data: Path | None, as_json: bool) -> None
             if serving := [probe.address for probe in probes if probe.round_trip is not None]:
                 statuses = [probe.status for probe in probes if probe.status is not None]
                 findings += trio.run(check_acls, cluster.at(serving[0]), is_trial(statuses))
-                in_chroot = replace(cluster.at(serving[0]), servers=f"{serving[0]}{cluster.chroot or ''}")
-                findings += trio.run(check_quotas, in_chroot)
+                findings += trio.run(check_quotas, cluster.at(serving[0], chroot=cluster.chroot))
                 if cluster.chroot:
                     findings += trio.run(check_chroot, cluster.at(serving[0]), cluster.chroot)
     worst = max(finding.verdict for finding in findings)

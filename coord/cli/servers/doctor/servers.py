@@ -11,7 +11,7 @@ import trio
 
 from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions
-from coord.cli.common.diagnosis import diagnose, lag_of, leader_status, max_silence_ms
+from coord.cli.common.diagnosis import MAX_LAG, diagnose, lag_of, leader_status, max_silence_ms
 from coord.cli.common.exit_codes import AUTH_PLACES
 from coord.cli.common.survey import (
     LOGIN_NEEDED,
@@ -42,7 +42,6 @@ ROUND_TRIPS: Final = 7
 MIN_ELECTION_ROUND_TRIPS: Final = 4  # a leadership transfer takes two round trips, and load can double them
 SLOW_ROUND_TRIP: Final = 0.1  # seconds; acquiring and releasing a lock takes four round trips
 MAX_CLOCK_SKEW: Final = 1.0  # seconds of clock difference above which logs of two machines cannot be compared
-MAX_LAG: Final = 1000  # log entries; a healthy server is less far behind
 FULL: Final = 0.99  # fraction of the limit; writes are refused shortly before the state reaches its limit
 
 

@@ -121,6 +121,7 @@ class StatusCollector:
             operator_socket=context.config.operator_socket,
             subtrees=subtrees,
             queues=self._queues(viewer),
+            has_more_queues=len(machine.indexes.queues.directories) > MAX_ITEM_DIRECTORIES,
             more_subtrees=0
             if machine.indexes.policies is None
             else len(machine.indexes.policies.reads) - len(subtrees),
@@ -142,10 +143,11 @@ class StatusCollector:
         )
 
     def _queues(self, viewer: Viewer) -> tuple[str, ...]:
-        """Return the queues in this second's part of the directories of items, as far as `viewer` may see them."""
+        """Return the queues in one part of the directories of items, as far as `viewer` may see them."""
         directories = self._context.machine.indexes.queues.directories
         parts = ceil(len(directories) / MAX_ITEM_DIRECTORIES) or 1
-        start = int(self._context.clock.now) % parts * MAX_ITEM_DIRECTORIES
+        # The microsecond chooses the part, so that a client sees all parts, whatever its interval is.
+        start = round(self._context.clock.now * 1_000_000) % parts * MAX_ITEM_DIRECTORIES
         paths = (
             path for path in islice(directories, start, start + MAX_ITEM_DIRECTORIES) if len(path) <= MAX_QUEUE_PATH
         )

@@ -168,7 +168,7 @@ class QuotaUse(NamedTuple):
         (limit,) = (each for each in self.limits if each.resource is resource)
         return (
             f"the quota of {self.path} allows {limit.limit:,} {resource.unit}, and this write needs at least"
-            f" {limit.used:,}; delete znodes or dead letters, or let an operator run `{self.raising_command()}`"
+            f" {limit.used:,}; let an operator run `{self.raising_command()}`, or delete unneeded znodes"
         )
 
     def raising_command(self) -> str:

@@ -1,0 +1,35 @@
+"""Shortens the texts and names of clients to a width on the screen."""
+
+import re
+from typing import Final
+
+from rich.cells import cell_len, set_cell_size
+
+from coord_protocol.printable import printable
+
+CUT: Final = "…"
+
+
+def shortened(text: str, width: int, *, is_name: bool = False) -> str:
+    """Shorten the text to at most `width` cells. A name or a path is cut in the middle, and keeps its last words.
+
+    >>> shortened("/services/billing/leader", 16, is_name=True), shortened("nightly report", 8)
+    ('/service…/leader', 'nightly…')
+    >>> shortened("webhooks-worker-7d9f8b6c5d-x2k4p", 22, is_name=True)
+    'webhooks-worker…-x2k4p'
+    """
+    text = printable(text)
+    if cell_len(text) <= width:
+        return text
+    if width < 2:
+        return set_cell_size(text, max(width, 0))
+    if not is_name:
+        return set_cell_size(text, width - 1).rstrip() + CUT
+    # The beginning of a name says what it is, such as the deployment of a pod. The beginning of a path says less.
+    separator, for_tail = ("/", min(width * 3 // 4, width - 2)) if text.startswith("/") else ("[-./_]", width // 2)
+    tail = text[len(text) - for_tail :]
+    while cell_len(tail) > for_tail:
+        tail = tail[1:]
+    if word := re.search(separator, tail):
+        tail = tail[word.start() :]
+    return set_cell_size(text, width - 1 - cell_len(tail)).rstrip() + CUT + tail
