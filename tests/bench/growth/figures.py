@@ -62,7 +62,7 @@ FIGURES: Final = (
     Figure("election", "election, ms", noise=100),  # pre-votes are repeated after 50 to 100 ms
     Figure("reconnect", "all clients back, s", noise=0.1),
     Figure("restart", "restart, s"),
-    Figure("snapshot", "gap at a snapshot, ms", noise=20),
+    Figure("snapshot", "gap at a snapshot, ms", noise=50),  # the leader waits for a core in each step of its copy
     Figure("expiry", "CPU for expiry of all, s", noise=0.1),
     Figure("turn", "longest turn, ms", noise=20),
 )

@@ -12,14 +12,12 @@ import click
 from coord.cli import SECTIONS, main
 from coord.cli.common.exit_codes import EXIT_CODES
 from coord.server.configuration.keys import KEYS
-from tests.docs.reference.markdown import listing, paragraphs, prose, table
+from tests.docs.reference.markdown import link, listing, paragraphs, prose, table
 
-MIN_SHARED: Final = 3  # commands with the same option, from which the page describes that option only once
+MIN_SHARED: Final = 3
+"""Number of commands with the same option, or of equal options of two commands, from which the page has them once."""
 
-OPERATORS: Final = (
-    "The server's user and root are operators on the server's machine."
-    " Elsewhere, set `COORD_AUTH=digest:super:PASSWORD`."
-)
+OPERATORS: Final = re.compile(r"The server's user and root are operators[^.]*\. Elsewhere[^.]*\.")
 """Sentences that several help texts need. The page has them once."""
 
 
@@ -50,9 +48,9 @@ def bounds(note: str) -> str:
     return "" if low in ("0", "1") else f"At least {low}."
 
 
-def option_table(rows: Iterable[tuple[str, str]]) -> str:
-    """Return a table of options. The notes that click appends to a help text get columns of their own."""
-    cells = []
+def option_list(rows: Iterable[tuple[str, str]]) -> str:
+    """Return a list of options. The notes that click appends to a help text become sentences."""
+    items = []
     for usage, text in rows:
         meaning, *brackets = re.split(r"  \[(.*?)\](?=  |$)", text)
         notes = [
@@ -61,12 +59,20 @@ def option_table(rows: Iterable[tuple[str, str]]) -> str:
             for note in re.split(r"; (?=default: |required|\S*x[<>]|\S*<=?x)", bracket)
             if note
         ]
-        named = dict(note.split(": ", 1) for note in notes if note.startswith(("default: ", "env var: ")))
-        others = [note for note in notes if note.partition(": ")[0] not in named]
-        meaning = " ".join([meaning, *("Required." if note == "required" else bounds(note) for note in others)])
-        texts = meaning, named.get("default", ""), named.get("env var", "")
-        cells.append((f"`{usage.replace('INTEGER RANGE', 'N')}`", *map(prose, texts)))
-    return table(("Option", "Meaning", "Default", "Variable"), cells)
+        items.append(f"* `{usage.replace('INTEGER RANGE', 'N')}`: {prose(' '.join([meaning, *map(sentence, notes)]))}")
+    return "\n".join(items)
+
+
+def sentence(note: str) -> str:
+    """Return one of click's notes about an option as a sentence.
+
+    >>> sentence("required"), sentence("default: 5"), sentence("env var: COORD_AUTH")
+    ('Required.', 'Default: 5.', 'Variable: COORD_AUTH.')
+    """
+    if note == "required" or note.startswith(("default: ", "env var: ")):
+        note = note.replace("env var", "variable")
+        return f"{note[0].upper()}{note[1:]}."
+    return bounds(note)
 
 
 @cache
@@ -111,11 +117,11 @@ def overview() -> Iterator[str]:
 
 
 def shared_options() -> Iterator[str]:
-    yield option_table(shared_rows())
+    yield option_list(shared_rows())
 
 
 def connection_options() -> Iterator[str]:
-    yield option_table(connection_rows())
+    yield option_list(connection_rows())
 
 
 def exit_codes() -> Iterator[str]:
@@ -127,21 +133,25 @@ def exit_codes() -> Iterator[str]:
 
 
 def commands() -> Iterator[str]:
+    described: dict[tuple[str, str], str] = {}
     for title, section in SECTIONS.items():
         yield f"## {title}"
         for name in section:
             for context in contexts_below(context_of(name)):
-                yield from command(context)
+                yield from command(context, described)
 
 
-def command(context: click.Context) -> Iterator[str]:
-    """Yield the description of a command, without its subcommands."""
+def command(context: click.Context, described: dict[tuple[str, str], str]) -> Iterator[str]:
+    """Yield the description of a command, without its subcommands.
+
+    `described`: the first command that has each option. The options of this command are added.
+    """
     name = context.command_path
     yield f"{'#' * (len(name.split()) + 1)} {name}"
     arguments = [piece for piece in context.command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
     if arguments and not isinstance(context.command, click.Group):
         yield listing(" ".join([name, *arguments]))
-    yield from (text.replace(OPERATORS, "See [Operators](#operators).") for text in paragraphs(context.command.help))
+    yield from (OPERATORS.sub("See [Operators](#operators).", text) for text in paragraphs(context.command.help))
     rows, links = option_rows(context), []
     if shared := [row for row in rows if row in shared_rows()]:
         links += [f"[`{flag_of(row)}`](#shared-options)" for row in shared]
@@ -151,8 +161,13 @@ def command(context: click.Context) -> Iterator[str]:
     if name == "coord serve":
         shared += [row for row in rows if flag_of(row) in {key.flag for key in KEYS.values()}]
         links.append("[the flags of all settings](settings.md)")
-    own = option_table(row for row in rows if row not in shared)
-    yield own
+    own = [row for row in rows if row not in shared]
+    for other, count in Counter(described.setdefault(row, name) for row in own).items():
+        if other != name and count >= MIN_SHARED:
+            flags = ", ".join(f"`{flag_of(row)}`" for row in own if described[row] == other)
+            links.append(f"and as for {link(other)}: {flags}")
+            own = [row for row in own if described[row] != other]
+    yield option_list(own)
     if links:
         yield f"{'Further options' if own else 'Options'}: {', '.join(links)}."
     yield from paragraphs(context.command.epilog)

@@ -12,11 +12,11 @@ from tests.docs.reference.markdown import prose, table
 def metrics() -> Iterator[str]:
     for topic, definitions in TOPICS.items():
         yield f"## {topic}"
-        rows = [
-            (f"`{name}`", prose(metric.text), metric.kind, ", ".join(f"`{label}`" for label in metric.labels))
-            for name, metric in definitions.items()
-        ]
-        yield table(("Metric", "Meaning", "Type", "Labels"), rows)
+        items = []
+        for name, metric in definitions.items():
+            labels = " and ".join(f"`{label}`" for label in metric.labels)
+            items.append(f"* `{name}` ({metric.kind}{labels and f' with {labels}'}): {prose(metric.text)}")
+        yield "\n".join(items)
 
 
 def alerts() -> Iterator[str]:

@@ -120,8 +120,9 @@ def enumeration(kind: type[Enum]) -> Iterator[str]:
     lines = []
     for name, member in kind.__members__.items():
         value = f'`"{member.value}"`' if isinstance(member.value, str) else f"`{name}` = {member.value}"
-        lines.append(f"* {value}: {prose(texts[name])}" if name in texts else f"* {value}")
-    yield "\n".join(lines)
+        lines.append(f"{value}: {prose(texts[name])}" if name in texts else value)
+    has_meanings = texts.keys() != {""}
+    yield "\n".join(f"* {line}" for line in lines) if has_meanings else f"**Values:** {', '.join(lines)}."
 
 
 def constants() -> Iterator[str]:
@@ -165,5 +166,7 @@ def status() -> Iterator[str]:
             texts = docstrings(kind)
             yield f"### {kind.__name__}"
             yield from paragraphs(texts[""])
-            rows = [(f"`{each.name}`", json_type(each.type), prose(texts.get(each.name, ""))) for each in fields(kind)]
-            yield table(("Key", "Type", "Meaning"), rows)
+            yield "\n".join(
+                f"* `{each.name}` ({json_type(each.type)}): {prose(texts.get(each.name, ''))}".removesuffix(": ")
+                for each in fields(kind)
+            )
