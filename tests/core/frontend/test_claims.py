@@ -148,13 +148,13 @@ def test_consumer_that_had_to_leave_an_item_is_woken_again() -> None:
     world.pass_time(2 * CLAIM_TIMEOUT)
 
     assert woken([consumer]) == [0]
-    claims = 0
+    refusals = 0
     consumer.claim(ITEMS, waits=True)
     for _ in range(100):
         world.pass_time(CLAIM_TIMEOUT)
         if woken([consumer]):
-            claims += not consumer.claim(ITEMS, waits=True).path
-    assert 10 <= claims < 20, "each claim in vain costs an entry of the log"
+            refusals += not consumer.claim(ITEMS, waits=True).path
+    assert 10 <= refusals < 20, "each claim in vain costs an entry of the log"
 
 
 def test_consumer_without_permission_is_not_woken_and_is_passed_over() -> None:
