@@ -49,7 +49,6 @@ def parse_setting(key: str, text: str) -> Any:
 
 def settings_in(environment: Mapping[str, str]) -> dict[str, Any]:
     """Return the settings that the environment has, by dotted key. Raises `ConfigError`."""
-    _refuse_peer_secret(environment)
     values = {}
     for name, key in VARIABLES.items():
         if text := environment.get(name):
@@ -58,17 +57,6 @@ def settings_in(environment: Mapping[str, str]) -> dict[str, Any]:
             except ConfigError as error:
                 raise ConfigError(f"{name}: {error}") from None
     return values
-
-
-def _refuse_peer_secret(environment: Mapping[str, str]) -> None:
-    """Raise `ConfigError` for a variable with a secret for members. If the server ignored it like other unknown
-    variables, the operator would believe that the peer port is protected."""
-    for name, text in environment.items():
-        if text and name.startswith("COORD_PEER_SECRET"):
-            raise ConfigError(
-                f"{name}: members authenticate each other only with TLS; unset it, and set COORD_PEER_TLS_CA,"
-                " COORD_PEER_TLS_CERT and COORD_PEER_TLS_KEY"
-            )
 
 
 def warn_of_misspelled(names: Iterable[str]) -> None:

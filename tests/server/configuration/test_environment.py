@@ -38,13 +38,6 @@ def test_error_names_the_variable(name: str) -> None:
         settings_in({name: "junk"})
 
 
-@pytest.mark.parametrize("name", ["COORD_PEER_SECRET", "COORD_PEER_SECRET_FILE"])
-def test_secret_for_members_is_refused(name: str) -> None:
-    """If the server ignored the variable, its peer port would be open."""
-    with pytest.raises(ConfigError, match=f"^{name}: members authenticate each other only with TLS; unset it"):
-        settings_in({name: "0123456789abcdef"})
-
-
 def test_only_misspelled_settings_are_reported(caplog: pytest.LogCaptureFixture) -> None:
     warn_of_misspelled(["COORD_MEMBER", "COORD_ELECTION", "COORD_ID", "COORD_SERVERS", "COORD_AUTH", "COORD_PORT"])
 
