@@ -13,21 +13,26 @@ Counters start at 0 when the server starts; to compute a rate, divide the differ
 """
 
 import json
-from collections.abc import Callable
-from dataclasses import MISSING, dataclass, fields, is_dataclass
+from dataclasses import dataclass
 from enum import StrEnum
-from functools import cache, partial
-from types import UnionType
-from typing import Any, Final, TypeVar, get_args, get_origin, get_type_hints
+from typing import Final, Self
+
+import msgspec
 
 from coord_protocol.errors import MarshallingError
-
-T = TypeVar("T")
 
 _MAX_NUMBER: Final = 1 << 63  # session ids are signed, and have 64 bits
 
 
-class Role(StrEnum):
+class _Word(StrEnum):
+    """A set of words to which a later release may add. Such a word is read as `UNKNOWN`."""
+
+    @classmethod
+    def _missing_(cls, value: object) -> Self:
+        return cls["UNKNOWN"]
+
+
+class Role(_Word):
     """Role of a server in its cluster."""
 
     LEADER = "leader"
@@ -51,7 +56,7 @@ class Role(StrEnum):
     UNKNOWN = "unknown"
 
 
-class Part(StrEnum):
+class Part(_Word):
     """Whether a member votes, according to the cluster's configuration."""
 
     VOTER = "voter"
@@ -63,7 +68,7 @@ class Part(StrEnum):
     UNKNOWN = "unknown"
 
 
-class EventKind(StrEnum):
+class EventKind(_Word):
     """Kind of an event that a server reports."""
 
     ELECTION = "election"
@@ -93,7 +98,7 @@ class SnapshotStatus:
     """Size of the file; 0 if the server has not written it since its start."""
 
 
-class HistoryCopy(StrEnum):
+class HistoryCopy(_Word):
     """The state of a server's copy of the older history from other members."""
 
     DONE = "done"
@@ -517,59 +522,17 @@ def encode_json(value: object) -> str:
 
 
 def decode_status(text: str) -> ServerStatus:
-    """Decode a status document. Raises `MarshallingError`, which names the invalid key."""
+    """Decode a status document. Raises `MarshallingError`, which names the invalid key or number."""
     try:
-        status: ServerStatus = _decoder(ServerStatus)(json.loads(text))
-    except (ValueError, RecursionError) as error:
+        document = json.loads(text, parse_int=_number, parse_float=_number, parse_constant=_number)
+        return msgspec.convert(document, ServerStatus, str_keys=True)
+    except (ValueError, RecursionError, msgspec.ValidationError) as error:
         raise MarshallingError(detail=f"status document: {error}") from None
-    return status
 
 
-@cache
-def _decoder(kind: Any) -> Callable[[Any], Any]:
-    """Return a function that converts a JSON value to the type `kind`, or raises ValueError."""
-    arguments = get_args(kind)
-    if isinstance(kind, UnionType):  # … | None
-        decode = _decoder(arguments[0])
-        return lambda value: None if value is None else decode(value)
-    if get_origin(kind) is tuple:
-        decode = _decoder(arguments[0])
-        return lambda value: tuple([decode(item) for item in _checked(list, value)])
-    if get_origin(kind) is dict:
-        decode = _decoder(arguments[1])
-        return lambda value: {int(key): decode(item) for key, item in _checked(dict, value).items()}
-    if isinstance(kind, type) and issubclass(kind, StrEnum):
-        words = {word.value: word for word in kind}
-        return lambda value: words.get(_checked(str, value), words["unknown"])
-    if is_dataclass(kind):
-        types = get_type_hints(kind)
-        decoders = {field.name: (_decoder(types[field.name]), field.default is MISSING) for field in fields(kind)}
-        return partial(_decode_record, kind, decoders)
-    return partial(_checked_number if kind in (int, float) else _checked, kind)
-
-
-def _decode_record(record: Any, decoders: dict[str, tuple[Callable[[Any], Any], bool]], value: Any) -> Any:
-    """Build a record from a JSON object. `decoders` has a decoder for each field, and whether the field is required."""
-    document = _checked(dict, value)
-    known = {}
-    for name, (decode, is_required) in decoders.items():
-        if name in document:
-            try:
-                known[name] = decode(document[name])
-            except ValueError as error:
-                raise ValueError(f"{name}: {error}") from None
-        elif is_required:
-            raise ValueError(f"{name} is missing")
-    return record(**known)
-
-
-def _checked(kind: type[T], value: Any) -> T:
-    if type(value) is not kind:
-        raise ValueError(f"expected {kind.__name__}, not {value!r:.50}")
-    return value
-
-
-def _checked_number(kind: type, value: Any) -> Any:
-    if type(value) not in (int, kind) or not abs(value) <= _MAX_NUMBER:  # written with `not`, so that NaN is refused
-        raise ValueError(f"expected {kind.__name__}, not {value!r:.50}")
-    return value
+def _number(text: str) -> float:
+    """Parse a number of JSON. Raises `ValueError` for a number that the commands could not compute with."""
+    number = int(text) if text.lstrip("-").isdigit() else float(text)
+    if not abs(number) <= _MAX_NUMBER:  # written with `not`, so that NaN is refused
+        raise ValueError(f"the number {text:.50} is out of range")
+    return number

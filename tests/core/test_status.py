@@ -64,15 +64,16 @@ def test_unknown_keys_and_words_of_later_release_are_accepted() -> None:
     [
         ("", "Expecting value"),
         ("[" * 100_000, "status document: "),  # the words for too deep nesting depend on the version of Python
-        ("{}", "member is missing"),
-        (json.dumps([document()]), "expected dict, not"),
-        (json.dumps(document(term="7")), "term: expected int, not '7'"),
-        (json.dumps(document(term=True)), "term: expected int, not True"),
-        (json.dumps(document(term=1 << 64)), "term: expected int, not 18446744073709551616"),
-        (json.dumps(document(uptime_s=float("nan"))), "uptime_s: expected float, not nan"),
-        (json.dumps(document(members={"x": {}})), "members: "),
-        (json.dumps(document(snapshot={"index": 7})), "snapshot: bytes is missing"),
-        (json.dumps(document(events=[{"id": None}])), "events: id: expected int, not None"),
+        ("{}", "missing required field `member`"),
+        (json.dumps([document()]), "Expected `object`"),
+        (json.dumps(document(term="7")), r"Expected `int`.*\$.term"),
+        (json.dumps(document(term=True)), r"Expected `int`.*\$.term"),
+        (json.dumps(document(term=1 << 64)), "18446744073709551616 is out of range"),
+        (json.dumps(document(uptime_s=1e300)), r"1e\+300 is out of range"),
+        (json.dumps(document(uptime_s=float("nan"))), "NaN is out of range"),
+        (json.dumps(document(members={"x": {}})), r"\$.members"),
+        (json.dumps(document(snapshot={"index": 7})), r"`bytes`.*\$.snapshot"),
+        (json.dumps(document(events=[{"id": None}])), r"\$.events\[0\].id"),
     ],
 )
 def test_invalid_status_is_refused_with_the_key(text: str, problem: str) -> None:
