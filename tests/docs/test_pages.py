@@ -135,7 +135,8 @@ def run_console(text: str, scene: Scene, environment: Environment, directory: Pa
     if scene.before:
         run_script(scene.before, environment, directory)
     for command, expected in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", text, re.MULTILINE):
-        _, output = run(["sh", "-c", command], environment, directory)
+        line = command.replace(*scene.stand_in) if scene.stand_in else command
+        _, output = run(["sh", "-c", line], environment, directory)
         if not shows(expected, output):
             complaints.append(f"$ {command}\nexpected:\n{expected}\nprinted:\n{output}")
     if scene.after:
