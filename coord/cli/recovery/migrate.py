@@ -58,24 +58,15 @@ def migrate(
     new member, with the same directories, --members and --bootstrap-time. Then start the members with `coord serve`, at
     ZooKeeper's client addresses. coord/docs/guides/from-zookeeper.md has the whole procedure.
 
-    A standalone server needs only its DATADIR and --data.
+    A standalone server needs only its DATADIR and --data. The clients may keep running, and keep their sessions. To
+    keep their pause short, start the command with --prepare-until before you stop ZooKeeper.
 
-    The clients may keep running. Their sessions are imported with ids, timeouts and ephemeral znodes, and each session
-    has its whole timeout from the moment at which the new cluster has a leader. To keep the pause short, start the
-    command with --prepare-until before you stop ZooKeeper.
+    Hard quotas are enforced from now on, even if ZooKeeper was started without enforceQuota. Znodes below /zookeeper
+    that are not a valid policy or quota are dropped with a warning. Other invalid paths, ACLs and data are dropped only
+    with --drop-invalid; without it, the command names them and exits with 1.
 
-    All znodes are imported with their data, ACLs and versions, including containers, TTLs and quotas. Hard limits are
-    enforced from now on, even if ZooKeeper was started without enforceQuota. Zxids continue above ZooKeeper's last
-    zxid, and sequence numbers continue where they were. ZooKeeper's list of members is not imported: give the new
-    members with --members.
-
-    The data is checked as a server checks requests. Znodes below /zookeeper that are not a valid policy or quota are
-    dropped with a warning. Invalid paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid;
-    without it, the command names them and exits with 1.
-
-    All checksums are verified, the tree is compared with the digest that ZooKeeper recorded. Without --prepare-until,
-    the written files are read again. An unfinished snapshot or an unfinished last transaction is ignored with a
-    warning, as ZooKeeper also ignores them.
+    All checksums and ZooKeeper's digest of the tree are verified. An unfinished snapshot or an unfinished last
+    transaction is ignored with a warning, as ZooKeeper also ignores them.
 
     Exits with 1 if ZooKeeper still runs, if --data is not empty, or if anything else is damaged or missing. The
     message names the damaged place.
