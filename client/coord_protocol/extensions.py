@@ -166,7 +166,11 @@ class LeaseInfo(Record):
     `older_znodes`: number of its oldest znodes that are left for later pages.
 
     `is_filtered`: whether ACLs hide something. A client sees the paths of its own session, and paths whose ancestors it
-    may all list. It sees `name`, `meta` and `address` of other sessions and of leases if it may list the root.
+    may all list. It sees `name`, `meta` and `address` of other sessions and of leases if it may list the root,
+    and if they belong to the client's own application, or like the client to none.
+
+    `application`: name of the application that has the session, or has granted the lease. It is "" for other clients,
+    and whenever `name` is hidden.
     """
 
     lease_id: int64
@@ -180,6 +184,7 @@ class LeaseInfo(Record):
     znode_count: int32
     older_znodes: int32
     is_filtered: boolean
+    application: ustring = ""
 
 
 class LeaseListRequest(Record):
@@ -284,12 +289,16 @@ class ConnectExtension(Record):
     `max_request_bytes`: the server's `limits.max_frame_bytes`. `cluster`: id of the cluster; 0 if it has none yet.
     `zxid`: last zxid that the server has applied. Unless the server is read-only, it covers all earlier commits.
     `is_ready`: whether the server knows a leader, so that it can attach a session.
+    `application`: name of the client's application, or "". `is_refused`: whether the client gets no session because its
+    certificate is not the present certificate of an application.
     """
 
     max_request_bytes: int32
     cluster: int64
     zxid: int64
     is_ready: boolean
+    application: ustring = ""
+    is_refused: boolean = False
 
 
 class ReadChangesRequest(Record):

@@ -55,10 +55,16 @@ async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) ->
         try:
             return await work(client)
         except (NoAuth, QuotaExceeded):
-            operator = await _find_operator(client.session, stack) if client.session.may_use_operator_socket else None
+            operator = await _find_operator(client.session, stack) if _may_use_socket(client.session) else None
             if operator is None:
                 raise
         return await work(Client(session=operator, default_acl=OPEN_ACL_UNSAFE))
+
+
+def _may_use_socket(session: Session) -> bool:
+    """Return whether a session may be replaced by an operator's. An application has the same rights on each machine."""
+    answer = session.handshake.answer
+    return session.may_use_operator_socket and not (answer and answer.server and answer.server.application)
 
 
 async def _find_operator(refused: Session, stack: AsyncExitStack) -> Session | None:

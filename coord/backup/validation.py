@@ -179,7 +179,7 @@ class _Validation:
         kept = tuple(entry for entry in acl if is_storable((entry,)))[:MAX_ACL_ENTRIES]
         self._replace(path, acl=shared(kept or CLOSED))
         what = f"{len(acl) - len(kept):,} entries of the ACL" if kept else "the ACL, so that only operators have access"
-        reason = f"an ACL has 1 to {MAX_ACL_ENTRIES} entries with valid ids of world, ip, digest, sasl or x509"
+        reason = f"an ACL has 1 to {MAX_ACL_ENTRIES} entries with valid ids of world, ip, digest, sasl, x509 or app"
         self.dropped.append(DroppedItem(path, what, reason, "as an operator, set a valid ACL with `coord acl set`"))
 
     def check_system_znodes(self) -> None:

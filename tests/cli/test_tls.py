@@ -22,7 +22,14 @@ pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
 WITHOUT_CLUSTER = {
     *("serve", "dev", "demo", "demo tour"),  # they start their own servers
-    *("init", "renew", "app add", "app rekey"),  # they take all TLS files from the cluster's folder
+    *(
+        "init",
+        "renew",
+        "app add",
+        "app rekey",
+        "app remove",
+        "app list",
+    ),  # they take all TLS files from the cluster's folder
     *("restore", "admin migrate", "admin repair", "admin skip", "acl digest"),
 }
 ARGUMENTS = {

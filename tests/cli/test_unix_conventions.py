@@ -62,6 +62,8 @@ ROWS: Final = [
     Row("renew --folder given-cluster", "server.pem"),
     Row("app add mail --folder given-cluster", "mail"),
     Row("app rekey shop --folder given-cluster", "shop"),
+    Row("app list --folder given-cluster", "shop"),
+    Row("app remove shop --folder given-cluster", ""),
     Row("status", "leader"),
     Row("top --once --interval 0.1", LONG),
     Row("doctor", "127.0.0.1"),

@@ -84,7 +84,8 @@ def script_with_cluster(hosts: list[str], script: str) -> str:
 @pytest.mark.e2e
 @pytest.mark.needs("bash")
 def test_guide_adds_repairs_and_rekeys_an_application(tmp_path: Path) -> None:
-    add, set_quota, rekey = commands_of("Add an application")
+    add, set_quota, list_and_remove = commands_of("Add an application")
+    rekey, undo = commands_of("Replace leaked credentials")
     repair, revoke = commands_of("Act as an operator")
     (tmp_path / "program.py").write_text(example_with("connect(profile="))
     script = f"""
@@ -97,14 +98,20 @@ def test_guide_adds_repairs_and_rekeys_an_application(tmp_path: Path) -> None:
         {repair}
         coord get /config $shop
         cp -r coord-cluster/apps/shop leaked
-        coord lock /lock --profile leaked/profile.toml -- sh -c 'touch locked; sleep 100' &
-        until [ -e locked ]; do sleep 0.05; done
+        before=$(coord get --stat /shop/config --json | grep -o '"mzxid": [0-9]*')
+        before=${{before#* }}
+        coord put /config damaged --profile leaked/profile.toml
         {rekey}
+        {undo}
         refused coord get /config --profile leaked/profile.toml
+        coord get /config $shop | grep 'only shop'
+        coord lock /lock $shop -- sh -c 'touch locked; sleep 100' &
+        until [ -e locked ]; do sleep 0.05; done
         id=$(coord get --stat /shop/lock/$(coord ls /shop/lock) --json | grep -o '"ephemeral_owner": [-0-9]*')
         id=$(printf '%#x' ${{id#* }})
         {revoke}
         coord lock /lock $shop -- coord get /config
+        {list_and_remove}
     """
 
     run_script(script_with_cluster(local_hosts(1), script), shell_environment(), tmp_path)
@@ -159,12 +166,8 @@ def test_new_folder_replaces_all_keys_and_keeps_the_data(tmp_path: Path) -> None
 
 
 CURATOR_PROGRAM = """
-import java.util.List;
 import org.apache.curator.framework.*;
-import org.apache.curator.framework.api.ACLProvider;
 import org.apache.curator.retry.ExponentialBackoffRetry;
-import org.apache.zookeeper.ZooDefs;
-import org.apache.zookeeper.data.ACL;
 
 public class Shop {
     public static void main(String[] arguments) throws Exception {
@@ -198,7 +201,8 @@ def test_other_clients_use_the_folder_and_keep_their_znodes_private(tmp_path: Pa
         coord app add shop
         cp coord-cluster/apps/shop/*.pem .
         {command}
-        for path in /shop/locks /shop/locks/report; do [ "$(coord acl get $path)" = "$(coord acl get /shop)" ]; done
+        coord ls /locks $shop | grep report
+        refused coord ls /shop/locks --profile coord-cluster/member-1/profile.toml
     """
 
     run_script(script_with_cluster([host], script), shell_environment(), tmp_path)

@@ -62,6 +62,8 @@ SECURE_LINES: Final = (
     "init {host}",
     "app add shop --timeout 600",
     "app rekey shop",
+    "app list",
+    "app remove shop",
     "renew",
     "ls / --profile coord-cluster/apps/shop/profile.toml",
 )

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import anyio
 
@@ -35,6 +35,11 @@ from coord_protocol.requests import SASL_SCHEMES, AuthPacket, GetSASLRequest, Op
 
 if TYPE_CHECKING:
     from coord_client._session.session import Session
+
+_REFUSED_CERTIFICATE: Final = (
+    "the certificate was replaced, or its application was removed; use the folder that `coord app rekey` has written"
+    " last, which `coord app list` checks"
+)
 
 
 class Handshake:
@@ -76,6 +81,10 @@ class Handshake:
         is_resumed = session.session_id != NO_SESSION
         await transport.do_handshake(cancel_others)
         answer = connection.handshake
+        if isinstance(answer, Expired) and answer.server is not None and answer.server.is_refused:
+            if session.connections:  # a running program continues as soon as its files are replaced
+                raise ConnectionLost(_REFUSED_CERTIFICATE)
+            raise AuthFailed(detail=f"{transport.address}: {_REFUSED_CERTIFICATE}")
         if isinstance(answer, Expired):
             self._skip_stray_server(NO_CLUSTER if answer.server is None else answer.server.cluster)
             if answer.server is not None:

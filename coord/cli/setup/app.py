@@ -1,23 +1,27 @@
 """`coord app`: give an application its subtree, its quota and its credentials.
 
-An application's only credential is its certificate, whose subject is its identity in ACLs. So a new application changes
-no file of a server.
+An application's only credential is its certificate, whose subject is in the application's record
+(`coord.core.state.znodes.applications`). So a new application changes no file of a server.
 
-Both commands store a new certificate before they change the cluster, so each identity in an ACL is on the disk. `add`
-uses a temporary name, and a second try continues with the identity of the first try. Each try of `rekey` makes a new
-identity, because an intruder may have read or written any file in the application's folder.
+`add` and `rekey` store a new certificate before they change the cluster, so each admitted certificate is on the disk.
+`add` uses a temporary name, and a second try continues with the certificate of the first try. Each try of `rekey` makes
+a new subject, because an intruder may have read or written any file in the application's folder.
 """
 
+import json
 import re
+import shutil
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import click
 
-from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster import ClusterOptions, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments, errors_as_exit_codes
 from coord.cli.common.parameters import Duration, Parsed
+from coord.cli.common.tables import PlainTable
 from coord.cli.setup.certificates import identity_in
 from coord.cli.setup.folder import (
     CLIENT_CERTIFICATE,
@@ -33,13 +37,13 @@ from coord.cli.setup.folder import (
     replace_file,
 )
 from coord.cli.znodes.quota import LIMIT, NO_USAGE, SIZE, limits_text
+from coord.core.state.znodes.applications import NAME_PREFIX, record_of
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
-from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Create
+from coord.core.state.znodes.znode import APPS_PATH
+from coord_client import Client, Create
 from coord_client._profiles.values import check_servers, parse_acl
-from coord_client._runtime.concurrency import for_each
 from coord_client.renewal import tls_files
 from coord_protocol.errors import NoNode
-from coord_protocol.paths import join
 
 # The defaults leave room for several applications in the Helm chart's default limit of the state.
 DEFAULT_MAX_ZNODES: Final = 10_000
@@ -91,7 +95,7 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
     """Create the subtree /NAME with a quota, write the folder FOLDER/apps/NAME, and print the path of its profile.
 
     The application uses the profile with COORD_PROFILE=PATH or `connect(profile=PATH)`. Its paths are then relative to
-    /NAME, and only the application and operators can use the znodes that it creates.
+    /NAME, and only the application and operators can use the znodes there, whatever their ACLs allow.
 
     Exits with 1 if the folder, the subtree or its quota exists. After an interruption, run the command again.
     """
@@ -102,7 +106,7 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
     async def create(client: Client) -> None:
         await client.sync()  # the server must know the result of an earlier try
         if await client.exists(root):
-            if pending.exists() and tuple((await client.get_acl(root))[0]) == _acl_of(pending / CLIENT_CERTIFICATE):
+            if pending.exists() and await _admitted_subject(client, name) == _subject_in(pending):
                 return
             raise Failure(
                 f"{root} exists already, and was not changed; choose another name, or give that subtree new credentials"
@@ -112,20 +116,23 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
         if await client.exists(quota + LIMITS) or await client.exists(quota + STATS):
             remedy = f"{_how_to_undo(root)}; otherwise remove the quota with `coord quota clear {root}`"
             raise Failure(f"{root} has a quota already; {remedy}", ExitCode.NO)
+        if await client.exists(record_of(name)):
+            remedy = f"{_how_to_undo(root)}; otherwise run `coord app remove {name}` first"
+            raise Failure(f"the application {name} exists already; {remedy}", ExitCode.NO)
         if not pending.exists():
             create_folder(pending, files)
-        inherited = OPEN_ACL_UNSAFE  # with this ACL, a system znode inherits the ACL of its parent
         await client.transaction(
-            Create(root, acl=_acl_of(pending / CLIENT_CERTIFICATE)),
-            Create(quota + LIMITS, limits, acl=inherited),
-            Create(quota + STATS, NO_USAGE, acl=inherited),
+            Create(root, acl=[parse_acl(f"app:{name}:cdrwa")]),
+            Create(record_of(name), _subject_in(pending)),
+            Create(quota + LIMITS, limits),
+            Create(quota + STATS, NO_USAGE),
         )
 
     with errors_as_exit_codes(OSError):
         authority = load_authority(folder, "clients")
         refuse_existing(own, f"{_how_to_undo(root)}, which needs no new credentials; otherwise choose another name")
         servers, cluster = _cluster_in(folder, via, timeout)
-        files = client_files(authority, name, servers + root)
+        files = client_files(authority, NAME_PREFIX + name, servers + root)
         cluster.follow(create, writes=True)
         rename(pending, own)
     click.echo(own / PROFILE)
@@ -139,10 +146,12 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
 def rekey(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
     """Replace the leaked or lost credentials of an application, and print the path of its profile.
 
-    The command writes a new certificate to FOLDER/apps/NAME, and replaces the ACL of each znode in /NAME. Afterwards
-    the new certificate has all permissions there, and all other clients have none. Stop the application first.
+    The command writes a new certificate to FOLDER/apps/NAME, and admits it in place of the old certificate. That ends
+    all sessions and leases of the application. Data and ACLs stay as they are. Copy the folder to the application's
+    hosts afterwards.
 
-    After an interruption, run the command again.
+    The command also makes an existing subtree /NAME an application, for example after `coord app remove`. After an
+    interruption, run the command again.
     """
     own, root = folder / "apps" / name, f"/{name}"
 
@@ -155,15 +164,87 @@ def rekey(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
             replace_file(own / CLIENT_CERTIFICATE, files[CLIENT_CERTIFICATE])
         else:
             create_folder(own, files)
-        await _replace_acls(client, root, _acl_of(own / CLIENT_CERTIFICATE))
+        if await client.exists(record_of(name)):
+            await client.set(record_of(name), _subject_in(own))
+        else:
+            await client.create(record_of(name), _subject_in(own))
 
     with errors_as_exit_codes(OSError):
         authority = load_authority(folder, "clients")
         servers, cluster = _cluster_in(folder, via, timeout)
-        files = client_files(authority, name, servers + root)
+        files = client_files(authority, NAME_PREFIX + name, servers + root)
         with locked(folder):
             cluster.follow(replace_identity, writes=True)
     click.echo(own / PROFILE)
+
+
+@app.command()
+@_name_argument
+@folder_option
+@_via_option
+@_timeout_option
+def remove(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
+    """End the access of an application, with all its sessions and leases, and delete the folder FOLDER/apps/NAME.
+
+    The subtree /NAME and its quota stay, and the command prints how to delete them. Until then, `coord app rekey NAME`
+    brings the application back. Exits with 1 if there is no such application.
+    """
+    own = folder / "apps" / name
+
+    async def delete_record(client: Client) -> None:
+        try:
+            await client.delete(record_of(name))
+        except NoNode:
+            if not own.exists():  # otherwise an earlier try was interrupted
+                raise Failure(f"there is no application {name}; see `coord app list`", ExitCode.NO) from None
+
+    with errors_as_exit_codes(OSError):
+        _, cluster = _cluster_in(folder, via, timeout)
+        with locked(folder):
+            cluster.follow(delete_record, writes=True)
+            if own.exists():
+                shutil.rmtree(own)
+    commands = f"`coord rm --recursive /{name}` and `coord quota clear /{name}`"
+    click.echo(f"note: the data of {name} is kept; to delete it, run {commands} with the operator's profile", err=True)
+
+
+@app.command(name="list")
+@folder_option
+@json_option
+@_via_option
+@_timeout_option
+def list_applications(*, folder: Path, as_json: bool, via: str | None, timeout: float) -> None:
+    """List the applications, with the number of their sessions, and the state of their certificates in FOLDER/apps.
+
+    A certificate is `admitted`, `refused` or `missing`. The cluster refuses the folder's certificate after an
+    interrupted rekey, and after the restore of an older backup. `coord app rekey` then admits a new certificate.
+    """
+
+    async def read(client: Client) -> list[dict[str, object]]:
+        await client.sync()
+        sessions = Counter(info.application for info in await client.leases.list("session", with_znodes=False))
+        folders = [file.parent for file in folder.glob(f"apps/*/{CLIENT_CERTIFICATE}")]
+        stored = {own.name: _subject_in(own) for own in folders if "." not in own.name}  # a temporary name has a dot
+        names = await client.get_children(APPS_PATH) if await client.exists(APPS_PATH) else []
+        rows: list[dict[str, object]] = []
+        for name in sorted({*names, *stored}):
+            state = "admitted" if stored.get(name) == await _admitted_subject(client, name) else "refused"
+            rows.append(
+                {"name": name, "sessions": sessions[name], "certificate": state if name in stored else "missing"}
+            )
+        return rows
+
+    with errors_as_exit_codes(OSError):
+        rows = _cluster_in(folder, via, timeout)[1].read(read, is_list=True)
+    if as_json:
+        click.echo(json.dumps(rows))
+    elif not rows:
+        click.echo("There are no applications.", err=True)
+    else:
+        table = PlainTable("name", "sessions", "certificate")
+        for row in rows:
+            table.add_row(*map(str, row.values()))
+        table.print()
 
 
 def _how_to_undo(root: str) -> str:
@@ -181,21 +262,13 @@ def _cluster_in(folder: Path, via: str | None, timeout: float) -> tuple[str, Clu
     return profile["servers"], ClusterOptions(via or profile["servers"], profile["auth"], timeout=timeout, tls=tls)
 
 
-def _acl_of(certificate: Path) -> tuple[ACL, ...]:
-    """Return the ACL that gives all permissions to a certificate's client, and none to other clients."""
-    return (parse_acl(f"x509:{identity_in(certificate)}:cdrwa"),)
+def _subject_in(own: Path) -> bytes:
+    """Return the data of the record that admits the certificate in an application's folder."""
+    return identity_in(own / CLIENT_CERTIFICATE).encode()
 
 
-async def _replace_acls(client: Client, root: str, acl: tuple[ACL, ...]) -> None:
-    """Replace the ACLs of a subtree. A znode is listed after its ACL is replaced, so that a client with the old
-    credentials cannot add a child that the list lacks."""
-    found = [root]
-
-    async def replace(path: str) -> None:
-        with suppress(NoNode):
-            await client.set_acl(path, acl)
-            found.extend([join(path, name) for name in await client.get_children(path, in_pages=True)])
-
-    while found:
-        level, found = found, []
-        await for_each(level, replace)
+async def _admitted_subject(client: Client, name: str) -> bytes | None:
+    """Return the data of an application's record, or None if the cluster has no such application."""
+    with suppress(NoNode):
+        return (await client.get(record_of(name)))[0]
+    return None

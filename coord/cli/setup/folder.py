@@ -76,8 +76,8 @@ def toml(settings: Mapping[str, object]) -> bytes:
 
 
 def profile_file(servers: str, certificate: str, **further: object) -> bytes:
-    """Return a profile whose client has a certificate, and keeps its znodes private."""
-    keys = {"servers": servers, "tls_ca": CLIENTS_CA, "tls_cert": certificate, "default_acl": ["auth::cdrwa"]}
+    """Return a profile whose client has a certificate."""
+    keys = {"servers": servers, "tls_ca": CLIENTS_CA, "tls_cert": certificate}
     return b"[default]\n" + toml(keys | further)
 
 

@@ -20,6 +20,7 @@ from coord.cli.subtrees.live import MAX_ATTEMPTS, LivePlan, append_items, plan_l
 from coord.cli.subtrees.reading import StoredZnode, read_moment, read_subtree
 from coord.cli.subtrees.sequences import exported_contents, find_sequences
 from coord.cli.subtrees.writing import check_changes, check_creation, write_changes
+from coord.core.state.znodes.znode import APPS_PATH
 from coord_client import OPEN_ACL_UNSAFE, Client
 from coord_protocol.errors import NoNode
 from coord_protocol.paths import is_within, parent_of, validate_path
@@ -190,6 +191,10 @@ def _read_file(file: IO[bytes], path: str | None, chroot: str, *, with_acls: boo
         for relative, content in document.znodes.items():
             full = root if relative == "/" else root.rstrip("/") + relative
             validate_path(full)  # it may have become too long
+            if is_within(chroot + full, APPS_PATH):  # an old record would admit a leaked certificate again
+                raise Failure(
+                    f"{name}: has {APPS_PATH}, which only `coord app` changes; remove it from the file", ExitCode.USAGE
+                )
             wanted[full] = content if with_acls else content._replace(acl=None)
     except ValueError as error:
         message = f"{name}: {error}; `coord export` shows the form of this file"

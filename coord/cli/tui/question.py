@@ -24,6 +24,8 @@ def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> 
         [(f" revoke {lease.kind} {lease.lease_id:#x}?", TROUBLE)],
         [("   name ", LABEL), (shortened(target.name, width - 8, is_name=True), "")],
     ]
+    if lease.application:
+        lines.append([("   app  ", LABEL), (lease.application, "")])
     if lease.address:
         lines.append([("   from ", LABEL), (lease.address, "")])
     if current is None:

@@ -81,6 +81,8 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
     table.add_row("id", format_id(info.lease_id))
     table.add_row("kind", info.kind)
     table.add_row("name", info.name)
+    if info.application:
+        table.add_row("application", info.application)
     if info.address:
         table.add_row("address", info.address)
     table.add_row("ttl", duration(info.ttl_ms / 1000))
@@ -179,13 +181,23 @@ def _print_all(infos: Sequence[LeaseInfo], kind: Kind, *, as_json: bool) -> None
     elif not infos:
         click.echo(f"There are no {kind}s.", err=True)
     else:
-        headings = ["id", "ttl", "remaining", "znodes", "name", "address"]
+        has_applications = any(info.application for info in infos)
+        headings = [
+            "id",
+            "ttl",
+            "remaining",
+            "znodes",
+            *(["application"] if has_applications else []),
+            "name",
+            "address",
+        ]
         if kind == "lease":
             headings.pop()  # a lease has no address
         table = PlainTable(*headings, numbers=4)
         for info in infos:
             times = [duration(info.ttl_ms / 1000), duration(info.remaining_ms / 1000)]
-            cells = [format_id(info.lease_id), *times, str(info.znode_count), info.name, info.address]
+            application = [info.application] if has_applications else []
+            cells = [format_id(info.lease_id), *times, str(info.znode_count), *application, info.name, info.address]
             table.add_row(*cells[: len(headings)])
         table.print()
 
@@ -204,6 +216,7 @@ def _document(info: LeaseInfo) -> dict[str, Any]:
         "znodes": info.znodes,
         "meta": data_document(info.meta or b""),
         "address": info.address,
+        "application": info.application,
     }
 
 

@@ -175,7 +175,7 @@ class Connections:
         connection = self.table.get(connection_id)  # type: ignore[call-overload]  # `Watches` has plain ints
         if connection is None:
             return
-        if permits(acl, READ, connection.caller.identities):
+        if permits(acl, READ, connection.caller.identities) and connection.caller.reaches(self._machine.znodes, path):
             self.sent_events += 1
             if self.sent_events <= MAX_EVENTS:
                 gates = self._output.gates

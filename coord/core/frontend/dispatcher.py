@@ -9,6 +9,8 @@
 
 A read or write in a subtree with a policy goes to `MountedRequests` instead.
 
+A request whose path is beyond the boundary of an application is refused first (`Operation.named_paths`).
+
 No request is served while the pending requests of its connection weigh more than `MAX_QUEUED_BYTES`, except a ping.
 No audited request is served while the `RequestListener` is full, except the requests that only operators may send.
 
@@ -52,6 +54,7 @@ from coord.core.frontend.subtrees.router import LONG_READ_BYTES, Router
 from coord.core.frontend.turn.clock import TurnClock
 from coord.core.limits import Limit
 from coord.core.state.log import commands
+from coord.core.state.znodes.znode import APPS_PATH
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, WriteNumber, split_numbered
@@ -132,6 +135,7 @@ class Dispatcher:
         self._handlers = handlers
         self._logins = logins
         self._context = context
+        self._machine = context.reply.machine
         self._listener = context.reply.listener
         self._backends = context.router.mounts.by_opcode
         self._reads: dict[int, ReadDispatcher] = {}
@@ -166,6 +170,9 @@ class Dispatcher:
         if connection.queue.weight > MAX_QUEUED_BYTES and not (opcode in OPERATIONS and OPERATIONS[opcode].overtakes):
             self._context.touch(connection)
             return connection.block()
+        has_boundaries = connection.caller.application or APPS_PATH in self._machine.znodes
+        if has_boundaries and self._refuse_beyond_boundary(connection, opcode, xid, frame):
+            return SLOW
         if phase is not OPEN and (served := self._serve_read_only(connection, opcode, xid, frame)) is not None:
             return served
         if opcode in self._reads:
@@ -188,6 +195,17 @@ class Dispatcher:
         if operation.needs_operator and caller.is_operator:  # an operator must be able to end a session that floods
             return False
         return bool(self._context.backlog.postponed) or listener.is_full()
+
+    def _refuse_beyond_boundary(self, connection: Connection, opcode: int, xid: int, frame: bytes) -> bool:
+        """Refuse a request and return True if its client cannot reach its path, whether or not the znode exists."""
+        if (operation := OPERATIONS.get(opcode)) is None:
+            return False
+        for path in operation.named_paths(frame):
+            if not connection.caller.reaches(self._machine.znodes, path, writes=operation.kind is Kind.WRITE):
+                self._context.touch(connection)
+                self._context.reply.reply_to(connection, operation, xid, frame).fail(Code.NO_AUTH)
+                return True
+        return False
 
     def _serve_read_only(self, connection: Connection, opcode: int, xid: int, frame: bytes) -> Served | None:
         """Refuse a request that needs a quorum, unless a backend serves it. Return None for a request that is served

@@ -60,8 +60,8 @@ class Page:
         """Describe a lease as far as the client may see it, with its newest znodes before the position `before`."""
         viewer, info = self._viewer, lease.info(self._machine.clock_ms)
         refusals, is_own = viewer.refusals, lease.id == self._session
-        if not is_own and not viewer.sees_leases():
-            info.name, info.meta, info.address = "", b"", ""
+        if not is_own and not viewer.sees_lease(lease):
+            info.name, info.meta, info.address, info.application = "", b"", "", ""
         self._count(len(info.name) + len(info.meta or b"") + len(info.address))
         if with_znodes and lease.znodes:
             info.older_znodes = end = _position(lease.znodes, before)
@@ -108,7 +108,9 @@ def page_by_name(
     size = work = 0
     for path in children.paths_before(below + request.before if request.before else None):
         name, znode = path[len(below) :], znodes[path]
-        is_readable = not request.omits_data and permits(znode.acl, READ, caller.identities)
+        is_readable = (
+            not request.omits_data and permits(znode.acl, READ, caller.identities) and caller.reaches(znodes, path)
+        )
         data = znode.data if is_readable else None
         size, work = size + len(name) + len(data or b""), work + (1 if request.omits_data else len(znode.acl))
         if page.names and (size > MAX_PAGE_CHARACTERS or work > MAX_PAGE_ITEMS):

@@ -1,11 +1,14 @@
 """A request as its handler sees it: the client that sent it, its bytes, and the error that refuses it."""
 
+from collections.abc import Mapping
 from typing import Final
 
 import msgspec
 
 from coord.core.frontend.inputs import ConnectionId
 from coord.core.state.znodes.acl import Identity
+from coord.core.state.znodes.applications import may_reach
+from coord.core.state.znodes.znode import APPS_PATH, Znode
 from coord_protocol.errors import Code
 from coord_protocol.numbering import WriteNumber
 
@@ -53,10 +56,18 @@ class Caller(msgspec.Struct, gc=False):
     is_status_only: bool = False
     """Whether the client has asked for no session. It may only log in, and read the status."""
 
+    application: str = ""
+    """Name of the application whose present certificate the client has, or "". The handshake sets it."""
+
     @property
     def has_session(self) -> bool:
         """Whether the client has a session in the log. A client in read-only mode has none."""
         return self.epoch != 0
+
+    def reaches(self, znodes: Mapping[str, Znode], path: str, *, writes: bool = False) -> bool:
+        """Return whether the boundaries of the applications let the client use a path: see `may_reach`."""
+        has_boundaries = self.application or APPS_PATH in znodes
+        return not has_boundaries or self.is_operator or may_reach(znodes, self.application, path, writes=writes)
 
 
 class Request(msgspec.Struct, frozen=True):

@@ -4,7 +4,7 @@ A client sees a path if it could find the path with getChildren, starting at the
 ancestor. READ on the parent is not enough: ACLs are not inherited, and a path contains the names of all its ancestors.
 
 Sessions and leases count as children of the root: their names, addresses and metadata need READ on the root. Operators
-see everything.
+see everything. No other client sees the paths, sessions and leases of an application that is not its own.
 """
 
 from collections.abc import Mapping
@@ -12,7 +12,9 @@ from typing import Annotated, Final, Self
 
 from coord.core.frontend.request import Caller
 from coord.core.limits import Limit
+from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.acl import READ, Identity, permits
+from coord.core.state.znodes.applications import may_reach
 from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.paths import parent_of
 
@@ -25,22 +27,28 @@ class Viewer:
     tree has changed."""
 
     def __init__(
-        self, znodes: Mapping[str, Znode], identities: tuple[Identity, ...] = (), *, is_operator: bool = False
+        self,
+        znodes: Mapping[str, Znode],
+        identities: tuple[Identity, ...] = (),
+        application: str = "",
+        *,
+        is_operator: bool = False,
     ) -> None:
         """Without `identities`, the viewer sees only what every client may see."""
         self._znodes = znodes
         self._identities = identities
+        self._application = application
         self._is_operator = is_operator
         self._decisions: dict[str, bool] = {}
         """Result of `sees` by the parent of the path."""
         self._checked_entries = 0
         self.refusals = 0
-        """Number of times that `sees` or `sees_leases` has returned False."""
+        """Number of times that `sees` or `sees_lease` has returned False."""
 
     @classmethod
     def of(cls, caller: Caller, znodes: Mapping[str, Znode]) -> Self:
         """Return a viewer with the identities of a client."""
-        return cls(znodes, caller.identities, is_operator=caller.is_operator)
+        return cls(znodes, caller.identities, caller.application, is_operator=caller.is_operator)
 
     @property
     def is_spent(self) -> bool:
@@ -56,6 +64,7 @@ class Viewer:
         decision = self._decisions.get(parent)
         if decision is None:
             decision = self._decisions[parent] = self._may_list_ancestors(path)
+        decision = decision and may_reach(self._znodes, self._application, path)
         self.refusals += not decision
         return decision
 
@@ -68,12 +77,14 @@ class Viewer:
         """Return whether the client sees `path`, and has READ on the znode itself."""
         return self.sees(f"{path}/")  # seeing a child of the znode requires READ on the znode
 
-    def sees_leases(self) -> bool:
-        """Return whether the client may see names, addresses and metadata of other clients' sessions and leases."""
+    def sees_lease(self, lease: Lease) -> bool:
+        """Return whether the client may see the name, address and metadata of another client's session or lease."""
+        if lease.application != self._application:
+            return self.sees_as_operator()
         return self.sees(ROOT)  # the root is its own parent, so this needs READ on the root
 
     def sees_as_operator(self) -> bool:
-        """Return whether the client may see paths whose ACLs are no longer known."""
+        """Return whether the client may see what only operators see, such as paths whose ACLs are no longer known."""
         self.refusals += not self._is_operator
         return self._is_operator
 

@@ -66,7 +66,8 @@ from coord.core.state.sessions.remembered import Remembered
 from coord.core.state.sessions.reply_bodies import body_fits, body_of
 from coord.core.state.subtrees.chain import Chain, LeaseRequest
 from coord.core.state.subtrees.merging import HandOver, Merging
-from coord.core.state.znodes.acl import SUPER, Identity
+from coord.core.state.znodes.acl import APPLICATION, SUPER, Identity
+from coord.core.state.znodes.applications import admit, record_of
 from coord.core.state.znodes.multi import apply_contend, apply_multi
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
@@ -348,6 +349,8 @@ class Machine:
                             outcome = handlers[type(body)](body, session, zxid)
                 if type(outcome) is GeneratorType:
                     outcome = yield from outcome
+                if indexes.old_records:
+                    yield from self._end_replaced(zxid, sessions.get(command.session))
                 if indexes.quotas is not None:
                     indexes.update_stats()
             except CoordError:
@@ -502,9 +505,11 @@ class Machine:
     # Sessions
 
     def _create_session(self, body: bodies.CreateSession, zxid: int) -> Outcome:
+        if (identities := self._first_identities(body)) is None:
+            return Code.NO_AUTH
         session = Lease(zxid, body.timeout_ms)
         session.epoch = zxid
-        session.identities = _first_identities(body)
+        session.identities = identities
         session.name = body.name
         return session if self.leases.add(session, self.clock_ms) else Code.QUOTA_EXCEEDED
 
@@ -513,12 +518,35 @@ class Machine:
         if session is None:
             return Code.SESSION_EXPIRED
         assert session.epoch < zxid, "each connection of a session has a higher epoch"
-        if not self.leases.identify(session, _first_identities(body)):
+        if (identities := self._first_identities(body)) is None:
+            return Code.NO_AUTH
+        if session.application and (APPLICATION, session.application) not in identities:
+            return Code.SESSION_EXPIRED  # otherwise the session and its locks would outlive the next rekey
+        if not self.leases.identify(session, identities):
             return Code.QUOTA_EXCEEDED
         self.departed.append((session.id, session.epoch))
         session.epoch = zxid
         self.leases.renew(session, body.timeout_ms, self.clock_ms)
         return session
+
+    def _first_identities(self, body: bodies.CreateSession | bodies.AttachSession) -> tuple[Identity, ...] | None:
+        """Return the identities with which a connection begins; None if its certificate is not admitted."""
+        address = ("ip", body.address)
+        if not body.scheme:
+            return (address,)
+        identity = admit(self.znodes, (body.scheme, body.subject))
+        return None if identity is None else (address, identity)
+
+    def _end_replaced(self, zxid: int, author: Session | None) -> Iterator[None]:
+        """End the sessions and leases of each application whose record the command has changed or deleted."""
+        old_records, self.indexes.old_records = self.indexes.old_records, {}
+        znodes = self.znodes
+        replaced = {path for path, data in old_records.items() if path not in znodes or znodes[path].data != data}
+        for number, lease in enumerate(list(self.leases.table.values()) if replaced else (), 1):
+            if record_of(lease.application) in replaced:
+                yield from self._end(lease, EndReason.REVOKED, zxid, author)
+            if number % STEP == 0:
+                yield
 
     def _keep_alive(self, body: bodies.KeepAlive, zxid: int) -> Outcome:
         sessions = self.leases.table
@@ -550,6 +578,7 @@ class Machine:
         if not self.indexes.is_tenant(session.identities):
             return Code.NO_AUTH
         lease = Lease(zxid, body.ttl_ms, name=body.name, meta=body.meta)
+        lease.identities = tuple(identity for identity in session.identities if identity[0] == APPLICATION)
         leases_bytes = self.leases.plain_bytes
         # No quota counts leases. So leases alone must not be able to fill the state.
         if leases_bytes + lease.size > self.tree.max_bytes * LEASES_SHARE:
@@ -749,9 +778,3 @@ class Machine:
         }
         assert {*with_session, *without_session} == {*get_args(InSession | WithoutSession)}, "each body has a handler"
         return with_session, without_session
-
-
-def _first_identities(body: bodies.CreateSession | bodies.AttachSession) -> tuple[Identity, ...]:
-    """Return the identities with which a connection begins."""
-    address = ("ip", body.address)
-    return (address, (body.scheme, body.subject)) if body.scheme else (address,)

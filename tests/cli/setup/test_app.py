@@ -12,7 +12,7 @@ import trio
 import coord_client
 from coord.admin.quotas import QuotaListing, read_quotas
 from coord.cli.setup.folder import locked
-from coord_client import ACL, NoAuth, QuotaExceeded
+from coord_client import ACL, AuthFailed, NoAuth, QuotaExceeded
 from coord_client._profiles.file import read_profile
 from coord_client.sync import connect
 from tests.cli.commands import Ended
@@ -139,29 +139,88 @@ def test_add_continues_after_a_crash(folder: Path, name: str, next_name: str) ->
     assert coord("put", "--if-absent", "/mine", "--profile", profile).code == 0
 
 
-def test_certificate_of_a_deleted_application_cannot_use_a_new_one_of_the_same_name(folder: Path) -> None:
-    app(folder, "add", "reused")
-    for command in "quota clear /reused", "rm /reused":
-        as_operator(folder, *command.split())
-    old = (folder / "apps/reused").rename(folder.parent / "old")
-
-    assert app(folder, "add", "reused").code == 0
-
-    assert coord("ls", "/", "--profile", old / "profile.toml").code == 4
+def listed(folder: Path, name: str) -> tuple[int, str] | None:
+    rows = app(folder, "list", "--json").document
+    return next(((row["sessions"], row["certificate"]) for row in rows if row["name"] == name), None)
 
 
-def test_rekey_closes_the_doors_that_an_intruder_has_opened_also_after_a_crash(folder: Path) -> None:
-    (profile,) = app(folder, "add", "leaked").lines
-    with connect(profile=profile) as intruder:
-        intruder.create("/a/b/door", b"data", acl=[ACL(31, "world", "anyone")], make_parents=True)
+def test_removed_application_loses_its_access_and_keeps_its_data(folder: Path) -> None:
+    (profile,) = app(folder, "add", "removed").lines
+    assert coord("put", "/kept", "data", "--profile", profile).code == 0
+    old = shutil.copytree(folder / "apps/removed", folder.parent / "old") / "profile.toml"
 
-        crash_before_naming("client.pem", folder, "rekey", "leaked")
-        assert app(folder, "rekey", "leaked").lines == [profile]
+    assert app(folder, "remove", "removed").code == 0
 
-        for path in "/", "/a", "/a/b", "/a/b/door":
-            with pytest.raises(NoAuth):
-                intruder.get(path)
-    assert coord("get", "/a/b/door", "--profile", profile).text == "data"
+    assert (listed(folder, "removed"), app(folder, "remove", "removed").code) == (None, 1)
+    assert coord("ls", "/", "--profile", old).code == 4
+    assert app(folder, "rekey", "removed").code == 0
+    assert coord("get", "/kept", "--profile", profile).text == "data"
+
+    for command in app(folder, "remove", "removed").stderr.split("`")[1::2]:
+        assert as_operator(folder, *command.replace("--recursive", "-r --yes").split()[1:]).code == 0
+    assert app(folder, "add", "removed").code == 0
+    assert coord("ls", "/", "--profile", old).code == 4
+
+
+def test_list_shows_sessions_and_a_certificate_that_the_cluster_refuses(folder: Path) -> None:
+    (profile,) = app(folder, "add", "listed").lines
+    certificate = folder / "apps/listed/client.pem"
+    with connect(profile=profile):
+        assert listed(folder, "listed") == (1, "admitted")
+        assert "listed" in as_operator(folder, "session", "list").text.split()
+    old = certificate.read_bytes()
+    app(folder, "rekey", "listed")
+
+    certificate.write_bytes(old)
+    assert listed(folder, "listed") == (0, "refused")
+    certificate.unlink()
+    assert listed(folder, "listed") == (0, "missing")
+    assert "missing" in app(folder, "list").text
+
+
+def test_application_reads_what_the_operator_writes_and_no_other_client_does(folder: Path) -> None:
+    (profile,), (neighbour,) = app(folder, "add", "reader").lines, app(folder, "add", "neighbour").lines
+    address = read_profile(profile, pytest.fail)["servers"].removesuffix("/reader")
+
+    assert as_operator(folder, "put", "/reader/config", "value").code == 0
+
+    assert coord("get", "/config", "--profile", profile).text == "value"
+    for other in neighbour, folder / "member-1/profile.toml":
+        assert coord("get", "/reader/config", "--profile", other, "--servers", address).code == 4
+
+
+def test_application_is_no_operator_on_the_machine_of_the_server(folder: Path) -> None:
+    (profile,) = app(folder, "add", "local").lines
+
+    assert coord("admin", "snapshot", "--profile", profile).code == 4
+    assert coord("admin", "snapshot", "--profile", folder / "member-1/profile.toml").code == 0
+
+
+def test_incident_ends_with_the_data_restored_and_the_intruder_outside(folder: Path) -> None:
+    """The application keeps its client during the whole incident, and reads its folder in place."""
+    (profile,) = app(folder, "add", "shop").lines
+    leaked = shutil.copytree(folder / "apps/shop", folder.parent / "leaked") / "profile.toml"
+    with connect(profile=profile) as shop, connect(profile=leaked) as intruder:
+        good = shop.put("/database", b"postgres://shop").mzxid
+        records = as_operator(folder, "export", "/zookeeper/apps").text
+        intruder.put("/database", b"postgres://intruder")
+        intruder.create("/held", ephemeral=True)
+        intruder.set_acl("/database", [ACL(0, "world", "anyone")])
+        intruder.set_acl("/", [ACL(31, "world", "anyone")])
+
+        crash_before_naming("client.pem", folder, "rekey", "shop")
+        assert app(folder, "rekey", "shop").lines == [profile]
+        assert as_operator(folder, "ls", "/shop").lines == ["database"]
+        for document, code in (as_operator(folder, "export", "/shop", "--at", str(good)).text, 0), (records, 2):
+            (file := folder.parent / "document.json").write_text(document)
+            assert as_operator(folder, "import", str(file), "--prune", "--reset-acls").code == code
+
+        assert shop.get("/database")[0] == b"postgres://shop"
+        shop.put("/order", b"next")
+        with pytest.raises(AuthFailed, match="the certificate was replaced"), connect(profile=leaked):
+            pass
+        assert listed(folder, "shop") == (1, "admitted")
+    assert "was replaced or removed" in (folder.parent / "member-1.log").read_text()
 
 
 def test_rekey_accepts_no_key_that_was_in_the_leaked_folder(folder: Path) -> None:

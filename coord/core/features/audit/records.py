@@ -48,7 +48,7 @@ MAX_CONTROL_BYTES: Final = 8192
 """Length above which an operator's request is recorded without arguments, unless it has succeeded. Any client can send
 such a request with 250,000 members."""
 
-_PUBLIC_SCHEMES: Final = ("world", "ip", "sasl", "x509")
+_PUBLIC_SCHEMES: Final = ("world", "ip", "sasl", "x509", "app")
 
 _COPIED: Final = ("path", "ttl_ms", "name", "joining", "leaving", "new_members", "delay_ms")
 """Fields of requests that are recorded as they are, up to the length of a path."""

@@ -25,7 +25,7 @@ from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.outcomes import Outcome
 from coord.core.state.sessions.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
-from coord.core.state.znodes.acl import MAX_ID_LENGTH, SUPER, Identity, digest_of, is_digest_of
+from coord.core.state.znodes.acl import APPLICATION, MAX_ID_LENGTH, SUPER, Identity, digest_of, is_digest_of
 from coord_protocol import digest_md5
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER
@@ -99,7 +99,9 @@ class Authentication:
         elif scheme == "ip":
             self._add(connection, xid, [("ip", caller.address)])
         elif scheme == "x509" and caller.subject:
-            self._add(connection, xid, [("x509", caller.subject)])
+            self._add(
+                connection, xid, [(APPLICATION, caller.application) if caller.application else ("x509", caller.subject)]
+            )
         elif scheme == "ensemble":
             self._check_ensemble(connection, xid, data.decode(errors="replace"))
         else:

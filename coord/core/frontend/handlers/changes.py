@@ -137,7 +137,7 @@ class _Selection:
     def may_see(self, change: RecordedChange, *, shows_data: bool = True) -> bool:
         """Return whether the client could read the znode, and list its ancestors from the root of the request down, at
         the time of the change, and whether it still can. A deleted znode keeps its last ACL."""
-        if shows_data and self._is_locked_out:
+        if (shows_data and self._is_locked_out) or not self._caller.reaches(self._machine.znodes, change.path):
             return False
         acls = [change.acl, *(acl for length, acl in change.ancestor_acls if length >= len(self._root))]
         acls += self._later_acls(change)

@@ -5,6 +5,7 @@ may serve two such requests, so the limits of this module keep all work of one r
 """
 
 from collections import Counter
+from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
@@ -37,7 +38,8 @@ reply, so that a client can read `MAX_MULTI_READS` small znodes."""
 class MultiRead:
     """Answers one multiRead."""
 
-    def __init__(self, view: View, caller: Caller, max_reply_bytes: int) -> None:
+    def __init__(self, view: View, caller: Caller, reaches: Callable[[str], bool], max_reply_bytes: int) -> None:
+        self._reaches = reaches
         self._view = view
         self._caller = caller
         self._max_reply = max_reply_bytes
@@ -67,6 +69,8 @@ class MultiRead:
 
     def _read(self, opcode: OpCode, path: str) -> bytes:
         """Return the encoded result of one getData or getChildren."""
+        if not self._reaches(path):
+            return encode_error_result(Code.NO_AUTH)
         znode = self._view.find(path)
         if znode is None:
             return encode_error_result(Code.NO_NODE)

@@ -325,7 +325,9 @@ class ReadHandler:
         return reply_encoding.ok(xid, self._machine.applied_index, LENGTH.pack(number), b"".join(found))
 
     def _multi_read(self, caller: Caller, xid: int, frame: bytes) -> bytes:
-        body = MultiRead(self._view, caller, self._max_reply).answer(frame)
+        body = MultiRead(self._view, caller, partial(caller.reaches, self._machine.znodes), self._max_reply).answer(
+            frame
+        )
         return self._maybe_long(caller, "/", reply_encoding.ok(xid, self._machine.applied_index, body))
 
     def _look_up(self, caller: Caller, path: str, perms: int) -> Znode | Code:
@@ -391,7 +393,8 @@ class ReadHandler:
         for kind, paths in enumerate(kinds):
             for start in range(0, len(paths), _WATCHES_IN_STEP):
                 step: list[Sequence[str]] = [()] * len(kinds)
-                step[kind] = paths[start : start + _WATCHES_IN_STEP]
+                some = paths[start : start + _WATCHES_IN_STEP]
+                step[kind] = [path for path in some if caller.reaches(self._machine.znodes, path)]
                 missed = self._watches.set_watches(caller.connection, request.relative_zxid, find, *step)
                 yield b"".join(
                     reply_encoding.notification(_NO_ZXID, event_type, path)

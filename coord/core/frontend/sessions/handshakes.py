@@ -30,7 +30,8 @@ from coord.core.state.log import commands
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Outcome
 from coord.core.state.sessions.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
-from coord.core.state.znodes.acl import MAX_ID_LENGTH, NO_IDENTITY, SUPER, Identity
+from coord.core.state.znodes.acl import APPLICATION, MAX_ID_LENGTH, NO_IDENTITY, SUPER, Identity
+from coord.core.state.znodes.applications import admit
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION, ConnectExtension
 from coord_protocol.frames import frame
@@ -147,11 +148,16 @@ class Handshakes:
         assert connection.phase is Phase.ATTACHING, "a connection gets a session only after its handshake is decoded"
         caller = connection.caller
         assert caller.is_status_only or not self._connections.has_leader, "with a leader, clients get real sessions"
+        identity = admit(self._machine.znodes, _identity_of_socket(caller))
+        if identity is None and not caller.is_status_only:
+            self._connections.close(connection)  # without a reason: this server may not know the newest certificate
+            return
         connection.phase = Phase.READ_ONLY
         caller.session = READ_ONLY_SESSIONS + connection.id
         caller.identities = (("ip", caller.address),)
-        if (identity := _identity_of_socket(caller)) != NO_IDENTITY:
+        if identity is not None and identity != NO_IDENTITY:
             caller.identities += (identity,)
+            caller.application = identity[1] if identity[0] == APPLICATION else ""
         connection.liveness.touched_at = self._clock.now
         self._connections.without_leader.pop(connection.id, None)
         self._accept(connection)
@@ -203,6 +209,8 @@ class Handshakes:
             return  # the client has disconnected, or is read-only by now; the session expires if no client attaches
         if outcome is Code.QUOTA_EXCEEDED:
             self._connections.close_at_limit(connection, f"MAX_SESSIONS_BYTES = {MAX_SESSIONS_BYTES}")
+        elif outcome is Code.NO_AUTH:
+            self._refuse_certificate(connection)
         elif not isinstance(outcome, Lease):
             self._refuse(connection)
         else:
@@ -215,6 +223,7 @@ class Handshakes:
         caller, liveness, by_session = connection.caller, connection.liveness, self._connections.by_session
         connection.phase = Phase.OPEN
         caller.session, caller.epoch, caller.identities = session.id, session.epoch, session.identities
+        caller.application = session.application
         liveness.reply_window = (session.ttl_ms / 3 + grace_ms(session.ttl_ms)) / 1000
         liveness.covered_at = proposed_at
         former = by_session.get(session.id)
@@ -241,7 +250,18 @@ class Handshakes:
         self._answer(connection, timeout_ms=0, session=0, password=bytes(PASSWORD_BYTES))
         self._connections.close(connection)
 
-    def _answer(self, connection: Connection, timeout_ms: int, session: int, password: bytes) -> None:
+    def _refuse_certificate(self, connection: Connection) -> None:
+        """Close the connection of a client whose certificate is not admitted. Only coord's SDK gets an answer: other
+        clients would take it for an expiry, and connect again without a pause."""
+        reason = f"the certificate {connection.caller.subject} was replaced or removed; see `coord app list`"
+        self._connections.report_failed_login(connection, "x509", reason)
+        if connection.caller.has_extensions and connection.knows_read_only:
+            self._answer(connection, timeout_ms=0, session=0, password=bytes(PASSWORD_BYTES), is_refused=True)
+        self._connections.close(connection)
+
+    def _answer(
+        self, connection: Connection, timeout_ms: int, session: int, password: bytes, *, is_refused: bool = False
+    ) -> None:
         has_extensions = connection.caller.has_extensions
         response = ConnectResponse(
             protocol_version=EXTENSIONS_VERSION if has_extensions else 0,
@@ -254,7 +274,8 @@ class Handshakes:
         if has_extensions and connection.knows_read_only:
             cluster = 0 if self._machine.cluster is None else self._machine.cluster.id
             limit, zxid = self._config.limits.max_frame_bytes, self._machine.applied_index
-            body += ConnectExtension(limit, cluster, zxid, self._can_attach()).encode()
+            application = connection.caller.application
+            body += ConnectExtension(limit, cluster, zxid, self._can_attach(), application, is_refused).encode()
         self._output.enqueue(connection, frame(body))
 
 

@@ -25,7 +25,7 @@ from coord.core.frontend.connection import (
 from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.operations import Operation
 from coord.core.frontend.reply import Reply, ReplyContext
-from coord.core.frontend.request import BODY, Caller, Request, explained
+from coord.core.frontend.request import BODY, Caller, Request, RequestRefused, explained
 from coord.core.frontend.subtrees.backend import Backend, ReadPlan, check_inherited_acl, check_permission
 from coord.core.frontend.subtrees.router import Route, Router
 from coord.core.frontend.subtrees.view import View, ViewWithTreeAcls
@@ -95,7 +95,10 @@ class MountedRequests:
         return operation.opcode == OpCode.SET_ACL and path in self._machine.znodes
 
     def check_transactional(self, caller: Caller, path: str) -> None:
-        """Raise `RequestRefused` if the log does not write this znode, so that it cannot be part of a multi."""
+        """Raise `RequestRefused` if a znode cannot be part of a multi, because the client cannot reach it, or because
+        the log does not write it."""
+        if not caller.reaches(self._machine.znodes, path, writes=True):
+            raise RequestRefused(Code.NO_AUTH)
         if self._router.with_own_data and (route := self._router.route(path)) and route.backend.has_own_data:
             raise explained(
                 caller,

@@ -28,7 +28,7 @@ from sortedcontainers import SortedList
 
 from coord.core.limits import Limit
 from coord.core.state.sessions.remembered import OutcomeMemory, SessionOutcomes
-from coord.core.state.znodes.acl import SUPER, Identity
+from coord.core.state.znodes.acl import APPLICATION, SUPER, Identity
 from coord.core.state.znodes.sizes import compact
 from coord_protocol.extensions import LeaseInfo
 
@@ -120,7 +120,8 @@ class Lease:
     """zxid at which the session got its current connection; 0 for a plain lease."""
 
     identities: tuple[Identity, ...] = ()
-    """Identities of the session's client. Each attach resets them to the client's address."""
+    """Identities of the session's client. Each attach resets them to the client's address. A plain lease has only
+    the identity of its application, if an application has granted it."""
 
     outcomes: SessionOutcomes = field(default_factory=SessionOutcomes)
     """Outcomes of the session's numbered writes that its client may still need."""
@@ -154,7 +155,12 @@ class Lease:
     @property
     def address(self) -> str:
         """Address of the session's client, its first identity; "" for a plain lease."""
-        return self.identities[0][1] if self.identities else ""
+        return self.identities[0][1] if self.epoch and self.identities else ""
+
+    @property
+    def application(self) -> str:
+        """Name of the application that has the session, or has granted the lease; "" for other clients."""
+        return next((name for scheme, name in self.identities if scheme == APPLICATION), "")
 
     @property
     def kind(self) -> str:
@@ -206,6 +212,7 @@ class Lease:
             znode_count=len(self.znodes),
             older_znodes=0,
             is_filtered=False,
+            application=self.application,
         )
 
 
@@ -226,7 +233,7 @@ class EndReason(StrEnum):
     """A client that knows the lease's secret has ended the lease."""
 
     REVOKED = "revoked"
-    """An operator has ended the session or lease."""
+    """An operator has ended the session or lease, or has replaced its application's certificate."""
 
 
 class EndedLease(NamedTuple):

@@ -44,6 +44,9 @@ NO_IDENTITY: Final[Identity] = ("", "")
 SUPER: Final[Identity] = ("super", "")
 """A session with this identity passes every check."""
 
+APPLICATION: Final = "app"
+"""Scheme of an application's identity, whose id is its name (`coord.core.state.znodes.applications`)."""
+
 _ANYONE: Final = ("world", "anyone")
 _ALL_CLIENTS: Final = frozenset({_ANYONE, ("ip", "0.0.0.0/0"), ("ip", "::/0")})
 
@@ -262,6 +265,8 @@ def _is_valid_id(scheme: str, name: str) -> bool:
             return _is_principal(name) is not None
         case "x509":
             return _is_distinguished_name(name)
+        case "app":
+            return bool(name)
         case _:
             return False
 

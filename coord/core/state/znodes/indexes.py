@@ -20,7 +20,7 @@ from coord.core.state.znodes.contenders import Contenders
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, Quotas
 from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
 from coord.core.state.znodes.sorted_children import ChildIndexes
-from coord.core.state.znodes.znode import NEAR_OVERFLOW, ROOT, SYSTEM_ROOT, Znode
+from coord.core.state.znodes.znode import APPS_PATH, NEAR_OVERFLOW, ROOT, SYSTEM_ROOT, Znode
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH
@@ -83,6 +83,10 @@ class Indexes:
         """Whether the current command names or changes a chain znode, or changes a chain policy. Its reply must then
         wait for the chain, or the client could still read the old data at another member. See `take_chain_access`."""
 
+        self.old_records: dict[str, bytes | None] = {}
+        """The data before the current command of each application's record that the command has written or deleted, by
+        path. The machine takes the entries after each command."""
+
         self.alerts: list[Alert] = []
         """Alerts since the last call of `take_alerts`."""
 
@@ -127,6 +131,8 @@ class Indexes:
         self._count(parent_path, -1, -len(znode.data or b""), -overhead_of(path, znode.acl))
         self._ancestor_acls.pop(path, None)
         self.near_overflow.pop(path, None)
+        if parent_path == APPS_PATH:
+            self.old_records.setdefault(path, znode.data)
         if self._tenants is not None:
             self._forget_tenants(path, parent_path)
         if parent_path in self.child_indexes.by_parent:
@@ -155,7 +161,9 @@ class Indexes:
             self._forget_tenants(path, parent_of(path))
         if path != ROOT:  # the root is not below any znode
             overhead = 0 if znode.acl is old.acl else overhead_of(path, znode.acl) - overhead_of(path, old.acl)
-            self._count(parent_of(path), 0, length - len(old.data or b""), overhead)
+            self._count(parent_path := parent_of(path), 0, length - len(old.data or b""), overhead)
+            if parent_path == APPS_PATH:
+                self.old_records.setdefault(path, old.data)
         self.longest_data = max(self.longest_data, length)
         if znode.version == NEAR_OVERFLOW and old.version < NEAR_OVERFLOW:  # not again for a new ACL or an undo
             self.report_near_overflow(path, "versions")
@@ -193,7 +201,7 @@ class Indexes:
 
         The loader fills the other indexes piece by piece, because they need a visit of each znode.
         """
-        self.memory, self._tenants = self._count_memory(), None
+        self.memory, self._tenants, self.old_records = self._count_memory(), None, {}
         self.quotas = Quotas(self.znodes, self.sizes) if self.znodes[QUOTA_PATH].children else None
         self.policies = Policies(self.znodes) if POLICY_PATH in self.znodes else None
 

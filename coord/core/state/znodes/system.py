@@ -14,16 +14,18 @@ znode that another client creates gets the ACL of its parent. So no tenant can l
 
 The administrator of /app/jobs may have no permission on /app, and then cannot create /zookeeper/policy/app. Therefore a
 create also creates the missing parents (`missing_parents`). The cluster deletes these parents when they are empty.
+
+Only operators change the records of applications, /zookeeper/apps/NAME (`coord.core.state.znodes.applications`).
 """
 
 from collections.abc import Mapping
 from typing import Final
 
 from coord.core.state.subtrees.policies import is_policy_path, policy_in
-from coord.core.state.znodes.acl import ADMIN, Identity, permits
+from coord.core.state.znodes.acl import ADMIN, SUPER, Identity, permits
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS, is_quota_text
 from coord.core.state.znodes.tree import Tree
-from coord.core.state.znodes.znode import ROOT, SYSTEM_ROOT, Znode
+from coord.core.state.znodes.znode import APPS_PATH, ROOT, SYSTEM_ROOT, Znode
 from coord_protocol.errors import Code
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH, POLICY_PATH, Policy
@@ -47,12 +49,12 @@ def is_system_path(path: str) -> bool:
 
 def subtree_of(path: str) -> str | None:
     """Return the subtree whose policy or quota a system znode belongs to, or None if the path has no meaning. The
-    result is the root for the parents of all policies and quotas.
+    result is the root for the parents of all policies and quotas, and for the records of applications.
 
     >>> [subtree_of(f"/zookeeper{path}") for path in ("/policy/a", "/quota/a/zookeeper_stats", "/policy", "/mine")]
     ['/a', '/a', '/', None]
     """
-    if path in (SYSTEM_ROOT, POLICY_PATH, QUOTA_PATH):
+    if path in (SYSTEM_ROOT, POLICY_PATH, QUOTA_PATH, APPS_PATH) or parent_of(path) == APPS_PATH:
         return ROOT
     if is_policy_path(path):
         subtree = path.removeprefix(POLICY_PATH)
@@ -71,7 +73,7 @@ def has_meaning(path: str, data: bytes | None) -> bool:
     subtree = subtree_of(path)
     if subtree is None:
         return False
-    if not data:
+    if not data or parent_of(path) == APPS_PATH:
         return True
     if is_policy_path(path):
         return subtree != ROOT and policy_in(data) is not None
@@ -92,6 +94,8 @@ def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -
     """
     subtree = subtree_of(path)
     if not administers(tree.znodes, subtree or ROOT, identities):
+        return Code.NO_AUTH
+    if parent_of(path) == APPS_PATH and SUPER not in identities:
         return Code.NO_AUTH
     if not has_meaning(path, data):
         return Code.BAD_ARGUMENTS

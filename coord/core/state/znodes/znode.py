@@ -23,6 +23,8 @@ from coord_protocol.records import STAT_STRUCT, Stat
 
 ROOT: Final = "/"
 SYSTEM_ROOT: Final = "/zookeeper"
+APPS_PATH: Final = "/zookeeper/apps"
+"""Parent of the records of all applications (`coord.core.state.znodes.applications`)."""
 
 _LENGTH: Final = struct.Struct(">i")
 _NULL: Final = _LENGTH.pack(-1)

@@ -1,0 +1,60 @@
+"""The applications of `coord app`: which certificate is admitted, and which znodes a client can reach.
+
+The application `shop` has the subtree /shop, and the *record* /zookeeper/apps/shop, which only operators can write. The
+record's data is the subject of the application's present certificate. That subject names the application, so a server
+needs no setting to recognize it. Other certificates keep ZooKeeper's rules.
+
+Admission
+    The log creates or attaches a session with an application's certificate only if the record has that subject. The
+    session gets the identity `app:shop` in place of the subject, so ACLs stay valid with a new certificate. A command
+    that changes or deletes the record also ends the application's sessions and leases.
+Confinement
+    An application reaches only its own subtree. Other clients reach no application's subtree, unless they are
+    operators. ACLs apply in addition: they can take access away, but cannot give any across this boundary.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from coord.core.state.znodes.acl import APPLICATION, Identity
+from coord.core.state.znodes.quotas import QUOTA_PATH
+from coord.core.state.znodes.system import is_system_path
+from coord.core.state.znodes.znode import APPS_PATH, Znode
+from coord_protocol.policies import POLICY_PATH
+
+NAME_PREFIX: Final = "coord-app:"
+"""Precedes the application's name in the common name of its certificates. A dot and a random number follow the name."""
+
+_match_subject: Final = re.compile(rf"CN={NAME_PREFIX}([a-z0-9_-]+)\.[0-9a-f]+").fullmatch
+
+
+def record_of(application: str) -> str:
+    """Return the path of an application's record."""
+    return f"{APPS_PATH}/{application}"
+
+
+def admit(znodes: Mapping[str, Znode], proven: Identity) -> Identity | None:
+    """Return the identity that a client gets for the identity that its connection proves. Return None for an
+    application's certificate that was replaced or removed."""
+    scheme, subject = proven
+    if scheme != "x509" or (match := _match_subject(subject)) is None:
+        return proven
+    record = znodes.get(record_of(match[1]))
+    return (APPLICATION, match[1]) if record is not None and record.data == subject.encode() else None
+
+
+def may_reach(znodes: Mapping[str, Znode], application: str, path: str, *, writes: bool = False) -> bool:
+    """Return whether a client that is no operator may use a path, which may be invalid. `application` is the name of
+    the client's application, or "".
+
+    The quota, the policy and the record of a subtree count as its parts. An application may also read the root and the
+    other system znodes, because ZooKeeper's clients check the parents of their paths, and read /zookeeper/config.
+    """
+    if is_system_path(path):
+        base = next((base for base in (QUOTA_PATH, POLICY_PATH, APPS_PATH) if path.startswith(f"{base}/")), path)
+        path = path.removeprefix(base)
+    top = path[1:].partition("/")[0]
+    if application:
+        return top == application or (not top and not writes)
+    return record_of(top) not in znodes

@@ -1,0 +1,260 @@
+"""Admission and confinement of the applications of `coord app`. `tests/cli/setup/test_app.py` runs real servers."""
+
+from typing import Final
+
+import pytest
+
+from coord.core.frontend.events import LoginFailed
+from coord.core.frontend.operations import OPERATIONS, Kind
+from coord.core.raft.types import MemberId
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.applications import record_of
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    EXTENSIONS_VERSION,
+    LeaseGrantRequest,
+    LeaseGrantResponse,
+    LeaseInfo,
+    LeaseInfoRequest,
+    NameSessionRequest,
+)
+from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
+from coord_protocol.queues import Settlement, SettleRequest
+from coord_protocol.records import ACL, WatcherEvent
+from coord_protocol.requests import (
+    AddWatchMode,
+    AddWatchRequest,
+    AuthPacket,
+    CreateMode,
+    CreateRequest,
+    DeleteRequest,
+    ExistsRequest,
+    GetDataRequest,
+    OpCode,
+    SetDataRequest,
+)
+from tests.core.every_request import bodies_of
+from tests.core.world import Client, World
+
+SECRET: Final = b"hidden"
+
+
+def subject(name: str, number: int = 1) -> str:
+    return f"CN=coord-app:{name}.{number:012x}"
+
+
+def connected(world: World, certificate: str = "", member: int = 1, *, is_operator: bool = False) -> Client:
+    client = world.client(member, subject=certificate, is_operator=is_operator)
+    assert client.connect(version=EXTENSIONS_VERSION).session_id
+    return client
+
+
+def create(client: Client, path: str, data: bytes = b"", mode: int = CreateMode.PERSISTENT) -> int:
+    return client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, mode))[0]
+
+
+def add_applications(world: World, *names: str) -> Client:
+    """Add applications, and return the operator. All ACLs are open, so that only the boundaries protect anything."""
+    operator = connected(world, is_operator=True)
+    for name in names:
+        assert create(operator, f"/{name}") == create(operator, record_of(name), subject(name).encode()) == Code.OK
+    return operator
+
+
+def rekey(name: str) -> SetDataRequest:
+    return SetDataRequest(record_of(name), subject(name, 2).encode(), -1)
+
+
+def grant(client: Client, name: str = "") -> int:
+    return client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, SECRET, 0), LeaseGrantResponse).lease_id
+
+
+@pytest.mark.parametrize("policy", [b"", b"reads=linearizable", b"kind=crdt type=register"])
+@pytest.mark.parametrize("certificate", [subject("shop"), "CN=stranger"])
+def test_no_request_reads_or_changes_the_open_znodes_of_an_application(certificate: str, policy: bytes) -> None:
+    world = World()
+    operator = add_applications(world, "shop", "mail")
+    owner = connected(world, subject("mail"))
+    owner.ask(OpCode.NAME_SESSION, NameSessionRequest("hidden"))
+    assert operator.ask(OpCode.SET_DATA, SetDataRequest("/mail", SECRET, -1))[0] == Code.OK
+    assert create(owner, "/mail/open") == create(owner, "/mail/hidden", mode=CreateMode.EPHEMERAL) == Code.OK
+    assert create(operator, "/zookeeper/quota/mail/hidden/zookeeper_limits", b"count=5") == Code.OK
+    assert create(operator, "/zookeeper/policy/mail/open", policy) == Code.OK
+    assert owner.ask(OpCode.SET_DATA, SetDataRequest("/mail/open", SECRET, -1))[0] == Code.OK
+    ids = [0, owner.connection.caller.session, grant(owner, "hidden")]
+    world.pass_time(1.0)
+    znodes = world.leader.machine.znodes
+    before = {path: znode for path, znode in znodes.items() if "mail" in path}
+    paths = ["/", "/mail", "/mail/open", "/mail/open/new", "/zookeeper/policy/mail/open", record_of("mail")]
+
+    for opcode in OpCode:
+        for body in bodies_of(opcode, paths, ids):
+            client = connected(world, certificate)
+            client.request(opcode, body)
+            world.settle()
+            assert not any(SECRET in each for each in client.frames), (opcode, body)
+            client.leave()
+
+    assert {path: znode for path, znode in znodes.items() if "mail" in path} == before
+
+
+def test_table_of_operations_names_the_path_of_each_request_that_has_one() -> None:
+    """The other requests about znodes have several paths, or concern only the znodes of the client's own session."""
+    for opcode, operation in OPERATIONS.items():
+        if operation.kind is not Kind.UNSERVED and operation.record is not None:
+            fields = list(operation.record.wire_fields)
+            assert "path" not in fields[1:], opcode
+            assert opcode == OpCode.GET_EPHEMERALS or not any("path" in field for field in fields if field != "path")
+
+
+@pytest.mark.parametrize(
+    ("path", "code"),
+    [
+        *((path, Code.OK) for path in ("/", "/shop", "/zookeeper", "/zookeeper/config", "/zookeeper/ext")),
+        *((path, Code.NO_NODE) for path in ("/shop/missing", "/shop/../mail", "/zookeeper/policy/shop")),
+        *((path, Code.NO_AUTH) for path in ("/mail", "/mail/missing", "/shops", "/zookeeper/quota/mail")),
+    ],
+)
+def test_application_reaches_its_subtree_and_the_znodes_that_all_clients_need(path: str, code: Code) -> None:
+    world = World()
+    add_applications(world, "shop", "mail")
+
+    assert connected(world, subject("shop")).ask(OpCode.EXISTS, ExistsRequest(path, False))[0] == code
+
+
+def test_bytes_after_a_short_path_do_not_make_it_a_path_of_the_application() -> None:
+    world = World()
+    add_applications(world, "shop", "sh")
+
+    assert connected(world, subject("shop")).ask(OpCode.GET_DATA, b"\0\0\0\3/shop/")[0] == Code.NO_AUTH
+
+
+def test_certificate_of_no_application_keeps_the_rules_of_zookeeper_outside_the_applications() -> None:
+    world = World()
+    add_applications(world, "shop")
+
+    assert create(connected(world, "CN=legacy"), "/legacy") == Code.OK
+    assert create(connected(world, subject("shop")), "/legacy/child") == Code.NO_AUTH
+
+
+def test_recursive_watch_of_the_root_reports_only_the_own_subtree() -> None:
+    world = World()
+    operator = add_applications(world, "shop", "mail")
+    shop = connected(world, subject("shop"))
+    shop.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))
+
+    assert create(operator, "/mail/new") == create(operator, "/shop/new") == Code.OK
+
+    assert (WatcherEvent.decode(shop.take()[3]).path, shop.frames) == ("/shop/new", [])
+
+
+def test_item_cannot_be_moved_to_the_dead_letters_beside_the_subtree() -> None:
+    world = World()
+    add_applications(world, "shop", "dead")
+    shop, item = connected(world, subject("shop")), "/shop/item-100-0000000000"
+    assert create(shop, item) == Code.OK
+
+    _, body = shop.ask(
+        OpCode.MULTI, encode_multi_request([(OpCode.SETTLE, SettleRequest(item, Settlement.TO_DEAD, 0, ""))])
+    )
+
+    assert find_failure(decode_multi_response(body, 0)) == (0, Code.NO_AUTH)
+
+
+@pytest.mark.parametrize(
+    ("opcode", "write"),
+    [
+        (OpCode.SET_DATA, rekey("shop").encode()),
+        (OpCode.DELETE, DeleteRequest(record_of("shop"), -1).encode()),
+        (OpCode.MULTI, encode_multi_request([(OpCode.SET_DATA, rekey("shop"))])),
+    ],
+)
+def test_write_of_the_record_ends_the_sessions_and_leases_of_its_application(opcode: OpCode, write: bytes) -> None:
+    world = World(3)
+    operator = add_applications(world, "shop", "mail")
+    intruder, neighbour = connected(world, subject("shop"), 2), connected(world, subject("mail"), 3)
+    kept = {operator.connection.caller.session, neighbour.connection.caller.session, grant(neighbour)}
+    grant(intruder)
+    create(intruder, "/shop/lock", mode=CreateMode.EPHEMERAL)
+
+    assert operator.ask(opcode, write)[0] == Code.OK
+
+    world.pass_time(0.2)
+    assert (intruder.is_closed, neighbour.is_closed) == (True, False)
+    for replica in world.replicas.values():
+        assert (replica.machine.leases.table.keys(), "/shop/lock" in replica.machine.znodes) == (kept, False)
+
+
+def test_refused_write_of_the_record_ends_no_session() -> None:
+    world = World()
+    operator, shop = add_applications(world, "shop"), connected(world, subject("shop"))
+    operations = [(OpCode.SET_DATA, rekey("shop")), (OpCode.DELETE, DeleteRequest("/missing", -1))]
+
+    operator.ask(OpCode.MULTI, encode_multi_request(operations))
+
+    assert shop.ask(OpCode.SET_DATA, rekey("shop"))[0] == Code.NO_AUTH
+
+
+def test_handshake_behind_the_rekey_in_the_log_gets_no_session() -> None:
+    """The server has not applied the rekey when the handshake arrives."""
+    world = World()
+    operator, intruder = add_applications(world, "shop"), world.client(subject=subject("shop"))
+
+    operator.request(OpCode.SET_DATA, rekey("shop"))
+    intruder.greet()
+    world.settle()
+
+    assert (intruder.is_closed, intruder.frames) == (True, [])
+    assert world.leader.machine.leases.count().sessions == 1
+    assert [event.scheme for event in world.events if isinstance(event, LoginFailed)] == ["x509"]
+
+
+@pytest.mark.parametrize("certificate", [subject("shop", 2), subject("mail"), "CN=stranger"])
+def test_session_of_an_application_moves_to_no_other_certificate(certificate: str) -> None:
+    world = World()
+    add_applications(world, "shop", "mail")
+    shop, thief = world.client(subject=subject("shop")), world.client(subject=certificate)
+    welcome = shop.connect()
+
+    thief.greet(welcome.session_id, welcome.password)
+    world.settle()
+
+    assert (thief.is_closed, shop.is_closed) == (True, False)
+
+
+def test_acl_of_the_creator_admits_the_next_certificate() -> None:
+    world = World()
+    operator, shop = add_applications(world, "shop"), connected(world, subject("shop"))
+    shop.ask(OpCode.AUTH, AuthPacket(0, "x509", b""), -4)
+    shop.ask(OpCode.CREATE, CreateRequest("/shop/private", b"", (ACL(31, "auth", ""),), 0))
+
+    operator.ask(OpCode.SET_DATA, rekey("shop"))
+
+    assert world.leader.machine.znodes["/shop/private"].acl == (ACL(31, "app", "shop"),)
+    assert connected(world, subject("shop", 2)).ask(OpCode.GET_DATA, GetDataRequest("/shop/private", False))[0] == 0
+
+
+def test_application_and_operator_see_the_lease_with_its_application() -> None:
+    world = World()
+    operator = add_applications(world, "shop")
+    request = LeaseInfoRequest(grant(connected(world, subject("shop")), "job"), 0, False)
+
+    for viewer in operator, connected(world, subject("shop")):
+        info = viewer.call(OpCode.LEASE_INFO, request, LeaseInfo)
+        assert (info.name, info.application, info.address) == ("job", "shop", "")
+
+
+def test_member_without_a_quorum_admits_and_confines_by_its_own_state() -> None:
+    world = World(3, read_only_mode=True)
+    add_applications(world, "shop", "mail").ask(OpCode.SET_DATA, rekey("shop"))
+    world.pass_time(0.2)
+    world.cut_off.add(MemberId(3))
+    world.pass_time(5.0)
+    intruder, shop = world.client(3, subject=subject("shop")), world.client(3, subject=subject("shop", 2))
+
+    intruder.greet(read_only=True)
+    assert shop.connect(read_only=True).read_only
+
+    assert (intruder.is_closed, intruder.frames) == (True, [])
+    codes = [shop.ask(OpCode.GET_DATA, GetDataRequest(path, False))[0] for path in ("/shop", "/mail")]
+    assert codes == [Code.OK, Code.NO_AUTH]
