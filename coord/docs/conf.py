@@ -18,7 +18,7 @@ project = "coord"
 release = __version__
 
 extensions = ["myst_parser", "sphinx_copybutton"]
-extensions += ["api_reference", "repository_links"]
+extensions += ["api_reference", "name_links", "repository_links"]
 exclude_patterns = ["_build"]
 default_role = "literal"  # docstrings mark names with single backticks, as Markdown does
 

@@ -51,6 +51,11 @@ def is_endless(page: str, example: Example) -> bool:
     return page in ENDLESS_ELECTIONS and ".election(" in example.text
 
 
+def needs_credentials(page: str, example: Example) -> bool:
+    """Whether the example needs a profile, a certificate or a password. `test_connecting.py` runs such examples."""
+    return page == CLIENT_GUIDE and "\nclient = connect(" in example.text
+
+
 def line_of(found: re.Match[str]) -> int:
     return found.string.count("\n", 0, found.start()) + 1
 

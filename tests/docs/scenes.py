@@ -22,9 +22,246 @@ class Scene(NamedTuple):
     """Whether the Python example is killed when it has printed that text."""
 
 
+def endless(prints: str, before: str = "") -> Scene:
+    """The scene of an example that runs until it is killed."""
+    return Scene(before, prints=prints, is_endless=True)
+
+
+MAIL = """
+from dataclasses import dataclass
+
+@dataclass
+class Mail:
+    to: str
+"""
+
 GOOD_TIME = "14:30", "$(cat good-time)"
 
 SCENES: dict[str, dict[str, Scene]] = {
+    "coord/docs/concepts/chains.md": {
+        "kind=chain": Scene(after="coord policy clear /features; coord rm --recursive --yes /features"),
+    },
+    "coord/docs/concepts/consistency.md": {
+        "client.position()": Scene("""
+            async def notify_web_servers(position):
+                async with connect() as receiver:
+                    await receiver.sync(at_least=position)
+                    assert (await receiver.get("/shop/status")).data == b"sold out"
+            """),
+        "/prices": Scene("coord put /prices 1"),
+    },
+    "coord/docs/concepts/crdts.md": {
+        "crdt.register": Scene(
+            """
+            from coord.admin import Admin
+            await Admin(client).set_policy("/theme", "kind=crdt type=register")
+            await client.crdt.register("/theme/title").write("green")
+            """,
+            "print(await colour.read())",
+            prints="blue",
+        ),
+    },
+    "coord/docs/concepts/sessions.md": {
+        "lease.detach": Scene('def save_secret(key): open("key", "w").write(key)'),
+        "leases.resume": Scene(
+            """
+            def load_secret(): return open("key").read()
+            async def import_tables(): print(await client.get("/reservations/import"))
+            """,
+            prints="db7",
+        ),
+    },
+    "coord/docs/guides/configuration.md": {
+        "config.changes": endless(
+            "starting with a limit of 10 the limit is now 10",
+            """await client.put("/mailer/config", b'{"limit": 10}', make_parents=True)""",
+        ),
+        "BadVersion": Scene(
+            'await client.put("/shop/tags", b"new")', 'print(await client.get("/shop/tags"))', prints="new,sale"
+        ),
+        "order-7": Scene("""
+            await client.ensure_path("/shop/open/order-7")
+            await client.ensure_path("/shop/shipped")
+            await client.delete("/shop/shipped/order-7", recursive=True)
+            """),
+        "save_position": endless(
+            "/errands/mail b'done'...saved",
+            """
+            await client.put("/errands/mail", b"waiting", make_parents=True)
+            position = client.position()
+            await client.set("/errands/mail", b"done")
+            def load_position(): return position
+            def save_position(position): print("saved")
+            """,
+        ),
+        "get_and_watch": endless("the errand is b'done'"),
+    },
+    "coord/docs/guides/connecting.md": {
+        "client.states()": endless("coord is CONNECTED"),
+        "default_acl": Scene(
+            after="""
+            try:
+                await client.get("/payroll/rate")
+            except NoAuth:
+                print("refused")
+            """,
+            prints="refused",
+        ),
+    },
+    "coord/docs/guides/elections.md": {
+        ".run(send_reminders)": endless("sending reminders"),
+        ".running(send_reminders)": Scene("""
+            leads = anyio.Event()
+            async def send_reminders(leadership): leads.set()
+            serve_requests = leads.wait
+            """),
+        "watch_leader": endless(
+            "the leader is db7", 'await client.election("/elections/scheduler", name="db7").acquire()'
+        ),
+        "/periodic/cleanup": endless("cleaning up", 'await client.delete("/periodic/cleanup", recursive=True)'),
+    },
+    "coord/docs/guides/frameworks.md": {
+        "client_of": Scene(after="write_report()", prints="writing, with token"),
+        "lifespan": Scene(
+            after="""
+            async with lifespan(None) as state:
+                await state["client"].sync()
+            """
+        ),
+    },
+    "coord/docs/guides/groups.md": {
+        "/services/mail": Scene("async def serve_requests(): print(list(servers.values()))", prints="10.0.0.7"),
+        "migrate()": Scene('async def migrate(): assert "migration" in barriers'),
+        "ready.wait": Scene("""
+            for number in 2, 3, 4:
+                await client.ensure_path(f"/runs/2026-12-30/ready/worker-{number}")
+            """),
+    },
+    "coord/docs/guides/locks.md": {
+        "except WaitTimeout": Scene(
+            """
+            from coord_client.sync import connect as connect_in_thread
+            await anyio.to_thread.run_sync(lambda: connect_in_thread(name="worker 7").lock("/locks/report").acquire())
+            """,
+            prints="skipped:...worker 7",
+        ),
+        "order_id": Scene('order_id = "2025/0042"'),
+        "export_tables": Scene(
+            """
+            async def export_tables():
+                await client.delete("/locks/export", recursive=True)
+                await anyio.sleep_forever()
+            """,
+            prints="the export is incomplete",
+        ),
+        "/monthly-report": Scene('await client.ensure_path("/monthly-report")'),
+        "admit_in_sql": Scene("""
+            import sqlite3
+            from coord_client.fencing import FENCES_TABLE
+            database = sqlite3.connect(":memory:")
+            database.execute(FENCES_TABLE)
+            database.execute("CREATE TABLE payments (amount INTEGER)")
+            """),
+        "FileFence": Scene(
+            after='print([handle({"Fencing-Token": token}) for token in ("18", "17")])', prints="[200, 409]"
+        ),
+    },
+    "coord/docs/guides/other-recipes.md": {
+        "EventType": endless("2 apples"),
+    },
+    "coord/docs/guides/partitions.md": {
+        "/consumers/orders": endless("reading shard 3"),
+    },
+    "coord/docs/guides/queues.md": {
+        "delay=3600": Scene('await client.delete("/queues/mails", recursive=True)'),
+        ".run(send)": endless("sending to bob sending to alice", MAIL),
+        "call_webhook": Scene(
+            "async def post(address): return 429",
+            """
+            hooks = client.queue("/queues/webhooks", str)
+            await hooks.put("https://example.org/hook")
+            try:
+                async with hooks.take() as item:
+                    await call_webhook(item)
+            except RuntimeError as error:
+                print(error)
+            """,
+            prints="too many requests",
+        ),
+        "dead_letters": Scene(
+            """
+            from contextlib import suppress
+            mails = client.queue("/queues/undeliverable", max_attempts=1)
+            await mails.put(b"mail")
+            with suppress(ValueError):
+                async with mails.take():
+                    raise ValueError("no such user")
+            """,
+            prints="trying again after ValueError: no such user",
+        ),
+        "make_thumbnail": Scene(
+            'async def make_thumbnail(image): return b"small/" + image',
+            """
+            await client.ensure_path("/thumbnails")
+            name = await client.queue("/queues/resize").put(b"8.jpg")
+            async with client.queue("/queues/resize").take() as item:
+                await resize(item)
+            print(await client.get(f"/thumbnails/{name}"))
+            """,
+            prints="small/8.jpg",
+        ),
+    },
+    "coord/docs/guides/replicated-state.md": {
+        "stock.changes": endless("{'apples': 3}", 'await client.put("/stock/apples", b"3", make_parents=True)'),
+        "draft.put": Scene(
+            'await client.delete("/theatre/seats", recursive=True)',
+            """
+            async with mails.take() as mail:
+                print(mail.value)
+            """,
+            prints="ann has the seat A7",
+        ),
+    },
+    "coord/docs/guides/workers.md": {
+        "send_invoice": Scene(
+            """
+            import signal
+            await client.queue("/queues/invoices").put(b"invoice 7")
+            async def send_invoice(item):
+                signal.raise_signal(signal.SIGTERM)
+                await item.wait_for_stop()
+            """,
+            'assert await client.queue("/queues/invoices").size() == 0',
+        ),
+        "handle_record": Scene(
+            """
+            import signal
+            async def handle_record(partition, offset):
+                signal.raise_signal(signal.SIGTERM)
+                await anyio.sleep(0.1)
+            """,
+            """
+            names = await client.get_children("/offsets")
+            assert any([(await client.get(f"/offsets/{name}")).data for name in names])
+            """,
+        ),
+        "convert_frame": Scene(
+            """
+            converts = anyio.Event()
+            def frames_of(video): return range(1000)
+            async def convert_frame(frame):
+                converts.set()
+                await anyio.sleep(0.1)
+            """,
+            """
+            videos = client.queue("/queues/videos")
+            await videos.put(b"7.mp4")
+            async with videos.running(convert):
+                await converts.wait()
+            assert await videos.size() > 0
+            """,
+        ),
+    },
     "coord/docs/guides/command-line.md": {
         "/bakery/opens": Scene(after="coord rm -r --yes /bakery"),
         "coord watch /mode": Scene("coord put /mode slow; coord put /mode fast; coord rm /mode"),

@@ -1,4 +1,4 @@
-"""The functions in the guide to connecting reach a server that requires TLS certificates and has SASL users."""
+"""The examples in the guide to connecting reach a server that requires TLS certificates and has SASL users."""
 
 import sys
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ import pytest
 
 from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.certificates import Authority
-from tests.docs.reader import CLIENT_GUIDE, examples_in
+from tests.docs.reader import CLIENT_GUIDE, examples_in, needs_credentials
 from tests.servers import serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
@@ -34,20 +34,14 @@ def address(tmp_path: Path) -> Iterator[str]:
         yield address
 
 
-def test_each_function_connects_with_its_identity(
-    address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_each_example_connects_with_its_identity(address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    guide: dict[str, Any] = {}
-    for example in examples_in(CLIENT_GUIDE):
-        if "def connect_with_" in example.text:
-            exec(example.text, guide)
+    examples = [each.text for each in examples_in(CLIENT_GUIDE) if needs_credentials(CLIENT_GUIDE, each)]
+    identities = [("digest", "bob"), ("x509", "CN=ann,OU=ops,O=Example"), ("sasl", "ann")]
 
-    with guide.pop("connect_with_tls")(address) as client:
-        assert ("x509", "CN=ann,OU=ops,O=Example") in client.who_am_i()
-    with guide.pop("connect_with_sasl")(address) as client:
-        assert ("sasl", "ann") in client.who_am_i()
-    with guide.pop("connect_with_profile")() as client:
-        assert ("digest", "bob") in client.who_am_i()
-    assert [name for name in guide if name.startswith("connect_with_")] == []
+    for example, identity in zip(examples, identities, strict=True):
+        names: dict[str, Any] = {}
+        exec(example.replace("127.0.0.1:2181", address), names)
+        with names["client"] as client:
+            assert identity in client.who_am_i()

@@ -29,6 +29,7 @@ from tests.docs.reader import (
     examples_in,
     installations,
     is_endless,
+    needs_credentials,
     run,
     run_script,
 )
@@ -158,7 +159,7 @@ def test_examples_run_twice(page: str, server: str, install: Callable[[str], Env
         f"{page}:{example.line}\n{complaint}"
         for command in (commands[0], commands[-1])
         for example in examples_in(page)
-        if example.language in RUNNERS and not is_endless(page, example)
+        if example.language in RUNNERS and not is_endless(page, example) and not needs_credentials(page, example)
         for complaint in RUNNERS[example.language](
             example.text, scene_of(page, example.text), install(command) | {"COORD_SERVERS": server}, tmp_path
         )

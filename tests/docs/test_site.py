@@ -75,6 +75,18 @@ def test_each_link_of_the_html_leads_to_a_file_of_the_site(site: Path) -> None:
     assert broken == []
 
 
+def test_names_link_to_the_reference_unless_they_belong_to_another_library(site: Path) -> None:
+    def links(page: str) -> dict[str, str]:
+        found = re.findall(r'href="../reference/([^"]*)"><code.*?>(.*?)</code>', (site / f"{page}.html").read_text())
+        return {re.sub(r"<.*?>", "", name): address for address, name in found}
+
+    assert links("guides/locks")["held.check()"] == "recipes.html#coord_client.Held.check"
+    assert links("guides/partitions")["Partition"] == "recipes.html#coord_client.Partition"
+    assert links("guides/queues")["coord queue list PATH"] == "commands.html#coord-queue-list"
+    assert links("concepts/raft")["timing.election"] == "settings.html#timing-election"
+    assert {"Counter", "Lock", "Queue"} & links("guides/from-kazoo-or-redis").keys() == set()
+
+
 def test_search_leads_to_the_page(site: Path, browser: Any) -> None:
     show(browser, site / "index.html")
 

@@ -32,7 +32,6 @@ from sphinx.environment import BuildEnvironment
 from sphinx.pycode import ModuleAnalyzer
 from sphinx.util import logging
 from sphinx.util.docutils import SphinxDirective
-from sphinx.util.nodes import make_refnode
 
 from coord.docs._extensions.public_api import FIXTURES, INTERNAL, NAMES_SUFFICE, PACKAGES, has_public_constructor
 
@@ -262,23 +261,6 @@ def qualify_builtin_type(_: Sphinx, tree: nodes.document) -> None:
             reference["reftarget"] = "builtins.type"
 
 
-def link_names(app: Sphinx, tree: nodes.document, page: str) -> None:
-    """On the pages of the API, link each name in backticks that is a class, a function or a module."""
-    objects = app.env.domains.python_domain.objects
-    if not any(entry.docname == page for entry in objects.values()):
-        return
-    targets = dict(objects)
-    for name, entry in objects.items():
-        if found := re.search(r"\.([A-Z].*)", name):  # `Lock` and `Lock.holder` without their package
-            targets.setdefault(found[1], entry)
-    for literal in list(tree.findall(nodes.literal)):
-        target = targets.get(literal.astext().removesuffix("()"))
-        before = literal.previous_sibling()
-        is_foreign = before is not None and re.search(r"(kazoo|Curator|ZooKeeper)'s\s$", before.astext())
-        if target and not is_foreign and not isinstance(literal.parent, nodes.reference | addnodes.pending_xref):
-            literal.replace_self(make_refnode(app.builder, page, target.docname, target.node_id, literal.deepcopy()))
-
-
 def setup(app: Sphinx) -> dict[str, bool]:
     """Register the extension."""
     app.setup_extension("sphinx.ext.autodoc")
@@ -287,5 +269,4 @@ def setup(app: Sphinx) -> dict[str, bool]:
     app.connect("autodoc-process-signature", correct_signature)
     app.connect("doctree-read", qualify_builtin_type)
     app.connect("env-check-consistency", warn_of_missing_names)
-    app.connect("doctree-resolved", link_names)
     return {"parallel_read_safe": True}
