@@ -257,8 +257,6 @@ class ExtensionError(ApiError):
     summary = "refused"
     leader_hint: str = ""
     """Address of the server to ask instead; empty if none is known."""
-    zxid: int = 0
-    """Last zxid of the server's state."""
 
 
 class NotLeader(ExtensionError):

@@ -51,6 +51,7 @@ names the limit. In the reply to a multi, it follows the end of the results. A r
 """
 
 from enum import IntEnum
+from struct import unpack_from
 from typing import Annotated, Final
 
 from coord_protocol.errors import CoordError, ExtensionError, MarshallingError, QuotaExceeded, error_for
@@ -62,8 +63,6 @@ from coord_protocol.records import (
     AclsField,
     RequestAclsField,
     StatField,
-    decode_few_acls,
-    encode_acls,
 )
 from coord_protocol.requests import OpCode
 
@@ -88,13 +87,12 @@ class StatusResponse(Record):
 
 
 class LeaseGrantRequest(Record):
-    """Grant a lease. A `lease_id` of 0 asks for a new lease. The error is NoAuth unless the client has CREATE on the
-    root, on a child of the root, or on the root of a subtree with a quota."""
+    """Grant a new lease. The error is NoAuth unless the client has CREATE on the root, on a child of the root, or on
+    the root of a subtree with a quota."""
 
     ttl_ms: int64
     name: ustring
     meta: buffer
-    lease_id: int64
 
 
 class LeaseGrantResponse(Record):
@@ -705,27 +703,14 @@ def _encode_type(type_: DataType | None) -> bytes:
 
 
 def _decode_type(frame: bytes, offset: int) -> tuple[DataType | None, int]:
-    if offset >= len(frame):
-        return None, offset
-    if frame[offset] >= len(_DATA_TYPES):
-        raise MarshallingError(detail=f"{frame[offset]} is not the number of a CRDT type")
-    return _DATA_TYPES[frame[offset]], offset + 1
+    (number,) = unpack_from("B", frame, offset)
+    if number >= len(_DATA_TYPES):
+        raise MarshallingError(detail=f"{number} is not the number of a CRDT type")
+    return _DATA_TYPES[number], offset + 1
 
 
 OptionalDataType = Annotated[DataType | None, Custom(_encode_type, _decode_type)]
-"""A CRDT data type as one byte: 0 counter, 1 max, 2 register, 3 set, 4 None. A missing byte also means None."""
-
-
-def _encode_optional_acl(acl: tuple[ACL, ...]) -> bytes:
-    return b"" if acl == OPEN_ACL_UNSAFE else encode_acls(acl)
-
-
-def _decode_optional_acl(frame: bytes, offset: int) -> tuple[tuple[ACL, ...], int]:
-    return (OPEN_ACL_UNSAFE, offset) if offset >= len(frame) else decode_few_acls(frame, offset)
-
-
-OptionalAcls = Annotated[tuple[ACL, ...], Custom(_encode_optional_acl, _decode_optional_acl)]
-"""An ACL at the end of a request, or no bytes for the open ACL."""
+"""A CRDT data type as one byte: 0 counter, 1 max, 2 register, 3 set, 4 None."""
 
 
 class CrdtRequest(Record):
@@ -754,7 +739,7 @@ class CrdtRequest(Record):
     first: int64
     seen: buffer
     type: OptionalDataType = None
-    default_acl: OptionalAcls = OPEN_ACL_UNSAFE
+    default_acl: RequestAclsField = OPEN_ACL_UNSAFE
 
 
 class CrdtResponse(Record):
@@ -796,10 +781,8 @@ class ExtensionFailure(Record):
     """Details after an error code from -1000 down, or after QuotaExceeded. `leader_hint`: address of the server to ask
     instead, or ""."""
 
-    code: int32
     text: ustring
     leader_hint: ustring
-    zxid: int64
 
 
 def extensions_document() -> bytes:
@@ -830,5 +813,4 @@ def extension_error(code: int, frame: bytes, offset: int, path: str = "") -> Coo
     error = error_for(code, path, failure.text)
     if isinstance(error, ExtensionError):
         error.leader_hint = failure.leader_hint
-        error.zxid = failure.zxid
     return error

@@ -121,7 +121,7 @@ async def test_client_follows_a_leader_hint_out_of_its_list_only_without_credent
         xid, zxid, code = REPLY_HEADER.unpack_from(reply)
         if code != Code.NO_NODE:
             return reply
-        failure = ExtensionFailure(Code.NOT_LEADER, "", local.address, zxid)
+        failure = ExtensionFailure("", local.address)
         return REPLY_HEADER.pack(xid, zxid, Code.NOT_LEADER) + failure.encode()
 
     async with coord.embedded() as local, relay(local.address, name_a_leader) as hostile:

@@ -96,7 +96,7 @@ def test_check_of_children_needs_the_permission_to_read(kind: Kind) -> None:
 
 def test_check_of_a_lease_fences_a_write(stage: Stage, kind: Kind) -> None:
     client = stage.session()
-    lease = LeaseGrantResponse.decode(client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b"", 0))[1])
+    lease = LeaseGrantResponse.decode(client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b""))[1])
 
     def write(secret: bytes | None) -> int:
         check = OpCode.CHECK_LEASE, CheckLeaseRequest(lease.lease_id, secret)

@@ -9,7 +9,6 @@ from coord_protocol.extensions import (
     HistoryScope,
     LeaseInfoRequest,
     LeaseListRequest,
-    OptionalAcls,
     OptionalDataType,
     ReadChildrenRequest,
     ReadHistoryRequest,
@@ -58,7 +57,7 @@ def _bodies(opcode: OpCode, text: str, id_: int) -> Iterator[bytes]:
 def _value(hint: Any, text: str, id_: int) -> Any:
     if get_origin(hint) is list:
         return [_value(get_args(hint)[0], text, id_)]
-    if hint in (AclsField, RequestAclsField, OptionalAcls):
+    if hint in (AclsField, RequestAclsField):
         return OPEN
     if hint is OptionalDataType:
         return None

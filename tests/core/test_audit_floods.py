@@ -75,7 +75,7 @@ def hostile_requests() -> list[tuple[OpCode, Record | bytes]]:
     return [
         (OpCode.SET_DATA, SetDataRequest(JUNK, b"", -1)),
         (OpCode.SET_ACL, SetACLRequest("/", LONG_ACL, 5)),
-        (OpCode.LEASE_GRANT, LeaseGrantRequest(1000, JUNK, b"", 0)),
+        (OpCode.LEASE_GRANT, LeaseGrantRequest(1000, JUNK, b"")),
         (OpCode.RECONFIG, ReconfigRequest(JUNK, "", "", -1)),
         (OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, JUNK, False)], [], -1, False)),
         (OpCode.MULTI, encode_multi_request([(OpCode.DELETE, DeleteRequest("", -1))] * 10_000)),

@@ -87,7 +87,7 @@ async def reply_to(client: Client, opcode: OpCode, body: bytes = b"") -> bytes:
 async def use_in_acls(address: str, parent: str, replies: list[bytes]) -> None:
     async with connect(address, auth=[("digest", credentials) for credentials in CREDENTIALS]) as client:
         granted = await reply_to(
-            client, OpCode.LEASE_GRANT, LeaseGrantRequest(ttl_ms=60_000, lease_id=0, name="", meta=b"").encode()
+            client, OpCode.LEASE_GRANT, LeaseGrantRequest(ttl_ms=60_000, name="", meta=b"").encode()
         )
         lease = LeaseGrantResponse.decode(granted, ANSWER_OFFSET)
         for number, identity in enumerate(IDENTITIES):

@@ -9,7 +9,7 @@ from time import thread_time
 from typing import Any, Final, get_args, get_origin
 
 from coord.core.state.znodes.acl import OPEN
-from coord_protocol.extensions import EXTENSIONS_VERSION, EnsurePathRequest, OptionalAcls, OptionalDataType
+from coord_protocol.extensions import EXTENSIONS_VERSION, EnsurePathRequest, OptionalDataType
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request
@@ -39,7 +39,7 @@ def value_of(hostile: Hostile, hint: Any) -> Any:
         return hostile.pick([None, False, True])
     if hint is OptionalDataType:
         return hostile.pick([None, *DataType])
-    if hint in (AclsField, RequestAclsField, OptionalAcls):
+    if hint in (AclsField, RequestAclsField):
         return tuple(ACL(*entry) for entry in hostile.acl())
     if isinstance(hint, type) and issubclass(hint, Record):
         return record_of(hostile, hint)

@@ -36,7 +36,7 @@ def values_of(hint: Any) -> st.SearchStrategy[Any]:
         return st.sampled_from([None, False, True])
     if hint is extensions.OptionalDataType:
         return st.sampled_from([None, *DataType])
-    if hint in (records.AclsField, records.RequestAclsField, extensions.OptionalAcls):
+    if hint in (records.AclsField, records.RequestAclsField):
         return ACLS
     if hint is records.StatField:
         return STATS

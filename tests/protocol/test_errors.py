@@ -70,12 +70,12 @@ def test_unknown_code_is_in_the_message() -> None:
 
 
 def test_extension_error_has_the_fields_of_its_record() -> None:
-    body = ExtensionFailure(Code.NOT_LEADER, "ask another", "10.0.0.2:2181", 77).encode()
+    body = ExtensionFailure("ask another", "10.0.0.2:2181").encode()
 
     error = extension_error(Code.NOT_LEADER, b"12345678" + body, 8)
 
     assert isinstance(error, NotLeader)
-    assert (error.leader_hint, error.zxid) == ("10.0.0.2:2181", 77)
+    assert error.leader_hint == "10.0.0.2:2181"
     assert "ask another" in str(error)
     assert isinstance(extension_error(Code.NO_LEASE, b"", 0), NoLease)
 

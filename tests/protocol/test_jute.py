@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord_protocol.errors import MarshallingError
-from coord_protocol.extensions import CrdtRequest, LeaseInfo, LeaseListResponse
+from coord_protocol.extensions import LeaseInfo, LeaseListResponse
 from coord_protocol.jute import Record, boolean, int32, pathname, ustring
 from coord_protocol.records import (
     ACL,
@@ -34,7 +34,6 @@ from coord_protocol.requests import (
 from tests.protocol.strategies import ALL_RECORDS, records_of
 
 OPTIONAL_LAST = {
-    "CrdtRequest": "default_acl",
     "ConnectRequest": "read_only",
     "ConnectResponse": "read_only",
 }
@@ -79,8 +78,6 @@ def test_any_bytes_decode_or_raise_marshalling_error(record: type[Record], frame
 def test_truncated_record_is_refused(data: st.DataObject, record: type[Record]) -> None:
     """A truncated record does not decode, except before an optional field."""
     sent = data.draw(records_of(record))
-    if isinstance(sent, CrdtRequest):  # its optional ACL follows an optional byte
-        sent.default_acl = OPEN_ACL_UNSAFE
     body = sent.encode()
     if record.__name__ in OPTIONAL_LAST and getattr(sent, OPTIONAL_LAST[record.__name__]) is not None:
         body = body[:-1]

@@ -238,7 +238,7 @@ class LeaseKeeper:
     async def _granted(self, ttl: float, name: str, meta: bytes, grace_period: float) -> Lease:
         if not 0 < ttl < float("inf"):
             raise ValueError(f"a lease's ttl must be a number of seconds, not {ttl}")
-        body = LeaseGrantRequest(round(ttl * 1000), name, meta, 0).encode()
+        body = LeaseGrantRequest(round(ttl * 1000), name, meta).encode()
         while True:
             await self._session.wait_connected()
             sent_at, connections = anyio.current_time(), self._session.connections

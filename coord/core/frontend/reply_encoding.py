@@ -45,14 +45,14 @@ def error(xid: int, zxid: int, code: Code, text: str = "", leader_hint: str = ""
     """Encode an error reply. Only a reply with one of coord's own error codes has room for `text`."""
     if code > _HIGHEST_EXTENSION_CODE:
         return pack_head(HEAD_BYTES, xid, zxid, code)
-    failure = ExtensionFailure(code, text or _TEXTS.get(code, ""), leader_hint, zxid).encode()
+    failure = ExtensionFailure(text or _TEXTS.get(code, ""), leader_hint).encode()
     return pack_head(HEAD_BYTES + len(failure), xid, zxid, code) + failure
 
 
 def with_limit(reply: bytes, text: str) -> bytes:
     """Append the text about a limit to a reply with `QUOTA_EXCEEDED`. Only clients with extensions expect the text."""
     _, xid, zxid, code = _HEAD.unpack_from(reply)
-    body = reply[_HEAD.size :] + ExtensionFailure(Code.QUOTA_EXCEEDED, text, "", zxid).encode()
+    body = reply[_HEAD.size :] + ExtensionFailure(text, "").encode()
     return pack_head(HEAD_BYTES + len(body), xid, zxid, code) + body
 
 

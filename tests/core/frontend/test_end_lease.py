@@ -30,7 +30,7 @@ def connected(world: World, member: int = 1, *, is_operator: bool = False) -> tu
 
 
 def lease_with_key(client: Client) -> LeaseGrantResponse:
-    lease = client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "backup", b"", 0), LeaseGrantResponse)
+    lease = client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "backup", b""), LeaseGrantResponse)
     create = CreateWithLeaseRequest("/k", b"", OPEN_ACL_UNSAFE, 0, lease.lease_id, lease.secret)
     client.call(OpCode.CREATE_WITH_LEASE, create, Create2Response)
     return lease

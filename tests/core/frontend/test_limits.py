@@ -348,7 +348,7 @@ LIMITS = "coord.core.state.sessions.leases"
 
 
 def granted(client: Client, name: str = "", meta: bytes = b"") -> int:
-    return client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, meta, 0))[0]
+    return client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, meta))[0]
 
 
 def test_memory_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -356,11 +356,11 @@ def test_memory_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     client = connected(World(), version=EXTENSIONS_VERSION)
     monkeypatch.setattr(f"{LIMITS}.MAX_LEASES_BYTES", 2 * LEASE_BYTES + 1000)
 
-    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b"", 0))
+    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b""))
     assert code == Code.OK
     first = LeaseGrantResponse.decode(body)
     assert granted(client, meta=bytes(100)) == Code.OK
-    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "a" * 200, b"", 0))
+    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "a" * 200, b""))
     assert code == Code.QUOTA_EXCEEDED
     assert "MAX_LEASES_BYTES" in ExtensionFailure.decode(body).text
     assert client.ask(OpCode.LEASE_REVOKE, LeaseRevokeRequest(first.lease_id, first.secret))[0] == Code.OK
@@ -370,8 +370,8 @@ def test_memory_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_ttl_of_a_lease_is_limited() -> None:
     client = connected(World(), version=EXTENSIONS_VERSION)
 
-    assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_LEASE_TTL_MS, "", b"", 0))[0] == Code.OK
-    _, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_LEASE_TTL_MS + 1, "", b"", 0))
+    assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_LEASE_TTL_MS, "", b""))[0] == Code.OK
+    _, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_LEASE_TTL_MS + 1, "", b""))
     assert f"to {MAX_LEASE_TTL_MS} milliseconds" in ExtensionFailure.decode(body).text
 
 

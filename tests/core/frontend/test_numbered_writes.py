@@ -55,7 +55,7 @@ WRITES: Final[dict[str, Callable[[LeaseGrantResponse], Request]]] = {
     "refused multi": lambda lease: multi(DELETE, SET, CREATE),
     "long multi": lambda lease: multi(CREATE, (OpCode.SET_DATA, SetDataRequest("/a", bytes(100_000), -1))),
     "claim": lambda lease: claiming("/q"),
-    "grant": lambda lease: (OpCode.LEASE_GRANT, LeaseGrantRequest(9000, "", b"", 0)),
+    "grant": lambda lease: (OpCode.LEASE_GRANT, LeaseGrantRequest(9000, "", b"")),
     "revoke": lambda lease: (OpCode.LEASE_REVOKE, extensions.LeaseRevokeRequest(lease.lease_id, lease.secret)),
     "endLease": lambda lease: (OpCode.END_LEASE, extensions.EndLeaseRequest(lease.lease_id)),
     "eraseHistory": lambda lease: (OpCode.ERASE_HISTORY, extensions.EraseHistoryRequest()),
@@ -76,7 +76,7 @@ def test_another_member_recalls_the_reply(name: str) -> None:
     first, second = followers(world)
     session = SdkSession(world, first, is_operator=True)
     session.client.ask(*multi(ensuring("/a"), ensuring("/q"), putting("/q")))
-    lease = session.client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(9000, "", b"", 0), LeaseGrantResponse)
+    lease = session.client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(9000, "", b""), LeaseGrantResponse)
     session.client.request(*numbered(WRITES[name](lease), 7))
     world.settle()
     _, zxid, code, body = session.client.take()

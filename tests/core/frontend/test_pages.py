@@ -44,7 +44,7 @@ def test_no_reply_of_an_extension_is_longer_than_clients_accept() -> None:
     for number in range(MAX_SUBTREES):
         create(owner, f"{POLICY_PATH}/{number}{WIDE_COMPONENT[:500]}")
         owner.ask(OpCode.SET_DATA, SetDataRequest(f"{POLICY_PATH}/{number}{WIDE_COMPONENT[:500]}", b"reads=any", -1))
-        owner.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, WIDE_NAME, bytes(MAX_META_BYTES), 0))
+        owner.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, WIDE_NAME, bytes(MAX_META_BYTES)))
     for number in range(100):
         create(owner, f"/{number}{WIDE_COMPONENT}", mode=CreateMode.EPHEMERAL)
     operator = connected(world, is_operator=True)
@@ -92,7 +92,7 @@ def test_list_of_leases_continues_after_the_last_id(monkeypatch: pytest.MonkeyPa
     world = World()
     for name in "abc":
         client = connected(world)
-        assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, b"", 0))[0] == Code.OK
+        assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, b""))[0] == Code.OK
 
     first = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease", 0, False), LeaseListResponse)
     after = first.leases[-1].lease_id

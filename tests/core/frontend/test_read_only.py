@@ -78,7 +78,7 @@ def test_read_only_session_id_differs_from_all_real_ones() -> None:
         (OpCode.MULTI, encode_multi_request([(OpCode.DELETE, DeleteRequest("/a", -1))])),
         (OpCode.SYNC, SyncRequest("/a").encode()),
         (OpCode.RECONFIG, b""),
-        (OpCode.LEASE_GRANT, LeaseGrantRequest(5000, "", b"", 0).encode()),
+        (OpCode.LEASE_GRANT, LeaseGrantRequest(5000, "", b"").encode()),
         (OpCode.LEASE_LIST, LeaseListRequest("", 0, False).encode()),
     ],
 )

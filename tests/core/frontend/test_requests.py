@@ -417,7 +417,7 @@ def test_congestion_is_reported_and_ends() -> None:
 
 
 def grant(client: Client, ttl_ms: int = 2000, name: str = "backup") -> LeaseGrantResponse:
-    return client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(ttl_ms, name, b"meta", 0), LeaseGrantResponse)
+    return client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(ttl_ms, name, b"meta"), LeaseGrantResponse)
 
 
 @pytest.mark.ci
@@ -464,13 +464,12 @@ def test_lease_requires_its_secret() -> None:
     assert client.ask(OpCode.LEASE_INFO, LeaseInfoRequest(lease.lease_id, 0, False))[0] == Code.NO_LEASE
 
 
-@pytest.mark.parametrize(("ttl_ms", "lease_id"), [(999, 0), (0, 0), (-5, 0), (1 << 60, 0), (2000, 7)])
-def test_invalid_grant_is_refused_with_the_reason(ttl_ms: int, lease_id: int) -> None:
+@pytest.mark.parametrize("ttl_ms", [999, 0, -5, 1 << 60])
+def test_invalid_grant_is_refused_with_the_reason(ttl_ms: int) -> None:
     client = connected(World())
-    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(ttl_ms, "", None, lease_id))
+    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(ttl_ms, "", None))
     assert code == Code.EXTENSION_ERROR
-    text = ExtensionFailure.decode(body).text
-    assert "expected 1000" in text if lease_id == 0 else "give 0" in text
+    assert "expected 1000" in ExtensionFailure.decode(body).text
 
 
 def test_leases_and_sessions_are_listed() -> None:

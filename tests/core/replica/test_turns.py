@@ -196,7 +196,7 @@ def test_many_ended_leases_are_handled_over_several_turns(monkeypatch: pytest.Mo
     client = world.client()
     client.connect()
     for _ in range(MANY):
-        client.request(OpCode.LEASE_GRANT, LeaseGrantRequest(1000, "", b"", 0))
+        client.request(OpCode.LEASE_GRANT, LeaseGrantRequest(1000, "", b""))
     world.settle()
     machine = world.leader.machine
     assert machine.leases.count() == (1, MANY, 0)

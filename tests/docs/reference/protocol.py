@@ -48,8 +48,7 @@ WIRE_TYPES: Final[dict[Any, str]] = {
     values.AclsField: "vector of `ACL`",
     values.RequestAclsField: "vector of `ACL`",
     requests.OptionalFlag: "optional boolean",
-    extensions.OptionalDataType: "optional byte",
-    extensions.OptionalAcls: "optional vector of `ACL`",
+    extensions.OptionalDataType: "byte",
 }
 STRUCT_TYPES: Final = {"q": "long", "i": "int", "?": "boolean"}
 JSON_TYPES: Final = {bool: "boolean", int: "integer", float: "number", str: "string", NoneType: "null"}

@@ -76,7 +76,7 @@ def _applies(command: Callable[[Scene], bytes]) -> Probe:
 
 
 def _grant(scene: Scene) -> list[extensions.LeaseGrantResponse]:
-    replies = scene.ask([(OpCode.LEASE_GRANT, extensions.LeaseGrantRequest(60_000, "name", b"", 0))])
+    replies = scene.ask([(OpCode.LEASE_GRANT, extensions.LeaseGrantRequest(60_000, "name", b""))])
     return [extensions.LeaseGrantResponse.decode(reply) for reply in replies]
 
 

@@ -230,7 +230,7 @@ class _Writer:
         return _multi((OpCode.SETTLE, SettleRequest(path, self.world.rng.choice(list(Settlement)), 100, "failed")))
 
     async def lease_grant(self) -> Write:
-        return OpCode.LEASE_GRANT, LeaseGrantRequest(TTL_MS, "", b"", 0)
+        return OpCode.LEASE_GRANT, LeaseGrantRequest(TTL_MS, "", b"")
 
     async def lease_revoke(self) -> Write | None:
         lease = await self._grant()

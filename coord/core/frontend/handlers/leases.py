@@ -63,11 +63,6 @@ class LeaseWrites:
                 Code.EXTENSION_ERROR,
                 f"ttl_ms {request.ttl_ms}: expected {MIN_TTL_MS} to {MAX_LEASE_TTL_MS} milliseconds",
             )
-        if request.lease_id:
-            raise RequestRefused(
-                Code.EXTENSION_ERROR,
-                f"lease_id {request.lease_id}: the cluster chooses ids, so that none is ever used twice; give 0",
-            )
         return bodies.LeaseGrant(request.ttl_ms, request.name, request.meta or b""), 1
 
     def _reply(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
