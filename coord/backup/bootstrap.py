@@ -13,7 +13,7 @@ from coord.core.raft.types import MAX_NUMBER, EntryBatch, LogId, MemberId
 from coord.core.state.log.commands import UnreadableLog
 from coord.core.state.log.origins import Origin
 from coord.core.state.machine import Machine
-from coord.core.state.outcomes import Outcome
+from coord.core.state.outcomes import ignore_outcome
 from coord.core.state.restore import NoCluster, RestoredCluster, restore_cluster
 from coord.core.state.snapshots import DamagedState, Loader, freeze
 from coord.core.state.znodes.watches import Watches
@@ -94,7 +94,7 @@ def load(saved: SavedState) -> Machine:
         for batch in saved.batches():
             if batch.first != machine.applied_index + 1:
                 break
-            machine.apply(batch, _NO_ORIGIN, _ignore_outcome)
+            machine.apply(batch, _NO_ORIGIN, ignore_outcome)
     except (DamagedState, UnreadableLog, msgspec.MsgspecError) as error:
         raise BootstrapError(f"{error}; the release that saved it can load it") from error
     if machine.applied_index != saved.end.index or saved.end.term >= MAX_NUMBER // 2:
@@ -141,7 +141,3 @@ def _pieces(machine: Machine) -> Iterator[bytes]:
     frozen = freeze(machine)
     while (piece := frozen.next_piece(PIECE_ZNODES, PIECE_BYTES)) is not None:
         yield piece
-
-
-def _ignore_outcome(zxid: int, outcome: Outcome) -> None:
-    """Ignore results: the clients received them from the old cluster."""

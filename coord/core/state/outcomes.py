@@ -117,3 +117,7 @@ COMMAND_BYTES: Final = 29
 MAX_EVENTS_PER_STEP: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of watch events between two pauses: also about a millisecond. One change may cause an event for each of 10,000
 clients."""
+
+
+def ignore_outcome(zxid: int, outcome: Outcome) -> None:
+    """The receiver for a command whose outcome no client waits for."""

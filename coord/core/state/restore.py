@@ -32,7 +32,7 @@ from coord.core.state.cluster.members import ClusterIdentity, Members
 from coord.core.state.log import commands
 from coord.core.state.log.origins import CLUSTER_SENDER, Origin
 from coord.core.state.machine import Machine
-from coord.core.state.outcomes import Outcome
+from coord.core.state.outcomes import ignore_outcome
 from coord.core.state.subtrees.chain import Chain
 from coord.core.state.znodes.znode import MAX_INT32, NEAR_OVERFLOW
 from coord_protocol.paths import MAX_SEQUENCE
@@ -103,10 +103,10 @@ def restore_cluster(
     first, term = first_index(end.index, bootstrap_ms), Term(end.term + 1)
     machine.applied_index = first - 1
     data = commands.batch_data(clock_ms, bootstrap_ms, [], is_jump=bootstrap_ms < machine.time_ms)
-    machine.apply(EntryBatch(first, 1, term, data), _NO_ORIGIN, _ignore_outcome)
+    machine.apply(EntryBatch(first, 1, term, data), _NO_ORIGIN, ignore_outcome)
     machine.expire_now(ending)
     last = Index(first + 1)
-    machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, _ignore_outcome)
+    machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, ignore_outcome)
     assert machine.applied_index == last, "both entries of the restore are applied"
     assert machine.members.membership.index == last, "the cluster has its new members"
     assert leases.table.keys() == kept, "all other leases of the old cluster have ended"
@@ -157,7 +157,3 @@ def _raise_sequences(machine: Machine) -> list[str]:
 
 def _derived(what: str, seed: bytes) -> bytes:
     return sha256(what.encode() + b"\0" + seed).digest()
-
-
-def _ignore_outcome(zxid: int, outcome: Outcome) -> None:
-    """Ignore the outcome: no client requested these entries."""

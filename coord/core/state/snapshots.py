@@ -32,7 +32,7 @@ import msgspec
 from msgspec.structs import force_setattr
 
 from coord.core.limits import Limit
-from coord.core.state.cluster.members import ClusterIdentity, Members, decode_members, encode_members
+from coord.core.state.cluster.members import ClusterIdentity, decode_members, encode_members
 from coord.core.state.log.command_bodies import Int64
 from coord.core.state.log.feature_levels import FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, NewerFeatureLevel
 from coord.core.state.log.origins import LastApplied
@@ -305,11 +305,6 @@ class Loader:
         """Paths that the index of the queues has not seen yet. The index needs the whole tree."""
         self._child_count = 0
         """Sum of the numbers of children that the znodes claim to have."""
-
-    @property
-    def members(self) -> Members:
-        """The members of the cluster, which are known after the first piece."""
-        return self._state.members
 
     def add(self, piece: bytes) -> None:
         """Add the next piece. Raises `DamagedState`, and `NewerFeatureLevel` if a later release wrote it."""

@@ -21,7 +21,7 @@ from coord.core.frontend.connection import SLOT_BYTES, Slot
 from coord.core.limits import Limit
 from coord.core.state.log import commands
 from coord.core.state.machine import OnOutcome
-from coord.core.state.outcomes import Outcome
+from coord.core.state.outcomes import ignore_outcome
 
 MAX_SEALED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
 """Bytes of commands that one turn passes to the log. Further commands wait for the next turn, so that they delay no
@@ -39,10 +39,6 @@ class SealedBlock(msgspec.Struct, frozen=True, gc=False):
     """Memory of the block in bytes, including the slots of its commands."""
 
     sealed_at: float
-
-
-def ignore_outcome(zxid: int, outcome: Outcome) -> None:
-    """The receiver for a command whose outcome does not matter."""
 
 
 class CommandQueue:
