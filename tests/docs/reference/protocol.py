@@ -159,7 +159,7 @@ def json_type(hint: Any) -> str:
 
 def status() -> Iterator[str]:
     for kind in reversed(classes(statuses)):  # from the whole document to its parts
-        if issubclass(kind, Enum):
+        if issubclass(kind, Enum) and kind.__members__:
             yield from enumeration(kind)
         elif is_dataclass(kind):
             texts = docstrings(kind)
