@@ -66,7 +66,7 @@ def rekey(name: str) -> SetDataRequest:
 
 
 def grant(client: Client, name: str = "") -> int:
-    return client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, SECRET, 0), LeaseGrantResponse).lease_id
+    return client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, SECRET), LeaseGrantResponse).lease_id
 
 
 @pytest.mark.parametrize("policy", [b"", b"reads=linearizable", b"kind=crdt type=register"])
