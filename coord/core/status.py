@@ -324,10 +324,10 @@ class OperatorSocketAddress:
 
 @dataclass(frozen=True, kw_only=True)
 class CertificateStatus:
-    """The period in which all certificates of one PEM file are valid."""
+    """The period in which all certificates of one PEM file are valid, or the certificate of a client."""
 
     setting: str
-    """Setting that names the file, such as `tls.cert` or `peer_tls.ca`."""
+    """Setting that names the file, such as `tls.cert` or `peer_tls.ca`; `client` for a client's certificate."""
 
     subject: str
     """Subject of the certificate that expires first. It may be an intermediate CA in the file of a server."""
@@ -501,7 +501,8 @@ class ServerStatus:
     """State of chain replication; None if the cluster has no chain subtree."""
 
     certificates: tuple[CertificateStatus, ...] = ()
-    """The certificates that the server uses for new connections, with one item for each file."""
+    """The certificates that the server uses for new connections, with one item for each file. A further item is the
+    certificate that expires first among the connected clients."""
 
     election_timeout_ms: float = 0.0
     """The server's setting `timing.election`; 0 if the server does not report it."""

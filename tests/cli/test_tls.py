@@ -1,5 +1,6 @@
 """TLS in all commands, and the findings of `coord doctor` about it."""
 
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ from coord.admin.four_letter_words import ask, monitor
 from coord.cli.common import znode_paths
 from coord.cli.common.cluster import ClusterOptions
 from coord.server.configuration.settings import Settings, TlsSettings
+from coord.server.security.validity import DAY
 from coord.testing.local.embedded import Embedding
 from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
@@ -76,7 +78,7 @@ class Secured:
 
 
 @contextmanager
-def serving(directory: Path, days: int = 365) -> Iterator[Secured]:
+def serving(directory: Path, days: float = 365) -> Iterator[Secured]:
     authority = Authority(directory)
     own = authority.issue("127.0.0.1", days=days)
     tls = TlsSettings(ca=authority.pem, cert=own.cert, key=own.key, required=True)
@@ -204,9 +206,11 @@ def test_doctor_warns_before_its_own_certificate_expires(secured: Secured, days:
     assert f" {days} days" in findings["--tls-cert"]["message"]
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("short_survey")
 def test_doctor_names_wrong_setting_of_server(coord_address: str, tmp_path: Path) -> None:
-    with serving(tmp_path, days=-1) as expired:
+    with serving(tmp_path, days=3 / DAY) as expired:
+        time.sleep(3)  # no server starts with an expired certificate
         assert "renew the server's tls.cert" in diagnosis(expired.shell, *expired.options)
     assert "only plain text at this port; set tls.cert" in diagnosis(Shell(coord_address), *expired.options)
     assert diagnosis(expired.shell, *expired.options) == "", "a stopped server has no TLS problem"

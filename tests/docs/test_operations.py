@@ -8,56 +8,72 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.reader import Environment, blocks, installations, run_script, shell_blocks
+from tests.docs.reader import Environment, blocks, run_script, shell_blocks
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(360)]
 
 GUIDES = "coord/docs/guides"
 
 FUNCTIONS = """
-has_kept() { until [ "$(coord get /kept --servers 127.0.0.1:$1)" = before ]; do sleep 0.1; done; }
+at() { coord "${@:2}" --profile "$COORD_PROFILE" --servers 127.0.0.1:$1; }
+has_kept() { until [ "$(at $1 get /shop/kept)" = before ]; do sleep 0.1; done; }
+shop_reads_at() { coord get /kept --profile coord-cluster/apps/shop/profile.toml --servers 127.0.0.1:$1/shop; }
 is_voter() { coord member list --json > list.json; grep -q "\\"$1\\": {[^}]*\\"part\\": \\"voter\\"" list.json; }
 is_gone() { coord member list --json > list.json; ! grep -q "\\"$1\\": {" list.json; }
-has_two_followers() { until coord status --servers $1 | grep -c follower | grep -qx 2; do sleep 0.1; done; }
+has_two_followers() { until coord status | grep -c follower | grep -qx 2; do sleep 0.1; done; }
+has_members() { is_voter 1; is_gone 2; is_voter 3; is_voter 4; is_gone 5; }
+stop_all() { for server in $(jobs -p); do kill -9 $server; done; wait || true; }
+trial() { coord "$@" --profile trial/operator/profile.toml; }
 """
 
 # Each section with shell blocks, in the order of the script, and the commands to run after it. A failed command ends
 # the script.
 CHECKS = {
-    ("production", "A cluster for practice"): """
-until coord put --if-absent /kept 'before' 2>/dev/null; do sleep 0.1; done
-coord put -p /queue/n- --sequence > first
+    ("production", "Start a secure cluster"): """
+third=$!
+export COORD_PROFILE=$PWD/coord-cluster/operator/profile.toml
+coord put /kept before --profile coord-cluster/apps/shop/profile.toml
+coord put -p /shop/orders/n- --sequence > first
+kill $(jobs -p | sed -n 2p)
 """,
-    ("members", "Add a learner"): "has_kept 6006; coord member list | grep learner; coord member remove 6\n",
-    ("members", "Replace a failed member"): "is_gone 2; has_kept 6004\n",
-    ("members", "Add a member"): "is_voter 5; has_kept 6005\n",
+    ("members", "Replace a failed member"): "is_gone 2; has_kept 2184; grep 2184/shop coord-cluster/apps/*/*.toml\n",
+    ("members", "Add a member"): "is_voter 5; has_kept 2185\n",
+    ("members", "Add a learner"): """
+has_kept 2186; coord member list | grep learner
+coord member remove 6; sed -i '/^members.6 /d' coord-cluster/hosts.toml
+""",
     ("members", "Remove a member"): "is_gone 5\n",
     ("members", "Move the leadership"): """
 is_voter 4
 grep -q '"leader": 3' list.json
+kill $third; wait $third
 """,
+    ("members", "Change the address of a member"): "has_kept 2187; shop_reads_at 2187\n",
     ("history", "Erase a secret"): """
 coord history /database-url --json > history.json
 grep '"gap": {' history.json
 if grep hunter2 history.json; then false; fi
 """,
-    ("backup", "Take a backup"): "coord put -p /queue/n- --sequence > second\n",
+    ("backup", "Take a backup"): "coord put -p /shop/orders/n- --sequence > second\n",
     ("backup", "Keep generations"): 'for generation in generations/*; do coord verify "$generation"; done\n',
     ("backup", "Restore a single server"): """
-has_kept 6011
-coord put /queue/n- --sequence --servers 127.0.0.1:6011 > third
+until trial get /shop/kept; do sleep 0.1; done
+trial put /shop/orders/n- --sequence > third
 [[ $(cat first) < $(cat second) && $(cat second) < $(cat third) ]]
-coord rm -r --yes /queue
+coord rm -r --yes /shop/orders
 """,
     ("backup", "Undo a deletion"): 'coord get --stat "$(cat first)"\n',
-    ("backup", "Restore a cluster"): "has_kept 6031; has_two_followers 127.0.0.1:6031\n",
     ("backup", "Prove that the log is unchanged"): """
-zxid=$(coord get --stat /kept --json | grep -o '"mzxid": [0-9]*' | cut -d' ' -f2)
+zxid=$(coord get --stat /shop/kept --json | grep -o '"mzxid": [0-9]*' | cut -d' ' -f2)
 coord verify --log --head "$(cat next-head)" --zxid "$zxid"
-{ coord verify --log --head "$(cat head)" --servers 127.0.0.1:6011 2>&1 || true; } | grep 'Error: the log up to'
-for server in $(jobs -p); do kill -9 $server; done; wait || true
+{ trial verify --log --head "$(cat head)" 2>&1 || true; } | grep 'Error: the log up to'
+stop_all
 """,
-    ("backup", "Rebuild a cluster"): "has_kept 6021; has_two_followers 127.0.0.1:6021\n",
+    ("backup", "Restore a cluster"): """
+has_kept 2184; has_two_followers; has_members; shop_reads_at 2187
+stop_all; rm -r coord-cluster/member-[34]/data
+""",
+    ("backup", "Rebuild a cluster"): "has_kept 2184; has_two_followers; has_members\n",
 }
 
 
@@ -71,8 +87,10 @@ def commands_of(guide: str, section: str) -> list[str]:
 def test_operations(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
     assert all(commands_of(*section) for section in CHECKS)
     script = FUNCTIONS + "".join("".join(commands_of(*section)) + checks for section, checks in CHECKS.items())
+    script = script.replace("for n in 1 2 3", "for n in 1 3 4")  # the restores follow the replacement of member 2
+    environment = install("pip install ./client '.[cryptography]'")
 
-    run_script(script.replace("127.0.0.1", f"{network}.1"), install(installations("README.md")[0]), tmp_path, 300)
+    run_script(script.replace("127.0.0.1", f"{network}.1"), environment, tmp_path, 300)
 
 
 def test_each_shell_block_of_these_guides_is_run() -> None:

@@ -52,10 +52,6 @@ writes_go_on
 prometheus_shows 'count(coord_info{{version="{__version__}"}}) == 3 and sum(coord_ready) == 3'
 prometheus_shows 'synced_followers == 2'
 """,
-    "Back up": """
-coord acl get /jobs/backup | grep '^digest:super:'
-coord verify generations/*
-""",
     "Upgrade": f"""
 prometheus_shows 'count(coord_info{{version="{NEXT_RELEASE}"}}) == 3'
 prometheus_shows 'absent(ALERTS{{alertname=~"CoordDown|CoordMemberSilent"}})'
@@ -69,15 +65,15 @@ prometheus_shows 'ALERTS{{alertname="CoordMemberSilent", peer="2"}}'
 fails coord doctor > findings
 grep 'BAD *member 2 .*Connection refused' findings
 """,
-    "Add or replace a member": """
+}
+AFTER_REPLACEMENT = """
 ready 4
 stop 1; writes_go_on  # the quorum needs the new member
 touch finished; wait $writer
 stop 3; eventually probe 4 ready 503; probe 4 live 200
 start 1; start 3
 for n in 1 3 4; do ready $n; has_all $n; done
-""",
-}
+"""
 
 
 def commands_of(section: str) -> str:
@@ -134,14 +130,20 @@ def assert_locked_out(servers: str, profile: str, paths: list[str]) -> None:
             client.create("/intruder")
 
 
+def replacement() -> str:
+    """Return the commands with which member 4 replaces member 2."""
+    _, *steps = blocks("coord/docs/guides/members.md", "Replace a failed member")  # the first step only looks
+    return "".join(text for _, text in steps)
+
+
 @pytest.mark.e2e
 @pytest.mark.needs("bash")
 def test_new_member_gets_a_vote_and_serves_the_application(tmp_path: Path) -> None:
     script = f"""
-        start() {{ coord serve --config coord-cluster/member-$1/coord.toml 2> member-$1.log & }}
         {commands_of("Start a secure cluster")}
         export COORD_PROFILE=$PWD/coord-cluster/operator/profile.toml
-        {commands_of("Add or replace a member")}
+        kill $(jobs -p | sed -n 2p)
+        {replacement()}
         coord member list | grep '^ *4 *voter'
         coord lock /report --profile coord-cluster/apps/shop/profile.toml --servers 127.0.0.1:2184/shop -- true
     """
@@ -157,8 +159,7 @@ def check_out(directory: Path, release: str) -> None:
 
 
 def test_each_block_is_part_of_the_script() -> None:
-    """`test_operations.py` runs the cluster for practice."""
-    tested = [text for section in (*CHECKS, "A cluster for practice") for _, text in blocks(PAGE, section)]
+    tested = [text for section in CHECKS for _, text in blocks(PAGE, section)]
 
     assert tested == [example.text for example in examples_in(PAGE)]
 
@@ -181,8 +182,7 @@ def test_no_write_is_lost_from_installation_to_replacement(
         "UV_CONSTRAINT": str(tmp_path / "versions"),
         "WRITER": str(Path(__file__).with_name("writer.py")),
     }
-    (replace,) = re.findall(r"`(coord member replace .*?)`", (ROOT / PAGE).read_text())
     script = "".join(commands_of(section) + checks for section, checks in CHECKS.items())
-    script = re.sub(r"coord member add .*", replace, script)
+    script += re.sub(r"coord serve .*", "start 4", replacement()) + AFTER_REPLACEMENT
 
     run_script((FUNCTIONS + script).replace("127.0.0.1", f"{new_network()}.1"), environment, tmp_path, TEST_TIMEOUT)

@@ -21,6 +21,7 @@ from coord.backup.validation import DroppedItem, validate
 from coord.cli.common.cluster import json_option
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.progress import progress_bar
+from coord.cli.setup.hosts import HOSTS, Hosts, peer_address
 from coord.core.config import MAX_FRAME_BYTES
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.types import MemberId
@@ -192,8 +193,8 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
 
     @json_option
     @click.option(
-        "--data", type=click.Path(file_okay=False, path_type=Path), required=True,
-        help="Data directory of the new member; must be empty or not exist.",
+        "--data", type=click.Path(file_okay=False, path_type=Path),
+        help="Data directory of the new member; must be empty or not exist.  [default: FOLDER/member-ID/data]",
     )  # fmt: skip
     @click.option(
         "--id",
@@ -208,6 +209,10 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         help="All members of the new cluster, as for `coord serve`.  [default: only this one]",
     )  # fmt: skip
     @click.option(
+        "--folder", type=click.Path(path_type=Path), metavar="FOLDER",
+        help=f"Take --members from the file {HOSTS} in this folder of `coord init`.",
+    )  # fmt: skip
+    @click.option(
         "--bootstrap-time", type=Parsed("TIME", parse_bootstrap_time),
         help="The same current time for all members, such as the time that the command for the first member printed.",
     )  # fmt: skip
@@ -218,7 +223,8 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
     @wraps(command)
     def with_plan(
         *args: Any,
-        data: Path,
+        data: Path | None,
+        folder: Path | None,
         member: int,
         members: dict[MemberId, str] | None,
         bootstrap_time: int | None,
@@ -226,8 +232,15 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         drop_invalid: bool,
         **kwargs: Any,
     ) -> T:
+        if folder is not None:
+            if members is not None:
+                raise click.UsageError("give either --folder or --members")
+            members = {MemberId(key): str(peer_address(each)) for key, each in Hosts.read(folder).members.items()}
+            data = data or folder / f"member-{member}" / "data"
+        if data is None:
+            raise click.UsageError("give --data, or --folder for a cluster of `coord init`")
         if members is not None and member not in members:
-            raise click.UsageError(f"--id {member} is not among --members")
+            raise click.UsageError(f"--id {member} is not among {folder / HOSTS if folder else '--members'}")
         moment = _now_ms() if bootstrap_time is None else bootstrap_time
         all_members = {MemberId(member): ""} if members is None else members
         new = NewMember(MemberId(member), all_members, moment, secrets.randbits(63))

@@ -37,6 +37,8 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
     the other members the value that the first run printed. Directories made from other files, or with other --members,
     belong to another cluster, and their servers refuse each other. Then start all members with `coord serve`.
 
+    For a cluster of `coord init`, give --folder instead of --members. Each member in its list becomes a voter.
+
     Do not start any member on an empty directory: that member would not know this cluster, and might bootstrap another.
 
     The result is a new cluster even if the old cluster still runs. Each cluster refuses the other's servers and

@@ -78,11 +78,10 @@ class Authority:
     def issue_for_member(self, name: str, hosts: Iterable[str]) -> bytes:
         """Return a certificate for both ends of a connection, and its key."""
         usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
-        names = x509.SubjectAlternativeName([_alternative_name(host) for host in dict.fromkeys(hosts)])
-        return self._issue(_unique_name(name), LIFETIME, [usage, names])
+        return self._issue(_unique_name(name), LIFETIME, [usage, _alternative_names(hosts)])
 
-    def renew(self, file: Path, lifetime: timedelta) -> bytes | None:
-        """Return the new content of a certificate's file, with the same identity and hosts.
+    def renew(self, file: Path, lifetime: timedelta, hosts: Sequence[str]) -> bytes | None:
+        """Return the new content of a certificate's file, with the same identity and usage. A client has no `hosts`.
 
         Return None unless the file has exactly one certificate, which this CA has signed, and that certificate's key.
         The file of the CA itself needs no key. Without these checks, the writer of a file could get any identity.
@@ -97,8 +96,8 @@ class Authority:
                 return None
         except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion):
             return None
-        kept = x509.ExtendedKeyUsage | x509.SubjectAlternativeName
-        return self._issue(old.subject, lifetime, [one.value for one in old.extensions if isinstance(one.value, kept)])
+        usage = [one.value for one in old.extensions if isinstance(one.value, x509.ExtendedKeyUsage)]
+        return self._issue(old.subject, lifetime, [*usage, _alternative_names(hosts)] if hosts else usage)
 
     def _issue(self, subject: x509.Name, lifetime: timedelta, extensions: Sequence[x509.ExtensionType]) -> bytes:
         key = _new_key()
@@ -158,6 +157,10 @@ def _read_certificates(file: Path) -> list[x509.Certificate]:
 def _unique_name(name: str) -> x509.Name:
     """Return a subject that no earlier certificate has, so that no earlier key gets the permissions of this subject."""
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"{name}.{secrets.token_hex(6)}")])
+
+
+def _alternative_names(hosts: Iterable[str]) -> x509.SubjectAlternativeName:
+    return x509.SubjectAlternativeName([_alternative_name(host) for host in dict.fromkeys(hosts)])
 
 
 def _alternative_name(host: str) -> x509.GeneralName:

@@ -1,13 +1,9 @@
 """`coord init`: write the settings, certificates and secrets of a secure cluster."""
 
-import re
 import secrets
 import shlex
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from ipaddress import ip_address
 from pathlib import Path
-from typing import Final
 
 import click
 
@@ -22,58 +18,19 @@ from coord.cli.setup.folder import (
     create_folder,
     folder_option,
     load_authority,
+    locked,
     operator_profile,
     profile_file,
     read_operator_profile,
     refuse_existing,
+    replace_file,
     toml,
 )
+from coord.cli.setup.hosts import HOSTS, HTTP_OFFSET, PEER_OFFSET, Hosts, parse_alias, parse_member, peer_address
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.state.znodes.acl import digest_of
 from coord.server.configuration.settings import DEFAULT_CLIENT_ADDRESS
-from coord_protocol.address import MAX_PORT, Address
-
-# Distances from a member's client port to its other ports. Members on one host can have consecutive client ports.
-PEER_OFFSET: Final = 100
-HTTP_OFFSET: Final = 200
-
-_LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
-_is_dns_name: Final = re.compile(rf"(?:{_LABEL}\.)*(?![0-9]+$){_LABEL}").fullmatch  # 10.0.0.256 is no name
-
-
-def parse_host(text: str) -> str:
-    """Return a name or an IP address in the form that a certificate needs. Raises `ValueError`.
-
-    >>> parse_host("ZK1.example.com"), parse_host("0:0::1")
-    ('zk1.example.com', '::1')
-    """
-    with suppress(ValueError):
-        if not (address := ip_address(text)).is_unspecified and "%" not in text:
-            return str(address)
-    if not _is_dns_name(text.lower()):
-        raise ValueError(
-            f"{text!r}: expected the IP address or the name at which other machines reach the member; a name has"
-            " letters, digits, hyphens and dots"
-        )
-    return text.lower()
-
-
-def parse_member(text: str) -> Address:
-    """Parse HOST or HOST:PORT. The port is 0 if it is missing. Raises `ValueError`.
-
-    >>> [str(parse_member(text)) for text in ("zk1:2000", "fd00::1", "[fd00::1]", "[fd00::1]:2000")]
-    ['zk1:2000', '[fd00::1]:0', '[fd00::1]:0', '[fd00::1]:2000']
-    """
-    if text.count(":") > 1 and "[" not in text:
-        return Address(parse_host(text), 0)
-    host, port = Address.parse(text, default_port=0, lowest_port=1 if re.search(r":\d+$", text) else 0)
-    if port > MAX_PORT - HTTP_OFFSET:
-        raise ValueError(f"{text!r}: the member also uses PORT + {HTTP_OFFSET}; give a lower port")
-    return Address(parse_host(host), port)
-
-
-def _parse_alias(text: str) -> str:
-    return f"*.{parse_host(text[2:])}" if text.startswith("*.") else parse_host(text)
+from coord_protocol.address import Address
 
 
 @click.command()
@@ -83,7 +40,7 @@ def _parse_alias(text: str) -> str:
 )  # fmt: skip
 @folder_option
 @click.option(
-    "--alias", "aliases", type=Parsed("HOST", _parse_alias), multiple=True,
+    "--alias", "aliases", type=Parsed("HOST", parse_alias), multiple=True,
     help="Further name or address for the members' certificates, such as a load balancer or *.DOMAIN; can be repeated.",
 )  # fmt: skip
 @click.option(
@@ -91,8 +48,15 @@ def _parse_alias(text: str) -> str:
     help="Write only the folder of a new member, for the cluster that has a member with this peer address.",
 )  # fmt: skip
 @click.option("--id", "member", type=click.IntRange(1, MAX_MEMBER_ID), help="With --join: the id of the new member.")
+@click.option("--replace", "old", type=int, metavar="ID", help="With --join: the member that the new member replaces.")
 def init(
-    *, hosts: Sequence[Address], folder: Path, aliases: Sequence[str], join: Address | None, member: int | None
+    *,
+    hosts: Sequence[Address],
+    folder: Path,
+    aliases: Sequence[str],
+    join: Address | None,
+    member: int | None,
+    old: int | None,
 ) -> None:
     """Write the files of a secure cluster: a folder for the member on each HOST, and a profile for the operator.
 
@@ -102,17 +66,17 @@ def init(
     A HOST is a name, an IPv4 address or an IPv6 address. A member serves clients at PORT, other members at PORT + 100,
     and HTTP at PORT + 200. PORT is 2181 by default, and 2182 and so on for further members on the same host.
 
-    The command overwrites nothing. It needs the package cryptography.
+    FOLDER/hosts.toml lists the members and the aliases, for `coord renew` and `coord restore`. With --join, the command
+    updates that list. It overwrites no other file. It needs the package cryptography.
     """
-    if (join is None) != (member is None) or (join is not None and len(hosts) > 1):
+    if (join is None) != (member is None) or (old is not None if join is None else len(hosts) > 1):
         raise click.UsageError("a member that joins needs --join, --id and one HOST")
-    addresses = _with_ports(hosts)
     require_cryptography()
     with errors_as_exit_codes(OSError):
         if join is None or member is None:
-            _create_cluster(folder, dict(enumerate(addresses, start=1)), aliases)
+            _create_cluster(folder, Hosts(dict(enumerate(_with_ports(hosts), start=1)), aliases))
         else:
-            _create_member(folder, member, addresses[0], aliases, join)
+            _create_member(folder, member, hosts[0], aliases, join, old)
 
 
 def _with_ports(hosts: Sequence[Address]) -> list[Address]:
@@ -135,11 +99,10 @@ def _with_ports(hosts: Sequence[Address]) -> list[Address]:
     return addresses
 
 
-def _create_cluster(folder: Path, addresses: Mapping[int, Address], aliases: Sequence[str]) -> None:
+def _create_cluster(folder: Path, hosts: Hosts) -> None:
     refuse_existing(folder, "give another --folder, or add a member with --join and --id")
     clients, members = Authority.create("clients-ca"), Authority.create("members-ca")
     login = f"super:{secrets.token_hex(16)}"
-    peers = {f"members.{member}": str(_peer_address(address)) for member, address in addresses.items()}
     folders = {
         "ca": {
             CLIENTS_CA: clients.own_certificate(),
@@ -147,54 +110,56 @@ def _create_cluster(folder: Path, addresses: Mapping[int, Address], aliases: Seq
             "members-ca.pem": members.own_certificate(),
             "members-ca.key": members.key_pem(),
         },
-        "operator": client_files(clients, "operator", ",".join(map(str, addresses.values())), auth=[f"digest:{login}"]),
+        "operator": client_files(clients, "operator", hosts.servers, auth=[f"digest:{login}"]),
     }
-    for member, address in addresses.items():
-        folders[f"member-{member}"] = _member_files(member, address, aliases, clients, members, login, peers)
+    for member in hosts.members:
+        folders[f"member-{member}"] = _member_files(member, hosts, clients, members, login, hosts.peer_settings())
     files = {f"{name}/{file}": content for name, each in folders.items() for file, content in each.items()}
-    create_folder(folder, files | {".gitignore": b"*\n"})
+    create_folder(folder, files | {HOSTS: hosts.encode(), ".gitignore": b"*\n"})
 
     click.echo(f"Wrote {folder}. Keep it secret, and keep a copy: it has the keys of the cluster.\n")
     click.echo("Copy each member's folder to its host, and start all members:")
-    for member, address in addresses.items():
+    for member, address in hosts.members.items():
         click.echo(f"  coord serve --config {_quoted(folder / f'member-{member}/coord.toml')}  # on {address.host}")
     click.echo("\nThen look at the cluster, and add an application:")
     click.echo(f"  coord status --profile {_quoted(operator_profile(folder))}")
     click.echo(f"  coord app add NAME --folder {_quoted(folder)}")
 
 
-def _create_member(folder: Path, member: int, address: Address, aliases: Sequence[str], join: Address) -> None:
+def _create_member(
+    folder: Path, member: int, host: Address, aliases: Sequence[str], join: Address, old: int | None
+) -> None:
     own = folder / f"member-{member}"
     refuse_existing(own, "give an --id that no member has")
     clients, members = load_authority(folder, "clients"), load_authority(folder, "members")
     _, login = read_operator_profile(folder)["auth"][0]
-    create_folder(own, _member_files(member, address, aliases, clients, members, login, {"join": str(join)}))
+    with locked(folder):
+        before = Hosts.read(folder)
+        if old is not None and old not in before.members and member not in before.members:
+            raise click.UsageError(f"--replace {old}: {folder / HOSTS} has no such member")
+        others = {other: address for other, address in before.members.items() if other not in (old, member)}
+        *_, address = _with_ports([*others.values(), host])
+        hosts = Hosts(others | {member: address}, list(dict.fromkeys([*before.aliases, *aliases])))
+        replace_file(folder / HOSTS, hosts.encode())  # first, so that an interrupted command can be run again
+        create_folder(own, _member_files(member, hosts, clients, members, login, {"join": str(join)}))
 
     click.echo(f"Wrote {own}. Copy it to {address.host}, and start the member there:")
     click.echo(f"  coord serve --config {_quoted(own / 'coord.toml')}")
-    click.echo("\nThen add the member, or use `coord member replace` if it takes the place of another member:")
-    peer, profile = _quoted(_peer_address(address)), _quoted(operator_profile(folder))
-    click.echo(f"  coord member add {member} {peer} --profile {profile}")
+    click.echo("\nThen change the members, and write their addresses into the profiles:")
+    change = "add" if old is None else f"replace {old}"
+    peer, profile = _quoted(peer_address(address)), _quoted(operator_profile(folder))
+    click.echo(f"  coord member {change} {member} {peer} --profile {profile}")
+    click.echo(f"  coord renew --folder {_quoted(folder)}")
 
 
 def _member_files(
-    member: int,
-    address: Address,
-    aliases: Sequence[str],
-    clients: Authority,
-    members: Authority,
-    login: str,
-    cluster: Mapping[str, str],
+    member: int, hosts: Hosts, clients: Authority, members: Authority, login: str, cluster: Mapping[str, str]
 ) -> Files:
     """Return the folder of a member. `cluster` has the settings with which the member finds the other members."""
-    # A member with a name listens on all addresses: Debian and Ubuntu resolve a machine's own name to loopback.
-    listening = "0.0.0.0" if _is_dns_name(address.host) and address.host != "localhost" else address.host
     settings = {
         "id": member,
         "data": "data",
-        "client": str(Address(listening, address.port)),
-        "peer": str(Address(listening, address.port + PEER_OFFSET)),
-        "http": str(Address(listening, address.port + HTTP_OFFSET)),
+        **hosts.listening_settings(member),
         **cluster,
         "closed_root": True,
         "super_digest_file": "super-digest",
@@ -206,20 +171,15 @@ def _member_files(
         "peer_tls.cert": "peer.pem",
         "peer_tls.key": "peer.pem",
     }
-    hosts = [address.host, *aliases, "localhost"]  # localhost is the name of a forwarded port
     return {
         "coord.toml": b"# Relative paths begin at the folder of this file.\n" + toml(settings),
         "super-digest": f"{digest_of(login.encode())}\n".encode(),
         CLIENTS_CA: clients.own_certificate(),
-        "server.pem": clients.issue_for_member(f"member-{member}", hosts),
+        "server.pem": clients.issue_for_member(f"member-{member}", hosts.names_of(member)),
         "members-ca.pem": members.own_certificate(),
-        "peer.pem": members.issue_for_member(f"member-{member}", [address.host]),
-        PROFILE: profile_file(str(address), "server.pem"),
+        "peer.pem": members.issue_for_member(f"member-{member}", hosts.names_of(member)),
+        PROFILE: profile_file(str(hosts.members[member]), "server.pem"),
     }
-
-
-def _peer_address(client: Address) -> Address:
-    return Address(client.host, client.port + PEER_OFFSET)
 
 
 def _quoted(value: Path | Address) -> str:

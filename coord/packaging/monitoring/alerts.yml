@@ -156,7 +156,7 @@ groups:
         expr: coord_certificate_expiry_timestamp_seconds - time() < 14 * 86400 >= 0
         labels: {severity: warning}
         annotations:
-          summary: "A certificate in {{ $labels.setting }} of {{ $labels.instance }} expires within 14 days"
+          summary: "A certificate ({{ $labels.setting }}) at {{ $labels.instance }} expires within 14 days"
           description: Renew it; coord doctor names it. The server reloads the file without a restart.
           runbook_url: coord/docs/guides/troubleshooting.md#a-certificate-expires
 

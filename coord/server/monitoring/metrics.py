@@ -129,7 +129,9 @@ TOPICS: Final = {
     },
     "Certificates": {
         "coord_certificate_expiry_timestamp_seconds": Metric(
-            "gauge", "Time at which the first certificate of a file expires, in seconds since 1970.", ("setting",)
+            "gauge",
+            "Time at which the first certificate of a file or of a connected client expires, in seconds since 1970.",
+            ("setting",),
         ),
         "coord_certificate_start_timestamp_seconds": Metric(
             "gauge", "Time from which all certificates of a file are valid, in seconds since 1970.", ("setting",)

@@ -7,6 +7,8 @@ acceptor          accepts connections of clients
 accept_watchdog   closes the connections that the hub does not accept in time
 clients           all client connections, from the first request until they are closed
 admission         limits the number of client connections
+client_certificates
+                  reports the clients' certificates before they expire, and ends their connections afterwards
 unread            limits the output that clients have not read
 peers             all established links to other members
 sockets           reads and writes one connection

@@ -19,6 +19,7 @@ from coord.core.replica.inputs import Input
 from coord.platform.clock import monotonic
 from coord.server.monitoring.four_letter_words import WORDS
 from coord.server.network.admission import Admission
+from coord.server.network.client_certificates import ClientCertificates
 from coord.server.network.poll import Poll
 from coord.server.network.sockets import CONNECTION_BYTES, ClientSocket, work_since
 from coord.server.network.unread import UnreadOutput
@@ -41,7 +42,7 @@ IDLE_TIMEOUT = 10.0
 replies."""
 
 MAX_CLOSED = 64
-"""Number of connections that one turn closes because of `IDLE_TIMEOUT`."""
+"""Number of connections that one turn closes because of `IDLE_TIMEOUT`, or because of expired certificates."""
 
 
 class ClientSockets:
@@ -62,6 +63,7 @@ class ClientSockets:
         self.poll: Poll[list[Input]] = Poll()
         """The descriptors that the hub does not read under back-pressure."""
         self.admission = Admission(limits, self.drop)
+        self.presented = ClientCertificates()
         self._unread = UnreadOutput(limits.max_total_output_bytes)
         self._clients: dict[ConnectionId, ClientSocket] = {}
         self._expiring: OrderedDict[ConnectionId, float] = OrderedDict()
@@ -113,6 +115,7 @@ class ClientSockets:
         self.admission.on_first_request(client)
         client.is_known = True
         del self._expiring[client.id]
+        self.presented.add(client)
         batch.append(Opened(client.id, client.address, client.subject, client.is_operator))
         batch.append(Received(client.id, data))
 
@@ -202,6 +205,7 @@ class ClientSockets:
         if client.id in self._clients:
             self.admission.on_closed(client)
             del self._clients[client.id]
+            self.presented.discard(client)
             self._unread.discard(client)
             self._expiring.pop(client.id, None)
             self.poll.remove(client.socket)
@@ -221,7 +225,13 @@ class ClientSockets:
         self.drop(client)
 
     def close_overdue(self, now: float) -> float:
-        """Close the connections that have timed out or do not read their output. Return the time of the next call."""
+        """Close the connections that have timed out, do not read their output, or have an expired certificate. Return
+        the time of the next call."""
+        if now >= self.presented.check_at:
+            for client in self.presented.find_expired(now, MAX_CLOSED):
+                log.warning("disconnected the client at %s: its certificate %r expired", client.address, client.subject)
+                self._post(Closed(client.id))
+                self.drop(client)
         if now >= self._unread.check_at:
             for client in self._unread.take_stalled(now):
                 text = (
@@ -231,7 +241,8 @@ class ClientSockets:
                 limit = self._limits.max_total_output_bytes
                 log.warning(text, client.address, client.output.size, "limits.max_total_output_bytes", limit)
                 self.lose(client)
-        return min(self._drop_expired(now), self._unread.check_at) if self._expiring else self._unread.check_at
+        check_at = min(self._unread.check_at, self.presented.check_at)
+        return min(self._drop_expired(now), check_at) if self._expiring else check_at
 
     def close(self) -> None:
         """Close all connections. Unsent output is dropped."""

@@ -18,6 +18,7 @@ from coord.core.frontend.inputs import Closed, ConnectionId, Received
 from coord.core.raft.messages import MalformedMessage
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import SENDING_INTERVAL, FromPeer, Input, PeerSending
+from coord.core.status import CertificateStatus
 from coord.platform.clock import monotonic
 from coord.platform.sockets import queued_bytes
 from coord.server.peers.codec import MAX_PEER_FRAME_BYTES, decode_frame
@@ -235,9 +236,14 @@ class ClientSocket:
         return not (self.is_paused or self.is_stopped)
 
     @property
+    def certificate(self) -> CertificateStatus | None:
+        """The client's certificate; None if the client has presented no certificate."""
+        return None if self.tls is None else self.tls.certificate
+
+    @property
     def subject(self) -> str:
         """Subject of the client's certificate; "" if the client has presented no certificate."""
-        return "" if self.tls is None else self.tls.subject
+        return "" if self.certificate is None else self.certificate.subject
 
     def endpoint(self) -> str:
         """Return the client's `host:port`, or only the host if the connection is broken."""

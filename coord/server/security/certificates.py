@@ -1,15 +1,16 @@
 """TLS contexts from the PEM files in the settings."""
 
 import ssl
-from collections.abc import Iterator
+import time
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
+from coord.server.security.distinguished_names import period_of
 from coord.server.security.member_cas import refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
-from coord.server.security.validity import read_validities
+from coord.server.security.validity import read_certificates, read_validities
 
 Certificates = SecretFiles[ssl.SSLContext]
 """The server's TLS context for clients."""
@@ -21,6 +22,7 @@ def load_certificates(settings: TlsSettings, peer_tls: PeerTls) -> Certificates:
     def read() -> ssl.SSLContext:
         context = context_of(settings)
         refuse_shared_ca(settings, peer_tls)
+        _try_handshake(settings, context)
         return context
 
     files = settings.cert, settings.key, settings.ca
@@ -39,6 +41,10 @@ def context_of(
     context.check_hostname = False  # the CA decides which certificates are valid, not the host name
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION  # renegotiation is only useful for attacks on the server's CPU
+    if protocol == ssl.PROTOCOL_TLS_SERVER:
+        # A resumed session skips the verification of the chain, so a ticket would outlive an expired CA.
+        context.options |= ssl.OP_NO_TICKET
+        context.num_tickets = 0
     # Load the certificate alone first, so that an error in it is not blamed on the key file.
     trusting(f"{table}.cert", cert)
     try:
@@ -80,25 +86,22 @@ def shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> ssl.SSLObject
     return server_end
 
 
-def refused_certificates(tls: TlsSettings, peer_tls: PeerTls) -> Iterator[str]:
-    """Yield a warning for each certificate of the server that fails in a handshake in memory. Raises `ConfigError`."""
-    if tls.cert is not None:
-        try:
-            shake_hands(trusting("tls.cert", tls.cert), context_of(tls))
-        except ssl.SSLError as error:
-            yield (
-                f"clients refuse tls.cert = {str(tls.cert)!r}: {error}; use a valid certificate, with serverAuth if it"
-                " has an extendedKeyUsage"
-            )
-    if peer_tls.cert is not None:
-        dialler = context_of(peer_tls, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)
-        try:
-            shake_hands(dialler, context_of(peer_tls, "peer_tls")).do_handshake()
-        except ssl.SSLError as error:
-            yield (
-                f"members refuse peer_tls.cert = {str(peer_tls.cert)!r}: {error}; use a valid certificate of the CA in"
-                " peer_tls.ca, with both serverAuth and clientAuth if it has an extendedKeyUsage"
-            )
+def _try_handshake(settings: TlsSettings, context: ssl.SSLContext) -> None:
+    """Raise `ConfigError` if no client could complete a handshake with `context`."""
+    assert settings.cert is not None, "the context has a certificate"
+    try:
+        shake_hands(trusting("tls.cert", settings.cert), context)
+    except ssl.SSLError as error:
+        raise ConfigError(
+            f"clients would refuse tls.cert = {str(settings.cert)!r}: {error}; give a certificate that is valid by this"
+            " machine's clock, with serverAuth if it has an extendedKeyUsage"
+        ) from error
+    # The server has no client's key, so the handshake cannot try the clients' CAs.
+    periods = [] if settings.ca is None else [*map(period_of, read_certificates("tls.ca", settings.ca))]
+    if periods and not any(start <= time.time() <= end for start, end in periods):
+        raise ConfigError(
+            f"tls.ca = {str(settings.ca)!r} would refuse all clients; give a CA that is valid by this machine's clock"
+        )
 
 
 def _trust(context: ssl.SSLContext, name: str, path: Path) -> None:

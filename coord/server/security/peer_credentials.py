@@ -3,8 +3,8 @@
 import ssl
 from functools import partial
 
-from coord.server.configuration.settings import Settings
-from coord.server.security.certificates import context_of
+from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.security.certificates import context_of, shake_hands
 from coord.server.security.member_cas import check_member_certificate, read_member_cas, refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
 from coord.server.security.tls import StartTls, TlsConnection
@@ -26,6 +26,14 @@ def _read(settings: Settings) -> StartTls | None:
     acceptors = context_of(settings.peer_tls, "peer_tls")
     diallers = context_of(settings.peer_tls, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)
     refuse_shared_ca(settings.tls, settings.peer_tls)
+    try:
+        shake_hands(diallers, acceptors).do_handshake()
+    except ssl.SSLError as error:
+        raise ConfigError(
+            f"members would refuse peer_tls.cert = {str(settings.peer_tls.cert)!r}: {error}; give a certificate of a CA"
+            " in peer_tls.ca that is valid by this machine's clock, with both serverAuth and clientAuth if it has an"
+            " extendedKeyUsage"
+        ) from error
     check = partial(check_member_certificate, read_member_cas(settings.peer_tls))
 
     def start(is_acceptor: bool) -> TlsConnection:

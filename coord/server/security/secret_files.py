@@ -3,11 +3,10 @@
 Certificates are renewed while a server runs, so the files are checked every few seconds. New connections use the new
 certificates; existing connections keep the old certificates. If the new files do not match, for example because only
 one of two is written yet, the server logs an error and the old certificates stay in use. The same holds
-for a new certificate that is not valid yet, or has expired, as long as the old certificate is valid.
+for new files with which a handshake in memory fails.
 """
 
 import logging
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -17,7 +16,6 @@ import trio
 
 from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import ConfigError
-from coord.server.security.validity import describe, is_valid
 from coord_protocol.renewable import Renewable
 
 log = logging.getLogger("coord.server")
@@ -64,15 +62,5 @@ class SecretFiles(Generic[T]):
 
     def _read_valid(self) -> T:
         value, validities = self._read(), self._read_validities()
-        self._refuse_invalid(validities)
         self.validities = validities
         return value
-
-    def _refuse_invalid(self, validities: Sequence[CertificateStatus]) -> None:
-        """Raise `ConfigError` if an invalid certificate would replace a valid one. Files of CAs are exempt: they may
-        contain unused CAs."""
-        now = time.time()
-        valid = {old.setting for old in self.validities if old.setting.endswith(".cert") and is_valid(old, now)}
-        for new in validities:
-            if new.setting in valid and not is_valid(new, now):
-                raise ConfigError(f"{new.setting}: {describe(new, now)}")

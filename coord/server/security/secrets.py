@@ -23,12 +23,11 @@ from coord.server.security.peer_credentials import credentials_of
 from coord.server.security.secret_files import SecretFiles
 from coord.server.security.unsafe_settings import FINGERPRINT_LENGTH, security_status, unsafe_settings
 from coord.server.security.users import read_users
-from coord.server.security.validity import DAY, describe, is_valid, needs_attention, remedy_for
+from coord.server.security.validity import REMINDER_INTERVAL, describe, is_valid, needs_attention, remedy_for
 
 log = logging.getLogger("coord.server")
 
 CHECK_INTERVAL: Final = 2.0  # seconds between two checks of the files
-REMINDER_INTERVAL: Final = DAY  # seconds between two log lines about the same problem of a certificate
 
 
 class Secrets:

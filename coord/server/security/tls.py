@@ -11,7 +11,7 @@ The handshake needs no separate phase, because it happens while reading. Each re
 
 1. `unprotect` decrypts all data that has arrived. The poller watches only the socket, so data that was left in OpenSSL
    would stay there until the client sends more.
-2. `unprotect` sets `subject` from the client's certificate, before it returns any data.
+2. `unprotect` sets `certificate`, before it returns any data.
 3. The caller sends the result of `take_output`: OpenSSL's part of the handshake, new keys, or an alert.
 
 The hub's limits apply to encrypted data as to plain data: the time until the first request, which includes the
@@ -20,11 +20,14 @@ record. With OpenSSL's state, a TLS connection takes 24 KB of memory; a plain co
 """
 
 import ssl
+import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
-from coord.server.security.distinguished_names import subject_of
+from coord.core.status import CertificateStatus
+from coord.server.security.distinguished_names import period_of, subject_of
+from coord.server.security.validity import CLIENT, describe
 
 FIRST_BYTE: Final = b"\x16"
 """First byte of a TLS connection, which begins with a handshake record. No valid plain connection begins with this
@@ -57,8 +60,8 @@ class TlsConnection:
         self._ssl = context.wrap_bio(self._encrypted_in, self._encrypted_out, server_side=is_server)
         self._is_identified = False
         self._has_large_records = False
-        self.subject = ""
-        """Subject of the other end's certificate (`subject_of`), or "". It is set when the first data is decrypted."""
+        self.certificate: CertificateStatus | None = None
+        """The other end's certificate, if it has presented one. It is set when the first data is decrypted."""
         self.failure = ""
         """Reason why TLS has failed; "" if it has not failed."""
 
@@ -136,7 +139,13 @@ class TlsConnection:
         if certificate is not None:
             if self._check is not None:
                 self._check(certificate)
-            self.subject = subject_of(certificate)
+            start, end = period_of(certificate)
+            status = CertificateStatus(
+                setting=CLIENT, subject=subject_of(certificate), not_before_s=start, not_after_s=end
+            )
+            if end < time.time():  # TLS 1.2 can resume a session without a ticket, and OpenSSL then checks no dates
+                raise ValueError(describe(status, time.time()))
+            self.certificate = status
         self._is_identified = True
 
     def _decrypt(self, received: bytes) -> list[bytes]:

@@ -1,6 +1,7 @@
 """The period in which the certificates of a PEM file are valid, and its description for the log and for `coord doctor`.
 
-An expired certificate breaks no open connection. So without a warning, the operator learns of it at the next restart.
+A server's expired certificate breaks no open connection. So without a warning, the operator learns of it at the next
+restart.
 """
 
 import base64
@@ -16,6 +17,8 @@ from coord.server.security.distinguished_names import issuer_of, period_of, publ
 
 DAY: Final = 86_400
 TIME_TO_RENEW: Final = 14 * DAY  # automatic renewal happens weeks before expiry, so with 14 days left it has failed
+REMINDER_INTERVAL: Final = DAY  # seconds between two log lines about the same problem of a certificate
+CLIENT: Final = "client"  # `CertificateStatus.setting` of a certificate that a client has presented
 
 _PEM_CERTIFICATE: Final = re.compile(rb"^-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END", re.MULTILINE)
 
@@ -81,6 +84,8 @@ def remedy_for(validity: CertificateStatus, now: float) -> str:
     """Say what to do about a file that `needs_attention`."""
     if now < validity.not_before_s:
         return "check the clocks of the server and of the CA"
+    if validity.setting == CLIENT:
+        return "give that client a renewed certificate; an open connection keeps the old one until it reconnects"
     if validity.setting.endswith(".ca"):
         return "renew that CA, or remove it from the file if it is no longer used; a running server reloads the file"
     return "renew it; a running server reloads the file"

@@ -159,6 +159,11 @@ def audit_log_in_closed_directory(setup: Setup) -> None:
     setup.forbid(setup.root, 0o500)
 
 
+def certificate_of_another_ca(setup: Setup) -> None:
+    papers = Authority(setup.root).issue("127.0.0.1")
+    setup.configure(f"[peer_tls]\nca = '{Authority(setup.root).pem}'\ncert = '{papers.cert}'\nkey = '{papers.key}'")
+
+
 BROKEN: dict[str, tuple[Callable[[Setup], object], str]] = {
     "file": (lambda setup: setup.configure("colour = 1"), "colour: no such key"),
     "option": (lambda setup: setup.give("--election=1ms"), "at least four heartbeats"),
@@ -168,6 +173,7 @@ BROKEN: dict[str, tuple[Callable[[Setup], object], str]] = {
     "keytab": (lambda setup: setup.configure("kerberos.keytab = '/missing'"), "/missing"),
     "key": (wrong_key, "does not belong to tls.cert"),
     "shared CA": (shared_ca, "both trust the CA"),
+    "refused certificate": (certificate_of_another_ca, "members would refuse peer_tls.cert"),
     "used port": (used_port, "stop the process that listens there"),
     "port twice": (lambda setup: setup.give(f"--http={setup.address}"), "cannot listen for HTTP"),
     "foreign address": (lambda setup: setup.give("--http=192.0.2.1:8080"), "check the host and the port"),
@@ -208,11 +214,6 @@ def expiring_certificate(setup: Setup) -> None:
     setup.give(f"--tls-cert={papers.cert}", f"--tls-key={papers.key}")
 
 
-def certificate_of_another_ca(setup: Setup) -> None:
-    papers = Authority(setup.root).issue("127.0.0.1")
-    setup.configure(f"[peer_tls]\nca = '{Authority(setup.root).pem}'\ncert = '{papers.cert}'\nkey = '{papers.key}'")
-
-
 def damaged_member(setup: Setup) -> None:
     setup.with_member_data()
     setup.write(max(path.name for path in setup.data.glob("*.wal")), b"?", 50)
@@ -229,7 +230,6 @@ DOUBTFUL: dict[str, tuple[Callable[[Setup], object], str]] = {
     "implausible": (lambda setup: setup.give("--election=500"), "500 s is implausibly long"),
     "unsafe": (lambda setup: setup.configure("required_auth = ['ip']"), "keeps no client out"),
     "expiring certificate": (expiring_certificate, "expires in 5 days"),
-    "refused certificate": (certificate_of_another_ca, "members refuse peer_tls.cert"),
     "torn write": (damaged("0000000001.wal", b"?", 1024), "was incomplete"),
     "repair": (damaged_member, "repaired"),
     "copy": (copied_directory, "is a copy"),
@@ -304,6 +304,7 @@ def test_certificate_for_another_purpose_is_named(setup: Setup, table: str, usag
     subprocess.run([*request.split(), "-out", "cert", "-keyout", "key"], cwd=setup.root, check=True)
     setup.configure(f"[{table}]\nca = 'cert'\ncert = 'cert'\nkey = 'key'")
 
-    log = setup.check().stderr
+    checked = setup.check()
 
-    assert (f"refuse {table}.cert" in log, "certificate purpose" in log) == (is_refused, is_refused)
+    assert (checked.returncode != 0) == is_refused
+    assert (f"refuse {table}.cert" in checked.stderr and "certificate purpose" in checked.stderr) == is_refused

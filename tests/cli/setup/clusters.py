@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from coord.cli.setup.init import HTTP_OFFSET, PEER_OFFSET
+from coord.cli.setup.hosts import HTTP_OFFSET, PEER_OFFSET
 from coord.testing.local.ports import LOOPBACK, LOWEST_PORT
 from tests.cli.commands import Ended, Shell
 

@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from coord.cli.setup.certificates import Authority
-from coord.cli.setup.folder import load_authority
+from coord.cli.setup.folder import client_files, create_folder, load_authority
 from coord.server.configuration.loading import load_settings
 from coord_client._profiles.file import read_profile
 from tests.cli.setup.clusters import contents, coord
@@ -125,7 +125,7 @@ def test_members_get_their_own_ports(tmp_path: Path, hosts: str, servers: str, l
     [
         *("a:1 a:1", "a:1000 a:1100", "a:0", "a:65500", "0.0.0.0", "::", "10.0.0.256", "a/b", "../a", 'a"b', "a,b"),
         *("bücher.example", "fe80::1%eth0", "*.example.com", "a --alias=a/b", "a --id=4", "a --join=b:2281"),
-        "a b --id=4 --join=c:2281",
+        *("a b --id=4 --join=c:2281", "a --replace=1"),
     ],
 )
 def test_invalid_arguments_write_nothing(tmp_path: Path, arguments: str) -> None:
@@ -196,7 +196,72 @@ def test_joining_member_gets_the_credentials_of_the_cluster(folder: Path) -> Non
     old, new = (load_settings(folder / f"member-{number}/coord.toml", {}) for number in (1, 9))
     assert (new.id, str(new.join), new.members, new.super_digest) == (9, "10.0.0.2:2281", {}, old.super_digest)
     link(folder / "member-9", folder / "member-1")
-    connect(folder / "operator", folder / "member-9", "zk9")
+    for name in "zk9", "coord-9.pods.example.com":
+        connect(folder / "operator", folder / "member-9", name)
+
+
+def edit(file: Path, old: str, new: str) -> None:
+    assert old in file.read_text()
+    file.write_text(file.read_text().replace(old, new))
+
+
+def servers_of(home: Path) -> str:
+    return str(read_profile(str(home / "profile.toml"), pytest.fail)["servers"])
+
+
+def test_renewal_moves_a_member_to_its_address_in_the_list(folder: Path) -> None:
+    for name, servers in {"shop": "zk1.example.com:2181/shop", "balanced": "lb:2181/balanced"}.items():
+        create_folder(folder / "apps" / name, client_files(load_authority(folder, "clients"), name, servers))
+    edit(folder / "member-1/coord.toml", "0.0.0.0:2381", "127.0.0.1:2381")
+    edit(folder / "hosts.toml", "10.0.0.2:2181", "10.0.0.9:3000")
+    edit(folder / "hosts.toml", "aliases = [", 'aliases = ["lb", ')
+
+    assert coord("renew", "--folder", folder).code == 0
+
+    for name in "10.0.0.9", "lb":
+        connect(folder / "apps/shop", folder / "member-2", name)
+    with pytest.raises(ssl.SSLError, match="mismatch"):
+        connect(folder / "apps/shop", folder / "member-2", "10.0.0.2")
+    one, two = (load_settings(folder / f"member-{number}/coord.toml", {}) for number in (1, 2))
+    assert f"{two.client} {two.peer} {two.http}" == "10.0.0.9:3000 10.0.0.9:3100 10.0.0.9:3200"
+    assert (one.members, str(one.members[2]), str(one.http)) == (two.members, "10.0.0.9:3100", "127.0.0.1:2381")
+    servers = "zk1.example.com:2181,10.0.0.9:3000,[fd00::3]:2181"
+    homes = "operator", "apps/shop", "apps/balanced", "member-2"
+    expected = [servers, f"{servers}/shop", "lb:2181/balanced", "10.0.0.9:3000"]
+    assert [servers_of(folder / home) for home in homes] == expected
+
+
+def test_replaced_member_leaves_the_profiles_and_gets_no_certificate(folder: Path) -> None:
+    old = contents(folder / "member-2")
+    joined = coord("init", "zk9", "--id=9", "--replace=2", "--join=zk1.example.com:2281", "--folder", folder)
+
+    renewed = coord("renew", "--folder", folder)
+
+    assert "coord member replace 2 9 zk9:2281" in joined.stdout.decode()
+    assert servers_of(folder / "operator") == "zk1.example.com:2181,[fd00::3]:2181,zk9:2181"
+    assert contents(folder / "member-2") == old
+    assert "hosts.toml does not list its member" in renewed.stderr
+    assert list(load_settings(folder / "member-1/coord.toml", {}).members) == [1, 2, 3]
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("10.0.0.2:2181", "10.0.0.2"),
+        ("10.0.0.2", "a/b"),
+        ("members.2", "member.2"),
+        ("members.2", "members.0"),
+        ("=", ""),
+    ],
+)
+def test_invalid_list_of_hosts_changes_nothing(folder: Path, old: str, new: str) -> None:
+    edit(folder / "hosts.toml", old, new)
+    before = contents(folder)
+
+    ended = coord("renew", "--folder", folder)
+
+    assert (ended.code, contents(folder)) == (1, before | {".lock": b""})
+    assert "hosts.toml" in ended.stderr
 
 
 @pytest.mark.ci

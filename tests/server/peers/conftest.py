@@ -1,13 +1,14 @@
 """Fixtures for the tests of links."""
 
 import logging
+import ssl
 from collections.abc import Iterator
 
 import pytest
 
-from coord.server.configuration.settings import PeerTls, Settings
-from coord.server.security.peer_credentials import credentials_of
-from coord.server.security.tls import StartTls
+from coord.server.configuration.settings import PeerTls
+from coord.server.security.certificates import context_of
+from coord.server.security.tls import StartTls, TlsConnection
 from tests.certificates import Authority
 from tests.server.peers.members import Certified, Journal
 
@@ -26,11 +27,14 @@ def journal() -> Iterator[Journal]:
 @pytest.fixture(scope="module")
 def certified(tmp_path_factory: pytest.TempPathFactory) -> Certified:
     """Return a function that makes a member's credentials: a certificate that the CA `issuer` has signed, and that
-    expires in `days`. The member trusts the CA `trusted`."""
+    expires in `days`. The member trusts the CA `trusted`. No server would start with some of these files, but a
+    certificate can expire later, and an attacker runs no check."""
     authorities = {name: Authority(tmp_path_factory.mktemp(name)) for name in ("ours", "another")}
 
     def make(issuer: str = "ours", trusted: str = "ours", days: int = 365) -> StartTls | None:
         papers = authorities[issuer].issue("member.example", days=days)
-        return credentials_of(Settings(peer_tls=PeerTls(authorities[trusted].pem, papers.cert, papers.key))).value
+        files = PeerTls(authorities[trusted].pem, papers.cert, papers.key)
+        contexts = {True: context_of(files, "peer_tls"), False: context_of(files, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)}
+        return lambda is_acceptor: TlsConnection(contexts[is_acceptor], is_server=is_acceptor)
 
     return make

@@ -3,9 +3,11 @@
 import resource
 import time
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+import trustme
 from cryptography.hazmat.primitives.serialization import (
     BestAvailableEncryption,
     Encoding,
@@ -92,7 +94,7 @@ async def test_renewed_files_are_read_again_after_an_error(
     assert kept.value is not first
 
 
-@pytest.mark.parametrize(("period", "words"), [({"days": -1}, "expired at"), ({"starts_in": 600}, "not valid before")])
+@pytest.mark.parametrize(("period", "words"), [({"days": -1}, "has expired"), ({"starts_in": 600}, "not yet valid")])
 async def test_invalid_certificate_does_not_replace_a_valid_one(
     authority: Authority,
     files: TlsSettings,
@@ -108,6 +110,19 @@ async def test_invalid_certificate_does_not_replace_a_valid_one(
     assert words in caplog.text
 
     assert (kept.value, kept.validities) == before
+
+
+def test_file_of_cas_needs_one_valid_ca(files: TlsSettings) -> None:
+    assert files.ca is not None
+    ca, valid = trustme.CA(), files.ca.read_bytes()
+    expired = ca.issue_cert("old.example", not_after=datetime(2020, 1, 1, tzinfo=UTC)).cert_chain_pems[0].bytes()
+    files.ca.write_bytes(expired + valid)
+    load_certificates(files, PeerTls())
+
+    files.ca.write_bytes(expired)
+
+    with pytest.raises(ConfigError, match="would refuse all clients"):
+        load_certificates(files, PeerTls())
 
 
 def test_file_expires_with_the_first_of_its_certificates(authority: Authority, files: TlsSettings) -> None:

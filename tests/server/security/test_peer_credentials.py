@@ -21,6 +21,14 @@ async def test_certificate_is_replaced_without_a_restart(tmp_path: Path, caplog:
     assert "the earlier version stays in use: peer_tls.key" in caplog.text
     assert credentials.value is old
 
+    (other := tmp_path / "other").mkdir()
+    foreign = Authority(other).issue("member.example")
+    foreign.cert.replace(papers.cert)
+    foreign.key.replace(papers.key)
+    await credentials.check()
+    assert "the earlier version stays in use: members would refuse peer_tls.cert" in caplog.text
+    assert credentials.value is old
+
     authority.issue("member.example")
     await credentials.check()
     assert credentials.value not in (old, None)

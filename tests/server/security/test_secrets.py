@@ -12,7 +12,8 @@ import trio.testing
 
 from coord.server.configuration.settings import Settings, TlsSettings
 from coord.server.security import secrets as secrets_module
-from coord.server.security.secrets import REMINDER_INTERVAL, Secrets
+from coord.server.security.secrets import Secrets
+from coord.server.security.validity import REMINDER_INTERVAL
 from tests.certificates import Authority
 from tests.waiting import until
 

@@ -19,6 +19,7 @@ from coord.core.frontend.inputs import Closed, ConnectionId, Opened, Received, R
 from coord.server.configuration.settings import PeerTls, Settings, TlsSettings
 from coord.server.network import admission, sockets
 from coord.server.security.certificates import Certificates, load_certificates
+from coord.server.security.validity import DAY
 from coord.server.server import RunningServer, serve
 from coord.server.storage.memory import MemoryFiles
 from coord_protocol.address import Address
@@ -182,11 +183,49 @@ async def test_client_that_resumes_a_tls_session_keeps_its_identity(
     async with stage(strict) as one:
         with await while_it_serves(one, lambda: knock(one.address, context)) as first:
             one.hub.reply(Replies([(FIRST, b"a")], []))
-            assert first.recv(1) == b"a"  # together with the ticket for resuming the session
+            assert first.recv(1) == b"a"  # a ticket would arrive before the data
             session = first.session
         with await while_it_serves(one, lambda: knock(one.address, context, session)) as second:
-            assert second.session_reused
+            assert second.session_reused == (version == ssl.TLSVersion.TLSv1_2), "the server gives out no tickets"
             assert Opened(ConnectionId(2), "127.0.0.1", SUBJECT) in one.seen
+
+
+async def test_certificate_of_a_connected_client_is_reported_once(
+    authority: Authority, strict: Certificates, alice: Papers, caplog: pytest.LogCaptureFixture
+) -> None:
+    soon = authority.client_context(authority.issue("bob@example.org", "bob", days=3))
+    async with stage(strict) as one:
+        with await while_it_serves(one, lambda: knock(one.address, authority.client_context(alice))):
+            for _ in range(2):
+                with await while_it_serves(one, lambda: knock(one.address, soon)):
+                    (first,) = one.hub.clients.presented.first_to_expire()
+                    assert first.subject.startswith("CN=bob")
+            await one.gather()
+
+            assert [each.subject for each in one.hub.clients.presented.first_to_expire()] == [SUBJECT]
+    (warning,) = caplog.messages
+    assert "'CN=bob,OU=ops,O=Example' expires in 3 days" in warning
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+async def test_expired_certificate_keeps_no_connection_and_resumes_none(
+    authority: Authority, strict: Certificates, version: ssl.TLSVersion
+) -> None:
+    context = authority.client_context(authority.issue("bob@example.org", "bob", days=3 / DAY))
+    context.maximum_version = version
+    async with stage(strict) as one:
+        with await while_it_serves(one, lambda: knock(one.address, context)) as first:
+            session = first.session
+            assert await while_it_serves(one, lambda: first.recv(1)) == b""
+
+        def resume() -> None:
+            with suppress(OSError), knock(one.address, context, session) as second:
+                second.recv(1)
+
+        await while_it_serves(one, resume)
+
+        assert one.seen[1:] == [Received(FIRST, WORDS), Closed(FIRST)]
 
 
 @pytest.mark.ci
