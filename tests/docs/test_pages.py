@@ -33,7 +33,7 @@ from tests.docs.reader import (
     run,
     run_script,
 )
-from tests.docs.scenes import SCENES, Scene
+from tests.docs.scenes import SCENES, Scene, endless
 from tests.waiting import wait_until
 
 NEED_ONLY_THE_CLIENT = (
@@ -181,9 +181,7 @@ def test_failures_are_reported(install: Callable[[str], Environment], tmp_path: 
     assert run_python("print(1)\n", Scene(prints="2"), environment, tmp_path)
     assert run_python("x = 1\n", Scene(after="assert x == 2"), environment, tmp_path)
     assert run_python("print(1)\n", Scene(prints="2", is_endless=True), environment, tmp_path)
-    assert not run_python(
-        "print(1)\nsleep(60)\n", Scene("from time import sleep", "", "1", True), environment, tmp_path
-    )
+    assert not run_python("print(1)\nsleep(60)\n", endless("1", "from time import sleep"), environment, tmp_path)
 
 
 @pytest.mark.parametrize("page", SCENES)
