@@ -125,8 +125,10 @@ def test_application_reaches_its_subtree_and_the_znodes_that_all_clients_need(pa
 def test_bytes_after_a_short_path_do_not_make_it_a_path_of_the_application() -> None:
     world = World()
     add_applications(world, "shop", "sh")
+    shop = connected(world, subject("shop"))
 
-    assert connected(world, subject("shop")).ask(OpCode.GET_DATA, b"\0\0\0\3/shop/")[0] == Code.NO_AUTH
+    assert shop.ask(OpCode.GET_DATA, b"\0\0\0\3/shop/")[0] == Code.NO_AUTH
+    assert shop.ask(OpCode.SET_DATA, b"\xff\xff\xff\xff/shop/")[0] == Code.NO_AUTH  # a null path means the root
 
 
 def test_certificate_of_no_application_keeps_the_rules_of_zookeeper_outside_the_applications() -> None:
@@ -182,7 +184,7 @@ def test_write_of_the_record_ends_the_sessions_and_leases_of_its_application(opc
     world.pass_time(0.2)
     assert (intruder.is_closed, neighbour.is_closed) == (True, False)
     for replica in world.replicas.values():
-        assert (replica.machine.leases.table.keys(), "/shop/lock" in replica.machine.znodes) == (kept, False)
+        assert (set(replica.machine.leases.table), "/shop/lock" in replica.machine.znodes) == (kept, False)
 
 
 def test_refused_write_of_the_record_ends_no_session() -> None:
