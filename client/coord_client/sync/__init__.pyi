@@ -764,12 +764,14 @@ class Queue(Generic[V]):
         Dead letters that a client holds stay."""
 
     def requeue(self, names: Iterable[str]) -> list[str]:
-        """Move the named items and dead letters to the end of the queue. They are due at once, with all attempts again.
+        """Move the items and dead letters with these `names` to the end of the queue.
+
+        They are due at once, and have all attempts again.
 
         Returns the names of the moved items. An item that is missing, or that a client holds, is skipped."""
 
     def drop(self, names: Iterable[str]) -> list[str]:
-        """Delete the named items and dead letters.
+        """Delete the items and dead letters with these `names`.
 
         Returns the names of the deleted items. An item that is missing, or that a client holds, is skipped."""
 

@@ -141,14 +141,16 @@ class Queue(Generic[V]):
         return len(await self.dead_letters._claims.settle_free(None, Settlement.TO_ITEMS))
 
     async def requeue(self, names: Iterable[str]) -> list[str]:
-        """Move the named items and dead letters to the end of the queue. They are due at once, with all attempts again.
+        """Move the items and dead letters with these `names` to the end of the queue.
+
+        They are due at once, and have all attempts again.
 
         Returns the names of the moved items. An item that is missing, or that a client holds, is skipped.
         """
         return await self._settle_named(names, Settlement.TO_ITEMS)
 
     async def drop(self, names: Iterable[str]) -> list[str]:
-        """Delete the named items and dead letters.
+        """Delete the items and dead letters with these `names`.
 
         Returns the names of the deleted items. An item that is missing, or that a client holds, is skipped.
         """
