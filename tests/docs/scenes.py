@@ -12,14 +12,14 @@ class Scene(NamedTuple):
     after: str = ""
     """Code behind the example. It checks the result, or cleans up."""
 
-    stand_in: tuple[str, str] | None = None
-    """A text in the commands of a console example, such as a time of day, and the text that runs in its place."""
-
     prints: str = ""
     """Text in the output of a Python example. `...` stands for anything."""
 
     is_endless: bool = False
     """Whether the Python example is killed when it has printed that text."""
+
+    stand_in: tuple[str, str] | None = None
+    """A text in the commands of a console example, such as a time of day, and the text that runs in its place."""
 
 
 def endless(prints: str, before: str = "") -> Scene:
