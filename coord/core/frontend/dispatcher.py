@@ -107,7 +107,8 @@ class DispatchContext:
         """Enforce `needs_operator` and `runs_alone`. Return None if the request may go to its handler."""
         self.touch(connection)
         if operation.needs_operator and not connection.caller.is_operator:
-            self.reply.reply_to(connection, operation, xid, frame).fail(Code.NOT_OPERATOR, HOW_TO_BECOME_OPERATOR)
+            remedy = "use the operator's profile" if connection.caller.application else HOW_TO_BECOME_OPERATOR
+            self.reply.reply_to(connection, operation, xid, frame).fail(Code.NOT_OPERATOR, remedy)
             return SLOW
         if operation.runs_alone and connection.queue.pending:
             return connection.block()

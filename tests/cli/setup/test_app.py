@@ -185,6 +185,8 @@ def test_application_reads_what_the_operator_writes_and_no_other_client_does(fol
     assert as_operator(folder, "put", "/reader/config", "value").code == 0
 
     assert coord("get", "/config", "--profile", profile).text == "value"
+    assert coord("acl", "set", "/", "world:anyone:cdrwa", "--profile", profile).code == 0
+    assert "all clients can change" not in as_operator(folder, "doctor").text
     for other in neighbour, folder / "member-1/profile.toml":
         assert coord("get", "/reader/config", "--profile", other, "--servers", address).code == 4
 
@@ -192,7 +194,9 @@ def test_application_reads_what_the_operator_writes_and_no_other_client_does(fol
 def test_application_is_no_operator_on_the_machine_of_the_server(folder: Path) -> None:
     (profile,) = app(folder, "add", "local").lines
 
-    assert coord("admin", "snapshot", "--profile", profile).code == 4
+    refused = coord("admin", "snapshot", "--profile", profile)
+
+    assert (refused.code, "use the operator's profile" in refused.stderr) == (4, True)
     assert coord("admin", "snapshot", "--profile", folder / "member-1/profile.toml").code == 0
 
 

@@ -18,7 +18,7 @@ from coord.core.state.znodes.acl import open_entry
 from coord.core.state.znodes.quotas import QUOTA_PATH
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.tree import CLOSED_ROOT
-from coord.core.state.znodes.znode import ROOT, SYSTEM_ROOT
+from coord.core.state.znodes.znode import APPS_PATH, ROOT, SYSTEM_ROOT
 from coord_client import ACL, Client
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import CoordError, NoAuth, NoNode
@@ -96,7 +96,9 @@ async def _survey(client: Client) -> Survey:
     if ROOT not in survey.open_entries:  # below an open root, open children are no additional risk
         children: list[str] = []
         await add_children(children, ROOT)
-        children = sorted(set(children) - {SYSTEM_ROOT})
+        records: list[str] = []
+        await add_children(records, APPS_PATH)  # no ACL opens the subtree of an application
+        children = sorted(set(children) - {SYSTEM_ROOT, *(path.removeprefix(APPS_PATH) for path in records)})
         survey.skipped = len(children[MAX_CHECKED_CHILDREN:])
         await for_each(children[:MAX_CHECKED_CHILDREN], read_acl)
     return survey
