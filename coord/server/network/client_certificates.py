@@ -60,7 +60,7 @@ class ClientCertificates:
     def _review(self, certificate: CertificateStatus, client: ClientSocket, now: float, wall: float) -> None:
         """Schedule the next check of a certificate, and log a warning if one is due."""
         self.check_at = min(self.check_at, now + min(certificate.not_after_s - wall, CHECK_INTERVAL))
-        if needs_attention(certificate, wall) and certificate not in self._remind_at:
+        if needs_attention(certificate, wall) and now >= self._remind_at.get(certificate, now):
             self._remind_at[certificate] = now + REMINDER_INTERVAL
             text, remedy = describe(certificate, wall), remedy_for(certificate, wall)
             log.warning("the client at %s: %s; %s", client.address, text, remedy)
