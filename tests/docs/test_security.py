@@ -120,22 +120,22 @@ def test_guide_adds_repairs_and_rekeys_an_application(tmp_path: Path) -> None:
 @pytest.mark.e2e
 @pytest.mark.needs("bash")
 def test_guide_renews_certificates_after_and_before_they_expire(tmp_path: Path) -> None:
-    """The members read the files in place, and start only once."""
+    """The members read the files in place."""
     (renew,) = commands_of("Renew certificates and secrets")
     script = f"""
         coord renew --valid-for 1s
         sleep 2
-        start
-        until grep -q 'certificate has expired' log; do sleep 0.1; done
+        if coord serve --config coord-cluster/member-1/coord.toml 2> refusal; then false; fi
+        grep 'certificate has expired' refusal
         {renew}
+        start
         coord app add shop --timeout 60
         coord put --if-absent /config $shop
         cp -r coord-cluster/apps/shop earlier
         reloads() {{ grep -c 'certificates for clients have changed' log; }}
-        until [ $(reloads) -ge 3 ]; do sleep 0.1; done
-        before=$(reloads)
+        until [ $(grep -c 'serves clients on' log) -ge 3 ]; do sleep 0.1; done
         {renew}
-        until [ $(reloads) -ge $((before + 3)) ]; do sleep 0.1; done
+        until [ $(reloads) -ge 3 ]; do sleep 0.1; done
         if cmp earlier/client.pem coord-cluster/apps/shop/client.pem; then false; fi
         coord put /config new $shop
         coord put /config old --profile earlier/profile.toml
