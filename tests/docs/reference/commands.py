@@ -95,9 +95,9 @@ def shared_rows() -> list[tuple[str, str]]:
     """Return the options, other than those of the connection, that several commands have with the same meaning."""
     contexts = [each for section in SECTIONS.values() for name in section for each in contexts_below(context_of(name))]
     counts = Counter(row for context in contexts for row in option_rows(context) if row not in connection_rows())
-    rows = sorted((row for row, count in counts.items() if count >= MIN_SHARED), key=flag_of)
-    flags = Counter(map(flag_of, rows))
-    return [row for row in rows if flags[flag_of(row)] == 1]  # a command names a shared option only by its flag
+    # A command names a shared option only by its flag, so only the most common meaning of a flag is shared.
+    rows = {flag_of(row): row for row, count in reversed(counts.most_common()) if count >= MIN_SHARED}
+    return sorted(rows.values(), key=flag_of)
 
 
 def flag_of(row: tuple[str, str]) -> str:
