@@ -186,7 +186,8 @@ def test_application_reads_what_the_operator_writes_and_no_other_client_does(fol
 
     assert coord("get", "/config", "--profile", profile).text == "value"
     assert coord("acl", "set", "/", "world:anyone:cdrwa", "--profile", profile).code == 0
-    assert "all clients can change" not in as_operator(folder, "doctor").text
+    findings = as_operator(folder, "doctor", "--json").document["findings"]
+    assert not [each for each in findings if "ACL" in each["check"] and "/reader" in each["message"]]
     for other in neighbour, folder / "member-1/profile.toml":
         assert coord("get", "/reader/config", "--profile", other, "--servers", address).code == 4
 
