@@ -7,7 +7,7 @@ import click
 
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS, BootstrapError
-from coord.backup.survivors import Survivor, losses
+from coord.backup.survivors import Survivor
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.lines import print_lines
@@ -53,7 +53,7 @@ def repair(*, directory: Path, yes: bool) -> None:
 def _try_repair(directory: Path, member: MemberId) -> bool:
     """Repair the directory in memory, and print the damage. Return whether the directory needs a repair.
 
-    Raises `BootstrapError` for a damaged member of a larger cluster.
+    Raises `BootstrapError` for a damaged directory that is not known to belong to a single server.
     """
     trial = TrialFiles(str(directory))
     with closing(Store.open(trial, member, repairs=True)) as store:
@@ -61,8 +61,13 @@ def _try_repair(directory: Path, member: MemberId) -> bool:
             return False
         print_lines([store.damage or f"{directory} has lost data, or is a copy that may be older than the original"])
     with closing(Survivor(trial)) as survivor:
-        others = [other for other in losses([survivor], load(survivor)).members if other != member]
-    if others:
+        members = load(survivor).members.membership.configuration.members
+    if not members:  # a member that is taken for a single server would vote without the data that it has acknowledged
+        raise BootstrapError(
+            f"{directory} has no data before the damage. A member of a cluster restores its data when it starts. For a "
+            "single server, restore a backup with `coord restore`, or start it with an empty directory"
+        )
+    if others := [other for other in members if other != member]:
         listed = ", ".join(map(str, others))
         raise BootstrapError(
             f"member {member} restores its lost data from members {listed} when it starts; if most of them are "

@@ -8,8 +8,9 @@ from click.testing import CliRunner, Result
 
 from coord.cli import main
 from coord.cli.recovery.repair import repair
+from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.ready import Persist
-from coord.core.raft.types import Integrity, MemberId
+from coord.core.raft.types import EntryBatch, HardState, Index, Integrity, MemberId, Term
 from coord.server.storage.files import RealFiles
 from coord.server.storage.store import Store
 from tests.backup.building import OldCluster
@@ -27,10 +28,29 @@ def damaged(tmp_path: Path) -> Path:
     old_cluster.fill(20)
     directory = old_cluster.member(tmp_path / "1", 1, 20)
     segment = min(directory.glob("*.wal"))
-    content = bytearray(segment.read_bytes())
-    content[len(content) // 2] ^= 1
-    segment.write_bytes(content)
+    flip_byte(segment, segment.stat().st_size // 2)
     return directory
+
+
+def single_server(directory: Path, member: int) -> Path:
+    """Write a directory whose log has the configuration of a single server, several times."""
+    configuration = encode_configuration(Configuration((MemberId(member),)))
+    with closing(Store.open(RealFiles(str(directory)), MemberId(member), segment_bytes=8192)) as store:
+        for index in range(1, 8):
+            store.write(
+                [
+                    Persist(
+                        1, HardState(Term(1), None), None, [EntryBatch(Index(index), 1, Term(1), configuration, True)]
+                    )
+                ]
+            )
+    return directory
+
+
+def flip_byte(file: Path, offset: int) -> None:
+    content = bytearray(file.read_bytes())
+    content[offset] ^= 1
+    file.write_bytes(content)
 
 
 def content_of(directory: Path) -> dict[Path, bytes]:
@@ -55,7 +75,21 @@ def test_member_of_cluster_is_refused_and_unchanged(damaged: Path) -> None:
 
 
 @pytest.mark.ci
+def test_directory_is_refused_if_the_damage_precedes_its_configuration(damaged: Path) -> None:
+    """Its intact beginning does not show that it belongs to a member of a cluster."""
+    flip_byte(min(damaged.glob("*.wal")), 50)
+    before = content_of(damaged)
+
+    result = run(damaged)
+
+    assert result.exit_code == 1
+    assert "has no data before the damage" in result.output
+    assert content_of(damaged) == before
+
+
+@pytest.mark.ci
 def test_single_server_goes_on_after_interrupted_repair(tmp_path: Path) -> None:
+    single_server(tmp_path, 1)
     with closing(Store.open(RealFiles(str(tmp_path)), MemberId(1))) as store:
         store.write([Persist(1, None, None, [], integrity=Integrity.LOST)])
 
@@ -70,14 +104,10 @@ def test_single_server_goes_on_after_interrupted_repair(tmp_path: Path) -> None:
 
 @pytest.mark.ci
 @pytest.mark.e2e
-@pytest.mark.parametrize("name", ["0000000001.wal", "identity.json"])
-def test_single_server_with_any_id_is_changed_only_after_yes(tmp_path: Path, name: str) -> None:
-    data = tmp_path / "data"
-    for _ in range(3):  # each start adds a batch to the log
-        Store.open(RealFiles(str(data)), MemberId(2), segment_bytes=4096).close()
-    with (data / name).open("r+b") as file:
-        file.seek(50)
-        file.write(b"?")
+@pytest.mark.parametrize(("name", "offset"), [("0000000001.wal", 2048), ("identity.json", 50)])
+def test_single_server_with_any_id_is_changed_only_after_yes(tmp_path: Path, name: str, offset: int) -> None:
+    data = single_server(tmp_path / "data", 2)
+    flip_byte(data / name, offset)
     before = content_of(data)
 
     with Shell("127.0.0.1:1").on_terminal("admin", "repair", str(data)) as terminal:
