@@ -115,6 +115,20 @@ def test_operator_repairs_any_acl_without_a_password() -> None:
 
 
 @pytest.mark.ci
+def test_put_gives_the_default_acl_to_the_parents() -> None:
+    """With the znode's read-only ACL, the new parent would refuse the znode."""
+    with coord.embedded() as server:
+        shell = Shell(server.address)
+
+        assert shell.ask("put", "-p", "/a/b", "x", "--acl", "world:anyone:r").code == 0
+
+        assert [shell.ask("acl", "get", path).lines[0] for path in ("/a", "/a/b")] == [
+            "world:anyone:cdrwa",
+            "world:anyone:r",
+        ]
+
+
+@pytest.mark.ci
 def test_default_acl_protects_the_znodes_that_commands_create() -> None:
     ann: dict[str, Any] = {"COORD_AUTH": "digest:ann:pw", "COORD_DEFAULT_ACL": "auth::cdrwa"}
     with coord.embedded() as server, connect(server.address) as stranger:

@@ -20,7 +20,7 @@ from coord.core.state.znodes.acl import digest_of, fix_up, shown_to
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
 from coord_client._operations.policies import crdt_type
 from coord_protocol.errors import NoNode, NotReadOnly
-from coord_protocol.paths import validate_path
+from coord_protocol.paths import parent_of, validate_path
 from coord_protocol.requests import ANY_VERSION
 
 T = TypeVar("T")
@@ -99,7 +99,7 @@ def _first_given(options: Mapping[str, object]) -> str | None:
 @click.option("--if-absent", is_flag=True, help="Only create the znode; exit with 1 if it exists.")
 @click.option("--if-exists", is_flag=True, help="Only write to an existing znode; else exit with 1.")
 @click.option("--version", type=VERSION, help="Write only if the znode has this version; else exit with 1.")
-@click.option("-p", "--parents", is_flag=True, help="Also create missing parents.")
+@click.option("-p", "--parents", is_flag=True, help="Also create missing parents, with the default ACL.")
 @click.option("-s", "--sequence", is_flag=True, help="Append an increasing number to the name, and print the path.")
 @click.option("-e", "--ephemeral", is_flag=True, help="Delete the znode when the session ends; only in `coord shell`.")
 @click.option("--container", is_flag=True, help="Delete the znode some time after its last child.")
@@ -158,15 +158,18 @@ def put(
     async def write(client: Client) -> tuple[str, Stat]:
         if needs_old:
             return path, await client.set(path, data, ANY_VERSION if version is None else version)
-        try:
-            if not needs_new:
-                return path, await client.put(path, data, acl=acl or None, make_parents=parents)
-            return await client.create(
-                path, data, acl=acl or None, make_parents=parents, include_stat=True,
-                sequence=sequence, ephemeral=ephemeral, container=container, ttl=ttl,
-            )  # fmt: skip
-        except NoNode as error:  # the client's message names its own option
-            raise NoNode(error.path, "give --parents", summary=error.summary) from None
+        while True:
+            try:
+                if not needs_new:
+                    return path, await client.put(path, data, acl=acl or None)
+                return await client.create(
+                    path, data, acl=acl or None, include_stat=True,
+                    sequence=sequence, ephemeral=ephemeral, container=container, ttl=ttl,
+                )  # fmt: skip
+            except NoNode as error:
+                if not parents:  # the client's message names its own option
+                    raise NoNode(error.path, "give --parents", summary=error.summary) from None
+            await client.ensure_path(parent_of(path))  # `make_parents` would give `acl` to the parents too
 
     async def write_and_describe(client: Client) -> list[str]:
         is_crdt = not sequence and await crdt_type(client, path) is not None
