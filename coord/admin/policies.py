@@ -195,7 +195,7 @@ async def _why_unmerged(client: Client) -> str:
     return (
         f"the subtree keeps its CRDT policy, because {unreachable or 'a member'} may have writes that are not merged "
         "yet: start or reconnect each member that is down in `coord status`, or remove it with `coord member remove "
-        "--force`, and try again"
+        "ID --force`, and try again"
     )
 
 

@@ -171,7 +171,7 @@ def _size_warnings(machine: Machine) -> list[str]:
         if limits.is_hard and used.overhead_bytes >= limits.max_overhead_bytes:
             warnings.append(
                 f"the {used.znodes:,} znodes of {printable(subtree)} take more memory than its quota allows besides"
-                " data: raise the limit with `coord quota set --max-znodes`, or no znode can be created there"
+                " data: no znode can be created there until you raise the quota; `coord doctor` prints the command"
             )
     return warnings
 

@@ -222,7 +222,7 @@ def _write(cluster: ClusterOptions, changes: list[Difference], root: str) -> Non
         with progress_bar("writing", tally.read):
             cluster.write(write, is_list=True)
     except Failure as error:
-        remedy = "`coord import --dry-run` shows what is left"
+        remedy = "the same command with --dry-run shows what is left"
         message = f"{error.message}\n{tally.done:,} of {len(changes):,} changes are known to be written; {remedy}"
         if any(change.old and change.new_acl for change in changes):
             message += "\nchanged ACLs are written first, so they may already apply"

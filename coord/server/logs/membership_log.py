@@ -33,16 +33,16 @@ class MembershipLog:
         if self._was_member and not is_member:
             log.warning(
                 "member %d was removed from the cluster and serves no clients: stop it; its data directory cannot be"
-                " used again. To add it again, run `coord member add %d HOST:PORT` and start it with --join and an"
-                " empty data directory",
+                " used again. To add it again, run `coord member add %d HOST:PORT` and start it with an empty data"
+                " directory, and with `join` in place of `members`",
                 self._member,
                 self._member,
             )
         elif membership.index > BEFORE_FIRST and not is_member and not self._has_logged:
             log.warning(
                 "member %d is not a member according to its log, which may lag: if it does not catch up, it was"
-                " removed: stop it, or run `coord member add %d HOST:PORT` and start it with --join and an empty data"
-                " directory",
+                " removed: stop it, or run `coord member add %d HOST:PORT` and start it with an empty data directory,"
+                " and with `join` in place of `members`",
                 self._member,
                 self._member,
             )
@@ -55,9 +55,8 @@ class MembershipLog:
         listed = {MemberId(member): str(address) for member, address in self._settings.members.items()}
         if listed and listed != {info.member: info.address for info in configuration.infos}:
             log.info(
-                "[members] differs from the cluster's configuration: its addresses are used for members that cannot"
-                " be reached otherwise; if the members have moved, store the addresses with `coord member move`;"
-                " if this server is a clone, do not: run `coord restore DIRECTORY`"
+                "[members] differs from the cluster's configuration: the setting changes no member, and its addresses"
+                " are used only for members that cannot be reached otherwise"
             )
 
 

@@ -419,7 +419,7 @@ def _no_member(hello: LinkHello, ours: Membership) -> LinkRefused:
         return PeerRemoved(
             f"member {sender} was removed from the cluster (configuration {ours.index}): stop its server; its data "
             f"directory is no longer needed; to add it again, run `coord member add {sender} HOST:PORT` and start it "
-            "with an empty one"
+            "with an empty one, and with `join` in place of `members`"
         )
     if ours.index > BEFORE_FIRST:
         return LinkRefused(

@@ -360,9 +360,8 @@ class Links:
             if not failures:
                 break
             problem = (
-                f"member {self._me} {DIALS_NO_MEMBER}, because it does not reach itself at its address {address}: if it"
-                f" has moved, run `coord member move {self._me} HOST:PORT`; to use a clone, run"
-                " `coord restore DIRECTORY`"
+                f"member {self._me} {DIALS_NO_MEMBER}, because it does not reach itself at its address {address}:"
+                f" {self._remedy_for_move()}"
             )
             if problem != self._state.own_problem:
                 log.warning("%s (%s)", problem, " | ".join(failure.problem for failure in failures.values()))
@@ -370,6 +369,15 @@ class Links:
             await trio.sleep(VERIFICATION_PAUSE)
         self._state.own_problem = ""
         self._may_dial.set()
+
+    def _remedy_for_move(self) -> str:
+        """Return the advice for a server that is not at its stored address. Only a quorum can store another address."""
+        restore = "stop the servers, and make a new cluster of their directories with `coord restore DIRECTORY`"
+        stored = self._addresses()
+        if stored and all(self._initial_addresses.get(peer, old) != old for peer, old in stored.items()):
+            return f"all members have new addresses; start them at their old addresses, or {restore}"
+        move = f"`coord member move {self._me} HOST:PORT`"
+        return f"if it has moved, run {move}, which needs a quorum; if all members have moved or are clones, {restore}"
 
     async def _finds_original(self, address: str) -> bool:
         """Return whether another process answers as this member. Other failures are usual behind a NAT."""

@@ -19,6 +19,8 @@ refuses all further calls, because a second fdatasync would report success for p
 (fsyncgate).
 """
 
+import shlex
+
 from coord.core.raft.types import Index, MemberId
 from coord_protocol.pickling import PicklableError
 
@@ -85,7 +87,7 @@ class DamagedDirectory(StorageError):
         super().__init__(
             f"{what}. A member of a cluster repairs itself when it starts with --members or --join. For a single"
             " server, restore a backup with `coord restore`, or continue without the damaged part:"
-            f" `coord admin repair {directory}`"
+            f" `coord admin repair {shlex.quote(directory)}`"
         )
         self.what = what
 

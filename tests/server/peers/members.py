@@ -106,6 +106,8 @@ class Member:
         self.incarnation = 5
         self.wildcard_for = ""
         """Its own entry in `members`, if it listens on a wildcard."""
+        self.initial_addresses: dict[MemberId, str] = {}
+        """The setting `members`."""
         self.membership = UNKNOWN_MEMBERSHIP
         self.credentials: StartTls | None = None
         self.links: list[Link] = []
@@ -166,7 +168,9 @@ class Member:
 
     async def run(self, join: str = "") -> None:
         state = LinkState()
-        links = Links(self.handshake_state, self, state, join, lambda: self.credentials, self._count_loss)
+        links = Links(
+            self.handshake_state, self, state, join, lambda: self.credentials, self._count_loss, self.initial_addresses
+        )
         self._on_members_changed, self.problem_with = links.members_changed, state.problem_with
         await links.run(self.listener, has_wildcard=bool(self.wildcard_for))
 

@@ -367,6 +367,18 @@ async def test_member_that_has_moved_dials_when_it_learns_its_new_address(journa
         assert (await one.next_link()).member == THREE
 
 
+async def test_member_is_not_told_to_move_if_all_members_have_moved(journal: Journal) -> None:
+    """No member dials, so `coord member move` would find no quorum."""
+    async with member(ONE) as one, running() as nursery:
+        one.initial_addresses = {ONE: one.address, TWO: f"{HOST}:3"}
+        one.learn(3, configuration(one=f"{HOST}:1", two=f"{HOST}:2"))
+        nursery.start_soon(one.run)
+
+        await journal.wait_for("WARNING member 1 dials no member", "all members have new addresses", "coord restore")
+
+        assert not journal.matching("member move")
+
+
 # Simultaneous dials
 
 

@@ -34,7 +34,7 @@ class Departures(ChangeGuard):
             if silence >= timeout:
                 return (
                     f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member "
-                    "has: start it first, or discard these writes with `coord member remove --force`"
+                    "has: start it first, or repeat the command with --force, which discards these writes"
                 )
             if now - self._waiting.get((self._raft.term, target.index), inf) >= self._change_timeout:
                 return (
