@@ -107,7 +107,7 @@ class Admin:
 
         Without the credentials of `super`, a server on this machine writes the snapshot: the connected server, if
         possible. The snapshot has everything applied before the request. Servers also write snapshots by themselves as
-        their logs grow.
+        their logs grow. Raises `QuotaExceeded` if the server's disk is full or hangs.
         """
         answer = await self._call_as_operator(OpCode.SNAPSHOT, SnapshotRequest(), is_repeatable=True)
         return SnapshotResponse.decode(answer)

@@ -52,7 +52,6 @@ class ServerParts:
     """The parts of a server. The driver needs only `replica`; monitoring and tests look at the other parts."""
 
     replica: Replica
-    disk_space: DiskSpace
     chain: ChainMember
     deltas: DeltaStore
     exchange: Exchange
@@ -133,7 +132,7 @@ def build_server(
         ],
         state_comparison=state_comparison,
     )
-    return ServerParts(replica, disk_space, chain, deltas, exchange, auditor)
+    return ServerParts(replica, chain, deltas, exchange, auditor)
 
 
 def _frontend_context(context: ReplicaContext, environment: Environment) -> FrontendContext:

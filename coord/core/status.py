@@ -448,6 +448,9 @@ class ServerStatus:
     hung_disk_s: float = 0.0
     """Seconds for which the disk has confirmed no write, if the disk counts as hung; otherwise 0."""
 
+    is_disk_full: bool = False
+    """Whether the server's disk lacks the room for another segment of the log."""
+
     version: str
     """Version of coord that the server runs."""
 

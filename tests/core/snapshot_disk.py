@@ -20,6 +20,7 @@ from coord.core.replica.disk_requests import (
     ReadHistory,
     ReadPieces,
     ReadProof,
+    SnapshotAbandoned,
     SnapshotAnswer,
     SnapshotReceived,
     SnapshotSaved,
@@ -48,6 +49,8 @@ class SnapshotDisk:
         self.directory = MemoryFiles()
         self.history = HistoryFiles(self.directory, 0, 0)
         """The real files of the history, in memory."""
+        self.is_full = False
+        """Whether snapshots are abandoned."""
         self._ids = count(member * 1000 + 1)
         self._pieces: list[bytes] = []
         self._place: LogId | None = None
@@ -62,6 +65,9 @@ class SnapshotDisk:
             case BeginSnapshot(place):
                 self._place, self._pieces = place, []
                 return []
+            case WritePiece() | EndSnapshot() if self.is_full:
+                assert self._place is not None
+                return [SnapshotAbandoned(self._place, BEGINNING)]
             case WritePiece(data):
                 assert self._place is not None
                 self._pieces.append(data)

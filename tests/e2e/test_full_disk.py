@@ -12,6 +12,7 @@ import trio
 from coord.testing.local.cluster import running
 from coord_client import Client, connect
 from coord_protocol.errors import QuotaExceeded
+from tests.cli.commands import Ended, Shell
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.needs("mount")]
 
@@ -75,3 +76,34 @@ async def test_server_makes_room_after_deletions(small_disk: Path, share: float)
             await client.delete(path)
 
         await create_when_there_is_room(client, "/new")
+
+
+@pytest.mark.ci
+async def test_backup_comes_from_a_member_with_room(small_disk: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Only member 1 has its directory on the small disk."""
+    directory = tmp_path_factory.mktemp("cluster")
+    (small_disk / "data").mkdir()
+    (directory / "member-1").symlink_to(small_disk / "data")
+    async with running(directory) as cluster:
+        with suppress(OSError), (small_disk / "other").open("wb", buffering=0) as file:
+            for _ in range(300):
+                file.write(bytes(1 << 20))
+
+        async def run(servers: str, *arguments: str) -> Ended:
+            return await trio.to_thread.run_sync(Shell(servers).coord, *arguments)
+
+        refused = await run(cluster.address(1), "backup", str(directory / "refused"))
+        assert refused.code == 1
+        assert "member 1 cannot write a snapshot" in refused.stderr
+        assert "the disk of member 1 is full" in (await run(cluster.servers, "status")).text
+
+        # The command connects to the full member, because the other member is frozen at first.
+        other = 2 if await cluster.leader() == 3 else 3
+        cluster.pause(other)
+        with Shell(f"{cluster.address(1)},{cluster.address(other)}").start(
+            "backup", str(directory / "saved"), "--timeout=30", stderr=subprocess.PIPE
+        ) as command:
+            assert command.stderr is not None
+            assert b"trying another server" in await trio.to_thread.run_sync(command.stderr.readline)
+            cluster.resume(other)
+            assert await trio.to_thread.run_sync(command.wait) == 0

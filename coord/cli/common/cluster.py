@@ -35,7 +35,7 @@ from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.suggestions import similar_path
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.platform.unix_tool import SIGNAL_CHECK_INTERVAL
-from coord_client import ACL, OPEN_ACL_UNSAFE, Client
+from coord_client import ACL, OPEN_ACL_UNSAFE, Client, SessionState
 from coord_client._connecting import open_client
 from coord_client._operations.policies import crdt_type
 from coord_client._profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
@@ -44,17 +44,20 @@ from coord_client.renewal import Renewable
 from coord_protocol.address import Address, parse_hosts
 from coord_protocol.dns import LOOK_UP_TIMEOUT
 from coord_protocol.errors import AuthFailed, CoordError, NoNode, OperationTimeout
+from coord_protocol.printable import printable
 from coord_protocol.requests import SASL_SCHEMES
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
 
+    from coord.cli.common.diagnosis import Diagnosis
     from coord.core.status import ServerStatus
 
 DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short enough for interactive use
 ELECTION_POLL: Final = 0.05  # seconds; one heartbeat
 STATUS_TIMEOUT: Final = 2.0  # seconds to connect to one server, again for an election, and again for its status
 DIAGNOSIS_TIMEOUT: Final = 1.0  # seconds to wait for a status that explains an error; it takes a few milliseconds
+PATIENCE: Final = 10.0  # seconds between the checks of the cluster while a command runs; an election takes far less
 
 T = TypeVar("T")
 Work = Callable[[Client], Awaitable[T]]
@@ -247,15 +250,19 @@ class ClusterOptions:
         `path`: the path that the work reads. A server without a quorum is used if this path is in a CRDT subtree.
         """
         with errors_as_exit_codes():
-            return self._run(self._with_timeout(work, is_list=is_list), path=path)
+            return self._run(partial(self._with_report, self._with_timeout(work, is_list=is_list)), path=path)
 
     def write(self, work: Work[T], *, is_list: bool = False) -> T:
         """Like `read`, for work that writes. The history names the user as the author, and the message of a connection
         error says whether the work may have had an effect."""
         return self.follow(self._with_timeout(work, is_list=is_list), writes=True)
 
-    def follow(self, work: Work[T], *, writes: bool = False) -> T:
-        """Like `read`, or with `writes` like `write`, but the work has no timeout. Finding a server still has one."""
+    def follow(self, work: Work[T], *, writes: bool = False, reports_waits: bool = False) -> T:
+        """Like `read`, or with `writes` like `write`, but the work has no timeout. Finding a server still has one.
+
+        `reports_waits`: the work itself tells the user what it waits for.
+        """
+        work = work if reports_waits else partial(self._with_report, work)
         with errors_as_exit_codes(writes=writes):
             return self._run(partial(_with_unknown_outcome, work), author=_author()) if writes else self._run(work)
 
@@ -266,6 +273,38 @@ class ClusterOptions:
             raise OperationTimeout(f"{self.servers}: no answer in {self.timeout:g} s")
 
         return limited
+
+    async def _with_report(self, work: Work[T], client: Client) -> T:
+        async with self.reporting_trouble(client):
+            return await work(client)
+
+    @asynccontextmanager
+    async def reporting_trouble(self, client: Client, *, only_outages: bool = False) -> AsyncIterator[None]:
+        """Print the diagnosis once if the block takes long while the cluster is in trouble.
+
+        `only_outages`: the block may wait long in a working cluster, so report only a cluster that cannot serve.
+        """
+
+        async def report() -> None:
+            lines: list[str] = []
+            while not lines:
+                await anyio.sleep(PATIENCE)
+                is_connected = client.state is SessionState.CONNECTED
+                if is_connected and only_outages:
+                    continue
+                if (diagnosis := await self._diagnose()) is None:  # ZooKeeper reports no status, also if it works
+                    lines = [] if is_connected else [f"no server of {self.servers} answers; see `coord doctor`"]
+                elif diagnosis.leader is None or not only_outages:
+                    lines = diagnosis.lines()
+            click.echo("waiting: " + "\n".join(map(printable, lines)), err=True)
+
+        try:
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(report)
+                yield
+                tasks.cancel_scope.cancel()
+        except ExceptionGroup as group:
+            raise group.exceptions[0] from None
 
     def _run(self, work: Work[T], *, path: str | None = None, author: str | None = None) -> T:
         """Run `work` in the session of `coord shell`, or else in a new session."""
@@ -286,16 +325,20 @@ class ClusterOptions:
 
     async def _describe_outage(self) -> str:
         """Return the error message for a cluster whose servers answer, but have no leader; otherwise ""."""
+        diagnosis = await self._diagnose()
+        if diagnosis is None or diagnosis.leader is not None:
+            return ""
+        return f"{self.servers}: {diagnosis.summary}; see `coord status`"
+
+    async def _diagnose(self) -> "Diagnosis | None":
+        """Return the diagnosis of the cluster; None if no server reports its status."""
         # Commands start 25 ms sooner without these modules.
         from coord.cli.common.diagnosis import diagnose  # noqa: PLC0415
         from coord.cli.common.survey import ask_cluster, statuses_of  # noqa: PLC0415
 
         read_status = partial(self.status_of, timeout=min(self.timeout, DIAGNOSIS_TIMEOUT), awaits_election=False)
         statuses = statuses_of(await ask_cluster(self.addresses, read_status))
-        diagnosis = diagnose(statuses)
-        if not statuses or diagnosis.leader is not None:
-            return ""
-        return f"{self.servers}: {diagnosis.summary}; see `coord status`"
+        return diagnose(statuses) if statuses else None
 
 
 def or_as_operator(work: Work[T]) -> Work[T]:

@@ -40,7 +40,7 @@ class Diagnosis:
     """Observations about single members and links."""
 
     remedies: tuple[str, ...] = ()
-    """What to do next, in this order; empty if all voters follow the leader."""
+    """What to do next, in this order; empty if the cluster is healthy."""
 
     def lines(self) -> list[str]:
         """Return the diagnosis as lines of text; no lines if there is nothing to do."""
@@ -133,6 +133,7 @@ class _Cluster:
         self.voters = voters.union(self.newest.outgoing_voters)
         self.recovering = {status.member for status in statuses if status.has_lost_data} & self.voters
         self.hung = {status.member for status in statuses if status.hung_disk_s} & self.voters
+        self.full = {status.member for status in statuses if status.is_disk_full}
         reports = [report for status in statuses for report in status.members.items()]
         self.linked = {number for number, known in reports if known.is_linked}
         refusing = {number for number, known in reports if known.link_problem in _ANSWERS_OF_MEMBERS}
@@ -178,6 +179,13 @@ class _Cluster:
                     reported.add(number)
                     yield line
 
+    def advise_on_disks(self) -> Iterator[str]:
+        """Yield the remedies for disks that are full or hang."""
+        if self.full:
+            yield f"the disk of {_named(self.full)} is full: delete znodes or other files, or enlarge the volume"
+        if self.hung:
+            yield f"the disk of {_named(self.hung)} hangs: check the volume, and stop no other member"
+
     def describe_votes(self) -> Iterator[str]:
         """Yield the reasons why the number of running servers is not the number of votes."""
         new, former = self.voter_sets
@@ -191,19 +199,20 @@ class _Cluster:
 
 def _with_leader(cluster: _Cluster) -> Diagnosis:
     following = set(filter(cluster.follows_leader, cluster.voters))
-    tolerated = max(cluster.margin(following - cluster.recovering - cluster.hung), 0)
+    tolerated = max(cluster.margin(following - cluster.recovering - cluster.hung - cluster.full), 0)
     failures = f"{tolerated or 'no'} further failure{'s' * (tolerated > 1)}"
     remedies = []
     if stopped := cluster.voters - cluster.running:
         remedies.append(f"start {_named(stopped)}; `coord member replace` replaces a member that is permanently lost")
     if cut_off := (cluster.voters & cluster.running) - following:
         remedies.append(f"the leader does not hear from {_named(cut_off)}: check the network, the process and its log")
-    if cluster.hung:
-        remedies.append(f"the disk of {_named(cluster.hung)} hangs: check the volume, and stop no other member")
+    remedies += cluster.advise_on_disks()
     if cluster.recovering:
         remedies.append(f"stop no other member until the leader has restored {_named(cluster.recovering)}")
     details = (*cluster.describe_links(), *cluster.describe_votes()) if remedies else ()
     summary = f"{cluster.count_running()}; the cluster tolerates {failures}"
+    if cluster.margin(cluster.voters - cluster.full) < 0:
+        summary = f"{cluster.count_running()}; writes that need space are refused"
     return Diagnosis(summary, cluster.leader, tolerated, details, tuple(remedies))
 
 
@@ -230,7 +239,7 @@ def _without_leader(cluster: _Cluster) -> Diagnosis:
             " timing.election, and the logs of the members"
         )
     details = (*cluster.describe_members(), *cluster.describe_votes(), *cluster.describe_links())
-    return Diagnosis(summary, details=details, remedies=tuple(remedies))
+    return Diagnosis(summary, details=details, remedies=(*cluster.advise_on_disks(), *remedies))
 
 
 def _margin(voters: set[int], members: Collection[int]) -> int:

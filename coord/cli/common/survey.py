@@ -9,7 +9,7 @@ steps. `coord.cli.common.diagnosis` judges the statuses.
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from coord.cli.common.exit_codes import ExitCode, exit_code_of
@@ -30,6 +30,12 @@ OTHER_CLUSTER: Final = "other cluster"
 NOT_COORD: Final = "not coord"
 """The server is a plain ZooKeeper, which has no status request."""
 
+NO_MEMBER: Final = "not a member"
+"""The address does not answer, and all members have other addresses."""
+
+NO_MEMBER_REMEDY: Final = (
+    "no member has this address: if its member was removed or replaced, delete it from --servers or the profile"
+)
 OTHER_CLUSTER_REMEDY: Final = (
     "correct --servers; after a restore or rebuild, create all members again with the same --members and"
     " --bootstrap-time; to make it a new member, start it with an empty data directory and --join"
@@ -61,7 +67,27 @@ async def ask_cluster(addresses: Sequence[Address], read_status: StatusReader) -
     cluster_id = main_cluster_id(statuses_of(named))
     named = [check_cluster(answer, cluster_id) for answer in named]
     others = await _ask_servers(members_to_ask(statuses_of(named), addresses), read_status)
-    return [*named, *(check_cluster(answer, cluster_id) for answer in others)]
+    return _mark_former([*named, *(check_cluster(answer, cluster_id) for answer in others)], addresses)
+
+
+def _mark_former(answers: list[StatusAnswer], named: Collection[Address]) -> list[StatusAnswer]:
+    """Mark the silent addresses that no member has, as after `coord member replace`.
+
+    A silent address may be another name of a silent member. So each member must have answered, or be among `named`.
+    """
+    statuses = statuses_of(answers)
+    leader = next((status for status in statuses if status.member == status.leader), None)
+    if leader is None:
+        return answers
+    addresses, answered = member_addresses([leader]), {status.member for status in statuses}
+    if not all(member in answered or addresses.get(member) in named for member in leader.members):
+        return answers
+    return [
+        replace(answer, why_no_status=NO_MEMBER, problem=f"{answer.problem}; {NO_MEMBER_REMEDY}")
+        if isinstance(answer.error, OperationTimeout) and answer.address not in addresses.values()
+        else answer
+        for answer in answers
+    ]
 
 
 async def _ask_servers(addresses: Sequence[Address], read_status: StatusReader) -> list[StatusAnswer]:

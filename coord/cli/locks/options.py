@@ -1,8 +1,8 @@
 """Common parts of `coord lock`, `elect` and `once`: the options, and the session that holds the lock."""
 
 import signal
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import wraps
 from typing import Any, Final, TypeVar
@@ -51,17 +51,20 @@ class LockOptions:
     requested_kill_after: float | None
     """Value of --kill-after in seconds, or None for the default. See `kill_after`."""
 
-    def connect(self, timeout: float | None = None) -> AbstractAsyncContextManager[Client]:
+    @asynccontextmanager
+    async def connect(self, timeout: float | None = None) -> AsyncIterator[Client]:
         """Open the session that holds the lock.
 
         This gives up after the session timeout, or earlier if the user waits only `timeout` seconds for the lock.
         """
-        return self.cluster.connect(
+        connecting = self.cluster.connect(
             connect_timeout=None if timeout is None else min(max(timeout, SHORTEST_CONNECT), self.session_timeout),
             session_timeout=self.session_timeout,
             name=self.name,
             default_acl=self.acl or self.cluster.default_acl,
         )
+        async with connecting as client, self.cluster.reporting_trouble(client, only_outages=True):
+            yield client
 
     def kill_after(self, granted_timeout: float) -> float:
         """Return the seconds between SIGTERM and SIGKILL, given the session timeout that the server has granted.

@@ -2,17 +2,21 @@
 
 import json
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import click
 
-from coord.backup.backup_file import Draft
+from coord.admin.operators import as_operator
+from coord.backup.backup_file import Backup, Draft
 from coord.backup.download import back_up
 from coord.backup.errors import DATA_ERRORS
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.znodes.policy import read_crdt_roots
+from coord_client import Client
+from coord_protocol.errors import QuotaExceeded
 from coord_protocol.printable import printable
 
 
@@ -30,14 +34,15 @@ def backup(cluster: ClusterOptions, *, file: Path, as_json: bool) -> None:
     Only operators may make a backup. The server's user and root are operators on the server's machine. Elsewhere, use
     the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
 
-    Exits with 1 if FILE exists or cannot be written.
+    The server first writes a snapshot to its own disk. If that disk is full or hangs, the command tries the other
+    servers. Exits with 1 if none of them can write a snapshot, or if FILE exists or cannot be written.
     """
     if str(file) == "-":
         raise click.UsageError("a backup cannot be written to stdout: name a file")
     tally = Tally()
     with errors_as_exit_codes(*DATA_ERRORS), closing(Draft(file)) as draft, progress_bar("saving", tally.read):
         crdt_roots = read_crdt_roots(cluster)
-        saved = cluster.follow(or_as_operator(lambda client: back_up(client, draft, tally.update)))
+        saved = cluster.follow(partial(_save, cluster, draft, tally))
     for path in map(printable, crdt_roots):
         warning = f"warning: {path} is a CRDT subtree, and its unmerged writes are not in the backup"
         click.echo(f"{warning}: see `coord status`", err=True)
@@ -45,3 +50,18 @@ def backup(cluster: ClusterOptions, *, file: Path, as_json: bool) -> None:
         click.echo(json.dumps({"cluster": f"{saved.cluster:016x}", "zxid": saved.end.index, "bytes": saved.size}))
     else:
         click.echo(f"saved cluster {saved.cluster:016x} up to zxid {saved.end.index}, {saved.size:,} bytes")
+
+
+async def _save(cluster: ClusterOptions, draft: Draft, tally: Tally, client: Client) -> Backup:
+    """Save a backup from the server of `client`. If that server cannot write a snapshot, try the other servers."""
+    try:
+        return await as_operator(client, lambda one: back_up(one, draft, tally.update))
+    except QuotaExceeded as error:
+        transport = client.session.transport
+        others = [address for address in cluster.addresses if transport is not None and address != transport.address]
+        if not 0 < len(others) < len(cluster.addresses):
+            raise
+        click.echo(printable(f"warning: {error}; trying another server"), err=True)
+    rest = cluster.at(*others)
+    async with rest.connect(connect_timeout=cluster.timeout) as other:
+        return await _save(rest, draft, tally, other)

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from coord.admin import Admin
 from coord.admin.four_letter_words import open_socket
-from coord.cli.common.cluster import ClusterOptions, cluster_options, connection_options, json_option
+from coord.cli.common.cluster import PATIENCE, ClusterOptions, cluster_options, connection_options, json_option
 from coord.cli.common.diagnosis import describe_avoiding, diagnose, leader_status, link_problems
 from coord.cli.common.exit_codes import ExitCode, Failure, exit_code_of
 from coord.cli.common.lines import print_lines
@@ -220,7 +220,8 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
         if now_leads := cluster.at(address).write(hand_over):
             break
     else:
-        raise Failure(f"the leader, member {leader}, was not reached; name it in --servers", ExitCode.UNREACHABLE)
+        remedy = "add its client address to --servers, or to the servers of the profile"
+        raise Failure(f"the leader, member {leader}, was not reached; {remedy}", ExitCode.UNREACHABLE)
     click.echo(f"member {now_leads} leads")
 
 
@@ -252,7 +253,7 @@ def _change(
         for answer in answers:
             if answer.status is not None and answer.status.member not in leaving:
                 trio.run(await_history, answer.status.member, answer, cluster.status_of, is_running and not no_wait)
-    status = cluster.write(change) if no_wait else cluster.follow(change, writes=True)
+    status = cluster.write(change) if no_wait else cluster.follow(change, writes=True, reports_waits=True)
     if status is None:
         return
     click.echo(done)
@@ -317,6 +318,7 @@ async def _wait(client: Client) -> ServerStatus:
 async def _show_progress(client: Client) -> ServerStatus:
     """Show the progress of the change, and return the first status after its end."""
     reported: set[str] = set()
+    report_at = trio.current_time() + PATIENCE
     with Console(stderr=True).status("") as shown:
         while (status := await Admin(client).status()).change.doing:
             for number, line in link_problems(status).items():
@@ -325,6 +327,10 @@ async def _show_progress(client: Client) -> ServerStatus:
                     shown.console.print(Text(printable(f"waiting: {line}")), soft_wrap=True)
             matches = [known.match_index or 0 for known in status.members.values() if known.part is Part.LEARNER]
             so_far = f", {min(matches):,} of {status.commit_index:,} entries" if matches and any(matches) else ""
-            shown.update(Text(printable(f"{status.change.doing}{so_far} …")))
+            progress = printable(f"{status.change.doing}{so_far} …")
+            shown.update(Text(progress))
+            if not shown.console.is_terminal and trio.current_time() >= report_at:  # only a terminal shows the spinner
+                report_at += PATIENCE
+                click.echo(f"waiting: {progress}", err=True)
             await trio.sleep(POLL_INTERVAL)
     return status

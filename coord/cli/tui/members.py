@@ -48,9 +48,11 @@ def members(model: ClusterView, width: int, height: int | None) -> list[Line]:
 
 
 def is_in_trouble(member: MemberView) -> bool:
-    """Return whether a member does not answer, does not follow a leader, or is far behind."""
+    """Return whether a member does not answer, does not follow a leader, is far behind, or cannot use its disk."""
     status = member.status
-    return status is None or status.role not in (Role.LEADER, Role.FOLLOWER, Role.LEARNER) or member.lag > MAX_LAG
+    if status is None or status.is_disk_full or status.hung_disk_s:
+        return True
+    return status.role not in (Role.LEADER, Role.FOLLOWER, Role.LEARNER) or member.lag > MAX_LAG
 
 
 def _mark(member: MemberView, model: ClusterView) -> str:

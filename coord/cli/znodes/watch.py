@@ -114,7 +114,7 @@ def watch(
             await _follow(after, client, path, recursive, initial, most or inf, report)
             nursery.cancel_scope.cancel()
 
-    cluster.follow(run)
+    cluster.follow(run, reports_waits=True)
 
 
 async def _follow(

@@ -118,6 +118,10 @@ class Progress:
         """Latest time at which the peer has answered, or was sending a long message."""
         return max(self.contact, self.sending_at)
 
+    def is_running(self, now: float, config: Config) -> bool:
+        """Return whether the peer has answered this leader within the last election timeout, and has a link."""
+        return bool(self.acked_round) and self.is_reachable and now - self.contact < config.election_timeout
+
     def has_room(self, config: Config) -> bool:
         """Return whether another Append with entries may be sent."""
         return self.inflight_bytes < config.max_inflight_bytes and len(self.inflight) < config.max_inflight_appends

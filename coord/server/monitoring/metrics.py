@@ -54,7 +54,7 @@ TOPICS: Final = {
     },
     "Metrics that only the leader has": {
         "leader_uptime": Metric("gauge", "Time since this member became the leader, in ms."),
-        "learners": Metric("gauge", "Number of other members that the leader reaches."),
+        "learners": Metric("gauge", "Number of other members that answer the leader."),
         "synced_followers": Metric("gauge", "Number of other voters that keep up with the leader."),
         "synced_observers": Metric("gauge", "Number of members without a vote that keep up with the leader."),
         "synced_non_voting_followers": Metric("gauge", "Always 0."),
@@ -218,7 +218,7 @@ def _own(stats: Statistics) -> Iterator[Sample]:
         yield "coord_role", int(role is status.role), role
     yield "coord_has_leader", int(status.leader is not None)
     yield "coord_ready", int(not stats.health.why_not_ready)
-    yield "coord_disk_full", int(stats.health.is_disk_full)
+    yield "coord_disk_full", int(status.is_disk_full)
     yield "coord_state_bytes", status.state_bytes
     yield "coord_state_limit_bytes", status.max_state_bytes
     yield "coord_snapshot_index", status.snapshot.index

@@ -145,7 +145,7 @@ class LeaderStatistics:
     """Data that only the leader of a cluster with several members has."""
 
     followers: int
-    """Number of other members that the leader can reach, including learners."""
+    """Number of other members that answer the leader, including learners."""
 
     synced_followers: int
     """Number of other voters that answer the leader and keep up with its log."""
@@ -234,8 +234,6 @@ class Health:
 
     why_not_ready: str = ""
     """Reason why clients should use another server; "" if this server is ready."""
-
-    is_disk_full: bool = False
 
     is_audit_failing: bool = False
     """Whether the last write to the audit log has failed or stalled."""

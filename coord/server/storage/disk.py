@@ -33,6 +33,8 @@ from coord.server.storage.store import Store
 
 T = TypeVar("T")
 
+ROOM_CHECK_INTERVAL = 1.0  # seconds; another program can fill the disk while the log hardly grows
+
 
 class _ClusterId(NamedTuple):
     """Request to store the cluster id, in order with the log's writes."""
@@ -55,7 +57,7 @@ class _RemoveSegments(NamedTuple):
 
 
 class _CheckRoom(NamedTuple):
-    """Request of the snapshot thread to the log thread, after a removal."""
+    """Request of the snapshot thread to the log thread, after a removal and while the snapshot thread is idle."""
 
 
 _SnapshotWork = tuple[DiskRequest | _RemoveSegments, _SummaryRequest | None]
@@ -188,9 +190,18 @@ class Disk:
     def _work_on_snapshots(self) -> None:
         """Main function of the snapshot thread."""
         with suppress(Exception):  # `fail` has informed the loop
-            while (given := self._snapshot_queue.get()) is not None:
+            while (given := self._next_snapshot_work()) is not None:
                 if not self._is_closing:
                     self._call_or_fail(self._execute_request, given)
+
+    def _next_snapshot_work(self) -> _SnapshotWork | None:
+        """Wait for work of the snapshot thread. Meanwhile, let the log thread check the free space."""
+        while True:
+            try:
+                return self._snapshot_queue.get(timeout=ROOM_CHECK_INTERVAL)
+            except Empty:
+                if self._queue.empty():  # the checks must not pile up while the disk hangs
+                    self._queue.put(_CheckRoom())
 
     def _execute_request(self, given: _SnapshotWork) -> None:
         """Execute one disk request. For `BeginSnapshot`, first wait until the log thread has sent the log's

@@ -83,10 +83,10 @@ def history_of(*, hours: int, share: float) -> HistoryStatus:
     return HistoryStatus(since_ms=now_ms - hours * 3_600_000, now_ms=now_ms, bytes=int(share * 1000), max_bytes=1000)
 
 
-def test_member_whose_disk_hangs_is_bad() -> None:
-    findings = check_servers([probe(1), probe(2), probe(3, hung_disk_s=25.0)])
+def test_member_whose_disk_is_full_or_hangs_is_bad() -> None:
+    findings = check_servers([probe(1), probe(2, is_disk_full=True), probe(3, hung_disk_s=25.0)])
 
-    assert {each.check: each.verdict for each in findings}["disk of m3:1"] is Verdict.BAD
+    assert [each.check for each in findings if each.verdict is Verdict.BAD] == ["disk of m2:1", "disk of m3:1"]
 
 
 def test_healthy_cluster_has_no_findings() -> None:
@@ -370,3 +370,19 @@ def test_client_address_as_peer_address_is_a_warning(peer: str, verdict: Verdict
     probe = Probe(Address("m1", 1), round_trip=0.001, status=replace(statuses.LEADER, members=members))
 
     assert verdicts(list(check_servers([probe]))).get("peer address of m1:1") == verdict
+
+
+@pytest.mark.ci
+@pytest.mark.e2e
+def test_doctor_warns_until_the_history_of_the_open_root_is_erased() -> None:
+    with coord.embedded() as server:
+        shell = Shell(server.address)
+        for command in "put /secret hunter2", "rm /secret", "acl set / world:anyone:r":
+            assert shell.ask(*command.split()).code == 0
+        assert "hunter2" in shell.ask("history", "/", "--recursive").text
+        assert "coord admin erase-history" in shell.ask("doctor").text
+
+        assert shell.ask("admin", "erase-history", "--yes").code == 0
+
+        assert "hunter2" not in shell.ask("history", "/", "--recursive").text
+        assert "erase-history" not in shell.ask("doctor").text

@@ -110,6 +110,16 @@ def test_server_of_another_cluster_is_no_leader(coord_address: str) -> None:
     assert f"{other.address}: belongs to cluster" in ended.text
 
 
+@pytest.mark.ci
+def test_status_says_that_a_silent_address_belongs_to_no_member(coord_address: str) -> None:
+    """A profile still has the address of a member that was replaced."""
+    ended = Shell(f"{coord_address},127.0.0.1:{free_ports(1)[0]}").ask("status")
+
+    assert ended.code == 0
+    assert "not a member" in ended.text
+    assert "if its member was removed or replaced, delete it from --servers" in ended.text
+
+
 def test_status_without_any_answer_exits_with_3() -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
 

@@ -59,6 +59,7 @@ def status(member: int, others: Mapping[int, MemberStatus], leader: int | None =
             "no leader: 3 of 3 members run, but none is elected",
             "most members have lost data",
         ),
+        ([status(1, {2: DOWN, 3: DOWN}, is_disk_full=True)], "quorum lost: 1 of 3 members runs", "member 1 is full"),
         ([replace(status(4, {}), members={})], "no leader: member 4 has not joined a cluster yet", "coord member add"),
     ],
 )
@@ -79,6 +80,7 @@ def test_outage_is_explained(answers: list[ServerStatus], summary: str, words: s
         ([status(1, {2: LINKED, 3: LINKED, 4: LINKED, 5: DOWN}, 1)], 1, "start member 5"),
         ([status(1, {2: LINKED, 3: LINKED}, 1), status(2, {}, 1, has_lost_data=True)], 0, "restored member 2"),
         ([status(1, {2: LINKED, 3: LINKED}, 1), status(2, {}, 1, hung_disk_s=25.0)], 0, "disk of member 2 hangs"),
+        ([status(1, {2: LINKED, 3: LINKED}, 1), status(2, {}, 1, is_disk_full=True)], 0, "disk of member 2 is full"),
     ],
 )
 def test_only_intact_voters_that_follow_the_leader_add_tolerance(
@@ -89,6 +91,12 @@ def test_only_intact_voters_that_follow_the_leader_add_tolerance(
     assert (diagnosis.leader, diagnosis.tolerated_failures) == (1, tolerated)
     assert len(diagnosis.remedies) == bool(words)
     assert words in "".join(diagnosis.remedies)
+
+
+def test_summary_says_that_most_disks_are_full() -> None:
+    answers = [status(1, {2: LINKED, 3: LINKED}, 1, is_disk_full=True), status(2, {}, 1, is_disk_full=True)]
+
+    assert diagnose(answers).summary == "3 of 3 members run; writes that need space are refused"
 
 
 def test_leader_is_that_of_highest_term_unless_it_has_stepped_down() -> None:

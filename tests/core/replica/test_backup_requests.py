@@ -1,7 +1,9 @@
 """Backup requests of operators: write a snapshot, and read its file."""
 
-from coord.core.raft.types import MemberId
+from coord.core.raft.types import LogId, MemberId
 from coord.core.replica.messages import FetchSnapshot
+from coord.core.replica.reporting.status import MAX_DISK_SILENCE
+from coord.core.replica.snapshots.writer import RETRY_AFTER
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     ReadSnapshotRequest,
@@ -87,3 +89,31 @@ def test_members_and_clients_read_snapshots_at_the_same_time() -> None:
     world.settle()
 
     assert chunk.data
+
+
+def test_snapshot_is_refused_while_the_disk_has_no_room_for_it() -> None:
+    world = World()
+    client, disk = started(world), world.disks[MemberId(1)]
+
+    disk.is_full = True
+    assert [client.ask(OpCode.SNAPSHOT, SnapshotRequest())[0] for _ in range(2)] == [Code.QUOTA_EXCEEDED] * 2
+
+    disk.is_full = False
+    world.pass_time(RETRY_AFTER + 0.1, step=0.1)
+    assert snapshot(client) > 0
+
+
+def test_snapshot_is_refused_when_the_disk_hangs() -> None:
+    """The member still serves, because the other members commit."""
+    world = World(3, heartbeat=0.2, snapshot_piece_pause=100.0)
+    member = MemberId(world.leader.member % 3 + 1)
+    client = world.client(member, is_operator=True)
+    client.connect()
+    world.stalled.add(member)
+    write(client, 1)
+    answers: list[LogId | None] = []
+
+    world.replicas[member].context.snapshots.request(answers.append)
+    world.pass_time(MAX_DISK_SILENCE + 1, step=0.1)
+
+    assert answers == [None]

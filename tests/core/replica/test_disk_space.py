@@ -65,3 +65,19 @@ def test_member_without_room_takes_snapshots_that_can_free_space() -> None:
 
     client.ask(OpCode.DELETE, DeleteRequest("/large", -1))
     assert [snapshots_during_writes() for _ in range(2)] == [2, 0]
+
+
+def test_member_without_room_says_so_and_repeats_a_snapshot_that_did_not_fit() -> None:
+    world = World(1)
+    world.client().connect()
+    disk = world.disks[world.leader.member]
+    assert not world.leader.status().is_disk_full
+
+    disk.is_full = True
+    world.give(world.leader.member, DiskSpaceChanged(False))
+    world.pass_time(8.0, step=0.1)
+    assert world.leader.status().is_disk_full
+
+    disk.is_full = False
+    world.pass_time(7.0, step=0.1)
+    assert disk.files

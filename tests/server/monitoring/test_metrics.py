@@ -13,7 +13,7 @@ from coord.admin import Admin
 from coord.core.raft.types import MemberId
 from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import Settings
-from coord.server.monitor import why_not_ready
+from coord.server.monitor import _leading, why_not_ready
 from coord.server.monitoring.metrics import METRICS, exposition
 from coord.server.server import RunningServer, serve
 from coord.server.storage.memory import MemoryFiles
@@ -136,6 +136,19 @@ def test_new_member_is_ready_only_while_it_follows_a_leader(is_learner: bool) ->
     world.cut_off.add(new.member)
     world.pass_time(2.0, step=0.05)
     assert "no leader" in why_not_ready(new)
+
+
+def test_new_leader_does_not_count_the_dead_leader_as_a_follower() -> None:
+    """No link breaks in the new leader's term."""
+    world = World(3)
+    old = world.leader.member
+    world.cut_off.add(old)
+    world.pass_time(3.0, step=0.05)
+
+    (leading,) = [_leading(each) for each in world.replicas.values() if each.raft.is_leader and each.member != old]
+
+    assert leading is not None
+    assert (leading.followers, leading.synced_followers) == (1, 1)
 
 
 def test_server_whose_disk_hangs_is_not_ready() -> None:

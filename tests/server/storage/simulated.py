@@ -27,6 +27,8 @@ class SimulatedFiles:
         """Error that each call of a method raises, by the method's name."""
         self._image = image or DiskImage(_UNUSED_RNG)
         self._root = root or self
+        self.free = 1 << 62
+        """Bytes that the disk reports as free."""
 
     def lock(self) -> None:
         assert self._root is self, "only the top directory is locked"
@@ -82,7 +84,7 @@ class SimulatedFiles:
         image.remove(name)
 
     def free_bytes(self) -> int:
-        return 1 << 62
+        return self.free
 
     def sync_with_directory(self, name: str) -> None:
         self.sync(name)

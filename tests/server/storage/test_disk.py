@@ -492,3 +492,14 @@ def test_older_snapshot_makes_room_only_if_the_newest_replaces_it(newest: str, k
     assert loop.wait_for_answers(5)[-1] == SnapshotAbandoned(abandoned, place(3) if kept == [3] else BEGINNING)
     disk.close()
     assert sorted(files.subdirectory("snapshots").names()) == [name_of(place(index)) for index in kept]
+
+
+@pytest.mark.ci
+def test_full_disk_is_reported_without_any_write() -> None:
+    files = SimulatedFiles()
+    disk, loop, _ = make(files)
+
+    files.free = 0
+
+    assert loop.wait_for_answers(1) == [DiskSpaceChanged(False)]
+    disk.close()

@@ -9,6 +9,7 @@ from typing import Final
 
 import trio
 
+from coord.admin import Admin
 from coord.cli.common.acl_option import format_acl
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.exit_codes import AS_SUPERUSER
@@ -21,7 +22,7 @@ from coord.core.state.znodes.tree import CLOSED_ROOT
 from coord.core.state.znodes.znode import APPS_PATH, ROOT, SYSTEM_ROOT
 from coord_client import ACL, Client
 from coord_client._runtime.concurrency import for_each
-from coord_protocol.errors import CoordError, NoAuth, NoNode
+from coord_protocol.errors import CoordError, ExtensionUnavailable, NoAuth, NoNode
 from coord_protocol.paths import join
 from coord_protocol.policies import POLICY_PATH
 
@@ -42,6 +43,9 @@ class Survey:
 
     skipped: int = 0
     """Number of the root's children that were not checked, because there are more than `MAX_CHECKED_CHILDREN`."""
+
+    has_open_past: bool = False
+    """Whether the root is closed, and the history reaches back to a time when the root was open."""
 
 
 async def check_acls(cluster: ClusterOptions, is_trial: bool) -> list[Finding]:
@@ -64,7 +68,8 @@ async def check_chroot(cluster: ClusterOptions, chroot: str) -> list[Finding]:
     with suppress(CoordError), trio.move_on_after(SURVEY_TIMEOUT):  # `check_acls` reports these failures
         async with cluster.connect(connect_timeout=cluster.timeout) as client:
             if await client.exists(chroot) is None:
-                remedy = f"correct the path after the servers; if it was deleted, `coord history {chroot}` says when"
+                command = f"coord history {shlex.quote(chroot)}"
+                remedy = f"correct the path after the servers; without that path, `{command}` shows a deletion"
                 return [warn("chroot", f"{chroot} does not exist", remedy)]
     return []
 
@@ -101,6 +106,9 @@ async def _survey(client: Client) -> Survey:
         children = sorted(set(children) - {SYSTEM_ROOT, *(path.removeprefix(APPS_PATH) for path in records)})
         survey.skipped = len(children[MAX_CHECKED_CHILDREN:])
         await for_each(children[:MAX_CHECKED_CHILDREN], read_acl)
+        with suppress(ExtensionUnavailable, NoAuth):
+            changes = await Admin(client).history.changes(ROOT, max_data_bytes=0)
+            survey.has_open_past = any(each.old and open_entry(each.old.acl or ()) for each in changes.items)
     return survey
 
 
@@ -119,6 +127,12 @@ def _evaluate(survey: Survey) -> Iterator[Finding]:
             "ACLs below /",
             f"the root is closed, but all clients can change {_name_some(children)}",
             "restrict them and their descendants with `coord acl set`, and give their creators a default ACL",
+        )
+    if survey.has_open_past:
+        yield warn(
+            "history",
+            "it reaches back to when the root was open, and shows the deleted open znodes to all clients",
+            "when all znodes are restricted, erase the history of all znodes: coord admin erase-history",
         )
     if survey.refused:
         yield unknown(

@@ -15,6 +15,8 @@ from coord.cli.common.diagnosis import MAX_LAG, diagnose, lag_of, leader_status,
 from coord.cli.common.exit_codes import AUTH_PLACES
 from coord.cli.common.survey import (
     LOGIN_NEEDED,
+    NO_MEMBER,
+    NO_MEMBER_REMEDY,
     NOT_COORD,
     OTHER_CLUSTER,
     OTHER_CLUSTER_REMEDY,
@@ -111,9 +113,12 @@ async def _explain(cluster: ClusterOptions, answer: StatusAnswer) -> Finding:
                 "correct the credentials in the profile, COORD_AUTH or --auth; the server logs why the 'login failed'"
             )
         return bad(check, str(answer.error), remedy)
-    return await trio.to_thread.run_sync(
+    found = await trio.to_thread.run_sync(
         diagnose_connection, answer.address, cluster.tls, PROBE_TIMEOUT, abandon_on_cancel=True
     )
+    if answer.why_no_status == NO_MEMBER:
+        return replace(found, remedy=f"{NO_MEMBER_REMEDY}; otherwise {found.remedy}")
+    return found
 
 
 async def _direct_address(cluster: ClusterOptions, probe: Probe) -> Address:
@@ -384,6 +389,9 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
 
 
 def _check_disk(check: str, status: ServerStatus) -> Finding:
+    if status.is_disk_full:
+        message = f"the disk of member {status.member} is full; writes that need space fail unless a majority has room"
+        return bad(check, message, "delete znodes, delete other files than the server's, or enlarge the volume")
     if status.hung_disk_s:
         message = (
             f"member {status.member} has synced nothing for {status.hung_disk_s:.0f} s, and so is no part of a quorum"

@@ -8,8 +8,10 @@ from collections.abc import Mapping
 from coord.core.config import PIECE_BYTES
 from coord.core.frontend.reply import Handler, Reply
 from coord.core.frontend.request import BODY, Request
+from coord.core.raft import LogId
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import ChunkRead
+from coord_protocol.errors import Code
 from coord_protocol.extensions import ReadSnapshotRequest, ReadSnapshotResponse, SnapshotResponse
 from coord_protocol.requests import OpCode
 
@@ -25,9 +27,17 @@ class BackupRequests:
         }
 
     def _snapshot(self, request: Request, reply: Reply) -> None:
-        """Reply when a snapshot of the present state is on the disk."""
-        snapshots = self._context.snapshots
-        snapshots.request(lambda log_id: reply.succeed(SnapshotResponse(log_id.index, snapshots.size).encode()))
+        """Reply when a snapshot of the present state is on the disk, or when the disk has not taken it."""
+        snapshots, member = self._context.snapshots, self._context.raft.member
+
+        def on_snapshot(log_id: LogId | None) -> None:
+            if log_id is None:
+                text = f"member {member} cannot write a snapshot: its disk is full or hangs; make room, or repair it"
+                reply.fail(Code.QUOTA_EXCEEDED, text)
+            else:
+                reply.succeed(SnapshotResponse(log_id.index, snapshots.size).encode())
+
+        snapshots.request(on_snapshot)
 
     def _read_snapshot(self, request: Request, reply: Reply) -> None:
         """Reply with bytes of a snapshot file when the disk has read them."""

@@ -12,6 +12,7 @@ A backend with data of its own accepts writes without the leader. So while the l
 other members once per second.
 """
 
+from dataclasses import replace
 from math import inf
 from typing import Final
 
@@ -22,7 +23,9 @@ from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.replica.leadership.proposer import Proposer
 from coord.core.replica.messages import NoDiskSpace
 from coord.core.replica.reporting.events import DiskFull
+from coord.core.replica.reporting.status import hung_disk_seconds
 from coord.core.replica.subsystem import Subsystem
+from coord.core.status import ServerStatus
 
 REPORT_INTERVAL: Final = 1.0
 """Seconds between two reports of a member, and between two warnings of the leader."""
@@ -84,6 +87,11 @@ class DiskSpace(Subsystem):
             self._limit_commands(proposer, now)
         if not self.has_room:
             self._make_room(now)
+        if hung_disk_seconds(raft, now):
+            self._context.snapshots.refuse_waiters()
+
+    def report(self, status: ServerStatus) -> ServerStatus:
+        return status if self.has_room else replace(status, is_disk_full=True)
 
     def _make_room(self, now: float) -> None:
         """Request a snapshot if it can free space."""
@@ -97,7 +105,9 @@ class DiskSpace(Subsystem):
             self._snapshot_at = inf
             snapshots.request(self._on_snapshot)
 
-    def _on_snapshot(self, log_id: LogId) -> None:
+    def _on_snapshot(self, log_id: LogId | None) -> None:
+        if log_id is None:
+            self._missing_snapshots += 1
         self._snapshot_at = self._context.clock.now + SNAPSHOT_INTERVAL
 
     def _on_disk_space_changed(self, change: DiskSpaceChanged) -> None:

@@ -161,10 +161,7 @@ class MembershipChanges:
         """Return whether the member is this leader, or has answered it within the last election timeout."""
         raft = self._raft
         assert isinstance(raft.role, Leader)
-        if member == raft.member:
-            return True
-        peer = raft.role.progress[member]
-        return bool(peer.acked_round) and peer.is_reachable and raft.now - peer.contact < raft.config.election_timeout
+        return member == raft.member or raft.role.progress[member].is_running(raft.now, raft.config)
 
     def _has_quorum(self, voters: tuple[MemberId, ...]) -> bool:
         """Return whether these voters could commit an entry now."""

@@ -60,8 +60,9 @@ RETRY_AFTER = 5.0  # seconds until the next attempt, after a snapshot did not fi
 CLIENTS = MemberId(0)
 """Key for clients in `fetched_at`; no member has this id."""
 
-Waiter = Callable[[LogId], None]
-"""Callback for a durable snapshot that contains everything applied before it was requested."""
+Waiter = Callable[[LogId | None], None]
+"""Callback for a durable snapshot that contains everything applied before it was requested. It gets None if the disk
+is full or hangs."""
 
 
 class _Current(NamedTuple):
@@ -141,9 +142,11 @@ class SnapshotWriter:
 
     def request(self, waiter: Waiter) -> None:
         """Call `waiter` when a durable snapshot contains everything that is applied now. If the newest snapshot lacks
-        applied entries, a new snapshot begins."""
+        applied entries, a new snapshot begins, unless the last attempt has just failed."""
         if self._machine.applied_index <= self.newest.index:
             waiter(self.newest)
+        elif self._raft.now < self._retry_at:
+            waiter(None)
         else:
             self._waiting.append(waiter)
             self.is_idle = False
@@ -294,9 +297,16 @@ class SnapshotWriter:
         """Abandon the snapshot, because the disk is full. The next attempt is after `RETRY_AFTER`."""
         if abandoned.log_id == self._current.log_id and (self._frozen is not None or self._is_ending):
             self._drop()
+            self.refuse_waiters()
             self._retry_at = now + RETRY_AFTER
             if abandoned.keeps_from != BEGINNING:
                 self._work.append(CutLog(abandoned.keeps_from.index))
+
+    def refuse_waiters(self) -> None:
+        """Tell all waiters that they get no snapshot."""
+        waiters, self._waiting = (*self._take_waiters(), *self._waiting), []
+        for waiter in waiters:
+            waiter(None)
 
     def _take_waiters(self) -> tuple[Waiter, ...]:
         waiters, self._current = self._current.waiters, self._current._replace(waiters=())
