@@ -211,13 +211,14 @@ def test_other_clients_use_the_folder_and_keep_their_znodes_private(tmp_path: Pa
 @pytest.mark.e2e
 @pytest.mark.needs("openssl")
 def test_guide_closes_a_cluster_and_sets_up_a_tenant(tmp_path: Path) -> None:
-    superuser, close_root, tenant, as_tenant = commands_of("Secure a cluster with your own files")
+    superuser, close_root, erase_history, tenant, as_tenant = commands_of("Secure a cluster with your own files")
     script = f"""
         refused() {{ "$@" && return 1; [ $? = 4 ]; }}
         {in_background(superuser)}
         echo secret > shop-password
         coord ls / --timeout 30
         {close_root}
+        {erase_history}
         (export COORD_AUTH=digest:super:$(cat password); {tenant})
         ({as_tenant})
         refused coord put --if-absent /mine
