@@ -228,6 +228,21 @@ def test_incident_ends_with_the_data_restored_and_the_intruder_outside(folder: P
     assert "was replaced or removed" in (folder.parent / "member-1.log").read_text()
 
 
+def test_deletion_and_import_repair_what_an_import_alone_does_not_notice(folder: Path) -> None:
+    (profile,) = app(folder, "add", "deep").lines
+    with connect(profile=profile) as intruder:
+        good = intruder.put("/database", b"postgres://shop").mzxid
+        intruder.delete("/database")
+        intruder.create("/database", b"postgres://shop", container=True)
+    (file := folder.parent / "good.json").write_text(as_operator(folder, "export", "/deep", "--at", str(good)).text)
+
+    assert as_operator(folder, "rm", "--recursive", "--yes", "/deep").code == 0
+    assert as_operator(folder, "import", str(file), "--prune", "--reset-acls").code == 0
+
+    with connect(profile=profile) as deep, deep.lock("/report"):
+        assert deep.get("/database")[0] == b"postgres://shop"
+
+
 def test_rekey_accepts_no_key_that_was_in_the_leaked_folder(folder: Path) -> None:
     app(folder, "add", "again")
     crash_before_naming("client.pem", folder, "rekey", "again")

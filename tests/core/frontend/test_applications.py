@@ -12,6 +12,7 @@ from coord.core.state.znodes.applications import record_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
+    CreateWithLeaseRequest,
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseInfo,
@@ -96,6 +97,29 @@ def test_no_request_reads_or_changes_the_open_znodes_of_an_application(certifica
             client.leave()
 
     assert {path: znode for path, znode in znodes.items() if "mail" in path} == before
+
+
+def test_sequence_number_does_not_lead_out_of_the_subtree() -> None:
+    world = World()
+    add_applications(world, "shop")
+    shop = connected(world, subject("shop"))
+
+    assert create(shop, "/shop", mode=CreateMode.PERSISTENT_SEQUENTIAL) == Code.NO_AUTH
+    assert create(shop, "/shop/", mode=CreateMode.PERSISTENT_SEQUENTIAL) == Code.OK
+
+
+@pytest.mark.parametrize(
+    ("certificate", "code"), [(subject("shop"), Code.OK), (subject("evil"), Code.NO_LEASE), ("", Code.NO_LEASE)]
+)
+def test_application_uses_only_the_leases_that_its_rekey_ends(certificate: str, code: Code) -> None:
+    world = World()
+    add_applications(world, "shop", "evil")
+    lease = connected(world, certificate).call(
+        OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b""), LeaseGrantResponse
+    )
+    request = CreateWithLeaseRequest("/shop/lock", b"", OPEN, 0, lease.lease_id, lease.secret)
+
+    assert connected(world, subject("shop")).ask(OpCode.CREATE_WITH_LEASE, request)[0] == code
 
 
 def test_table_of_operations_names_the_path_of_each_request_that_has_one() -> None:

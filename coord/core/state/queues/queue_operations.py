@@ -12,8 +12,8 @@ from coord.core.state.log.command_bodies import Claim, CreateDelayed, Settle, re
 from coord.core.state.log.commands import SEQUENTIAL
 from coord.core.state.outcomes import Claimed, Created
 from coord.core.state.sessions.leases import NEVER_MS
-from coord.core.state.znodes.acl import CREATE, DELETE, READ, SUPER, Acl, permits
-from coord.core.state.znodes.applications import may_reach
+from coord.core.state.znodes.acl import CREATE, DELETE, READ, Acl, permits
+from coord.core.state.znodes.applications import session_may_write
 from coord.core.state.znodes.quotas import OVERHEAD_BYTES_PER_ZNODE
 from coord.core.state.znodes.sizes import overhead_of
 from coord.core.state.znodes.system import is_system_path
@@ -230,9 +230,7 @@ def _add_moved(transaction: Transaction, source: str, path: str, item: Znode) ->
     if refusal := _directory_refusal(tree, target):
         return refusal
     nearest = tree.znodes.get(target) or tree.znodes[parent_of(target)]
-    session = transaction.session  # the request does not name the target, so the frontend has not checked it
-    is_reachable = SUPER in session.identities or may_reach(tree.znodes, session.application, target, writes=True)
-    if not is_reachable or not _may(transaction, CREATE, nearest):
+    if not session_may_write(tree.znodes, transaction.session, target) or not _may(transaction, CREATE, nearest):
         return Code.NO_AUTH
     if nearest.owner:
         return Code.NO_CHILDREN_FOR_EPHEMERALS

@@ -17,7 +17,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from coord.core.state.znodes.acl import APPLICATION, Identity
+from coord.core.state.sessions.leases import Session
+from coord.core.state.znodes.acl import APPLICATION, SUPER, Identity
 from coord.core.state.znodes.quotas import QUOTA_PATH
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.znode import APPS_PATH, Znode
@@ -58,3 +59,8 @@ def may_reach(znodes: Mapping[str, Znode], application: str, path: str, *, write
     if application:
         return top == application or (not top and not writes)
     return record_of(top) not in znodes
+
+
+def session_may_write(znodes: Mapping[str, Znode], session: Session, path: str) -> bool:
+    """Apply `may_reach` to a path that the log has derived. The frontend checks only the paths in a request."""
+    return SUPER in session.identities or may_reach(znodes, session.application, path, writes=True)

@@ -24,10 +24,12 @@ from coord.core.state.outcomes import Created
 from coord.core.state.sessions.leases import Lease, Leases, Session
 from coord.core.state.znodes import system
 from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, OPEN, READ, SUPER, WRITE, Acl, fix_up, permits
+from coord.core.state.znodes.applications import session_may_write
 from coord.core.state.znodes.sizes import overhead_of
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.tree import SYSTEM_PATHS, Tree
 from coord.core.state.znodes.znode import (
+    APPS_PATH,
     AUTOMATIC_EXPIRY,
     CONTAINER_EXPIRY,
     MAX_INT32,
@@ -84,7 +86,8 @@ def create(
     holder: Lease | None = session if mode & EPHEMERAL else None
     if lease_id:
         holder = leases.lease(lease_id)
-        if holder is None:
+        # A rekey ends only the application's own leases. Another lease would keep an intruder's znodes.
+        if holder is None or (holder.application != session.application and SUPER not in session.identities):
             return Code.NO_LEASE
     above, slash, _ = path.rpartition("/")
     is_plain = path.isascii() and path.isprintable()
@@ -106,6 +109,8 @@ def create(
         if (numbered := with_sequence(path, parent.creates)) is None:
             return Code.BAD_ARGUMENTS
         path = numbered
+        if APPS_PATH in znodes and not session_may_write(znodes, session, path):  # /shop has become /shop0000000007
+            return Code.NO_AUTH
         tree.indexes.note_access(path)
     # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.6 µs less
     # than `is_valid_path`, about 5 % of a pipelined create; measured). The exceptions are: names that end like "", "."
