@@ -27,7 +27,7 @@ SLOW_PLACES = [(0.12, 0.002), (0.3, 0.002), (0.7, 0.02), (0.002, 0.15)]
 def by_the_rule(round_trip: float, sync: float) -> dict[str, float]:
     """Return the settings that the guide's table gives for these seconds."""
     guide = (ROOT / "coord/docs/guides/production.md").read_text()
-    rows = re.findall(r"^\| `(timing\.\w+)` \| (?:(\d+) \S )?D \|", guide, re.MULTILINE)
+    rows = re.findall(r"^\| \[`(timing\.\w+)`\S+ \| (?:(\d+) \S )?D \|", guide, re.MULTILINE)
     assert rows
     return {name: int(factor or 1) * (round_trip + sync) for name, factor in rows}
 
