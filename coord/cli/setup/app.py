@@ -40,7 +40,7 @@ from coord.cli.znodes.quota import LIMIT, NO_USAGE, SIZE, limits_text
 from coord.core.state.znodes.applications import NAME_PREFIX, record_of
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord.core.state.znodes.znode import APPS_PATH
-from coord_client import Client, Create
+from coord_client import Client, Create, Set
 from coord_client._profiles.values import check_servers, parse_acl
 from coord_client.renewal import tls_files
 from coord_protocol.errors import NoNode
@@ -48,6 +48,7 @@ from coord_protocol.errors import NoNode
 # The defaults leave room for several applications in the Helm chart's default limit of the state.
 DEFAULT_MAX_ZNODES: Final = 10_000
 DEFAULT_MAX_BYTES: Final = "16MiB"
+PENDING: Final = ".pending"  # ends the name of the folder of an unfinished `add`
 START_TIMEOUT: Final = 30.0  # seconds; the members may have been started just before the command
 
 
@@ -99,7 +100,7 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
 
     Exits with 1 if the folder, the subtree or its quota exists. After an interruption, run the command again.
     """
-    own, pending = folder / "apps" / name, folder / "apps" / f"{name}.pending"
+    own, pending = folder / "apps" / name, folder / "apps" / f"{name}{PENDING}"
     root, quota = f"/{name}", f"{QUOTA_PATH}/{name}"
     limits = limits_text(max_znodes=max_znodes, max_bytes=max_bytes)
 
@@ -116,14 +117,15 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
         if await client.exists(quota + LIMITS) or await client.exists(quota + STATS):
             remedy = f"{_how_to_undo(root)}; otherwise remove the quota with `coord quota clear {root}`"
             raise Failure(f"{root} has a quota already; {remedy}", ExitCode.NO)
-        if await client.exists(record_of(name)):
+        admitted = await _admitted_subject(client, name)
+        if admitted:
             remedy = f"{_how_to_undo(root)}; otherwise run `coord app remove {name}` first"
             raise Failure(f"the application {name} exists already; {remedy}", ExitCode.NO)
         if not pending.exists():
             create_folder(pending, files)
         await client.transaction(
             Create(root, acl=[parse_acl(f"app:{name}:cdrwa")]),
-            Create(record_of(name), _subject_in(pending)),
+            (Create if admitted is None else Set)(record_of(name), _subject_in(pending)),
             Create(quota + LIMITS, limits),
             Create(quota + STATS, NO_USAGE),
         )
@@ -133,8 +135,9 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
         refuse_existing(own, f"{_how_to_undo(root)}, which needs no new credentials; otherwise choose another name")
         servers, cluster = _cluster_in(folder, via, timeout)
         files = client_files(authority, NAME_PREFIX + name, servers + root)
-        cluster.follow(create, writes=True)
-        rename(pending, own)
+        with locked(folder):
+            cluster.write(create)
+            rename(pending, own)
     click.echo(own / PROFILE)
 
 
@@ -146,12 +149,12 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
 def rekey(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
     """Replace the leaked or lost credentials of an application, and print the path of its profile.
 
-    The command writes a new certificate to FOLDER/apps/NAME, and admits it in place of the old certificate. That ends
-    all sessions and leases of the application. Data and ACLs stay as they are. Copy the folder to the application's
-    hosts afterwards.
+    The command writes all files of FOLDER/apps/NAME again, and admits the new certificate in place of the old one. That
+    ends all sessions and leases of the application. Data and ACLs stay as they are. Copy the folder to the
+    application's hosts afterwards.
 
-    The command also makes an existing subtree /NAME an application, for example after `coord app remove`. After an
-    interruption, run the command again.
+    The command also makes an existing subtree /NAME an application, for example after `coord app remove`. That shuts
+    out the subtree's other clients, and sets no quota. After an interruption, run the command again.
     """
     own, root = folder / "apps" / name, f"/{name}"
 
@@ -161,7 +164,8 @@ def rekey(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
             remedy = f"{_how_to_undo(root)}; otherwise create the application with `coord app add {name}`"
             raise Failure(f"{root} does not exist; {remedy}", ExitCode.NO)
         if own.exists():
-            replace_file(own / CLIENT_CERTIFICATE, files[CLIENT_CERTIFICATE])
+            for file, content in files.items():
+                replace_file(own / file, content)
         else:
             create_folder(own, files)
         if await client.exists(record_of(name)):
@@ -174,7 +178,8 @@ def rekey(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
         servers, cluster = _cluster_in(folder, via, timeout)
         files = client_files(authority, NAME_PREFIX + name, servers + root)
         with locked(folder):
-            cluster.follow(replace_identity, writes=True)
+            cluster.write(replace_identity)
+            shutil.rmtree(own.with_suffix(PENDING), ignore_errors=True)
     click.echo(own / PROFILE)
 
 
@@ -186,22 +191,23 @@ def rekey(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
 def remove(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
     """End the access of an application, with all its sessions and leases, and delete the folder FOLDER/apps/NAME.
 
-    The subtree /NAME and its quota stay, and the command prints how to delete them. Until then, `coord app rekey NAME`
-    brings the application back. Exits with 1 if there is no such application.
+    The subtree /NAME and its quota stay, and only operators can use them. The command prints how to delete them. Until
+    then, `coord app rekey NAME` brings the application back. Exits with 1 if there is no such application.
     """
     own = folder / "apps" / name
 
-    async def delete_record(client: Client) -> None:
-        try:
-            await client.delete(record_of(name))
-        except NoNode:
-            if not own.exists():  # otherwise an earlier try was interrupted
-                raise Failure(f"there is no application {name}; see `coord app list`", ExitCode.NO) from None
+    async def empty_record(client: Client) -> None:
+        await client.sync()
+        if await _admitted_subject(client, name):
+            await client.set(record_of(name), b"")  # without a record, only ACLs would protect the data
+        elif not own.exists():  # otherwise an earlier try was interrupted
+            raise Failure(f"there is no application {name}; see `coord app list`", ExitCode.NO)
 
     with errors_as_exit_codes(OSError):
         _, cluster = _cluster_in(folder, via, timeout)
         with locked(folder):
-            cluster.follow(delete_record, writes=True)
+            cluster.write(empty_record)
+            shutil.rmtree(own.with_suffix(PENDING), ignore_errors=True)
             if own.exists():
                 shutil.rmtree(own)
     commands = f"`coord rm --recursive /{name}` and `coord quota clear /{name}`"
@@ -228,10 +234,10 @@ def list_applications(*, folder: Path, as_json: bool, via: str | None, timeout: 
         names = await client.get_children(APPS_PATH) if await client.exists(APPS_PATH) else []
         rows: list[dict[str, object]] = []
         for name in sorted({*names, *stored}):
-            state = "admitted" if stored.get(name) == await _admitted_subject(client, name) else "refused"
-            rows.append(
-                {"name": name, "sessions": sessions[name], "certificate": state if name in stored else "missing"}
-            )
+            admitted = await _admitted_subject(client, name)
+            if admitted or name in stored:
+                state = "missing" if name not in stored else "admitted" if stored[name] == admitted else "refused"
+                rows.append({"name": name, "sessions": sessions[name], "certificate": state})
         return rows
 
     with errors_as_exit_codes(OSError):
@@ -268,7 +274,7 @@ def _subject_in(own: Path) -> bytes:
 
 
 async def _admitted_subject(client: Client, name: str) -> bytes | None:
-    """Return the data of an application's record, or None if the cluster has no such application."""
+    """Return the data of an application's record, which is empty after `remove`; None without a record."""
     with suppress(NoNode):
         return (await client.get(record_of(name)))[0]
     return None

@@ -138,7 +138,8 @@ def _create_member(
         if old is not None and old not in before.members and member not in before.members:
             raise click.UsageError(f"--replace {old}: {folder / HOSTS} has no such member")
         others = {other: address for other, address in before.members.items() if other not in (old, member)}
-        *_, address = _with_ports([*others.values(), host])
+        running = [address for other, address in before.members.items() if other != member]  # the old one may still run
+        *_, address = _with_ports([*running, host])
         hosts = Hosts(others | {member: address}, list(dict.fromkeys([*before.aliases, *aliases])))
         replace_file(folder / HOSTS, hosts.encode())  # first, so that an interrupted command can be run again
         create_folder(own, _member_files(member, hosts, clients, members, login, {"join": str(join)}))

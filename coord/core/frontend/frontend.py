@@ -149,7 +149,7 @@ class Frontend:
         control = ControlRequests(clock, reply_context, backlog, keep_alives, router, mounted, tree_reads.reads)
         self._logins = Authentication(config, clock, reply_context, backlog, context.entropy, context.logins)
         leases = LeaseWrites(machine)
-        rules = MultiRules(mounted.check_transactional, leases.proven_id, config.limits.multi_operations)
+        rules = MultiRules(mounted.check_in_multi, leases.proven_id, config.limits.multi_operations)
         handlers = Handlers(
             reads=tree_reads,
             writes={

@@ -41,7 +41,9 @@ class SecretFiles(Generic[T]):
         self._read_validities = read_validities
         self.validities: tuple[CertificateStatus, ...] = ()
         """Validity of the certificates in `value`."""
-        self._renewable = Renewable(what, self._read_valid, self._files, warn=log.error, errors=(ConfigError,))
+        self._renewable = Renewable(
+            what, self._read_with_validities, self._files, warn=log.error, errors=(ConfigError,)
+        )
         self._logged_value = self.value
 
     @property
@@ -60,7 +62,7 @@ class SecretFiles(Generic[T]):
             self._logged_value = self.value
             log.info("%s have changed, and are in use for new connections", self._what)
 
-    def _read_valid(self) -> T:
+    def _read_with_validities(self) -> T:
         value, validities = self._read(), self._read_validities()
         self.validities = validities
         return value

@@ -153,6 +153,8 @@ def test_removed_application_loses_its_access_and_keeps_its_data(folder: Path) -
 
     assert (listed(folder, "removed"), app(folder, "remove", "removed").code) == (None, 1)
     assert coord("ls", "/", "--profile", old).code == 4
+    with connect(profile=folder / "member-1/profile.toml") as stranger, pytest.raises(NoAuth):
+        stranger.get("/removed/kept")
     assert app(folder, "rekey", "removed").code == 0
     assert coord("get", "/kept", "--profile", profile).text == "data"
 
@@ -247,10 +249,12 @@ def test_rekey_accepts_no_key_that_was_in_the_leaked_folder(folder: Path) -> Non
     app(folder, "add", "again")
     crash_before_naming("client.pem", folder, "rekey", "again")
     leaked = shutil.copytree(folder / "apps/again", folder.parent / "again")
+    (folder / "apps/again/profile.toml").write_text("# the intruder's servers")
 
     assert app(folder, "rekey", "again").code == 0
 
     assert (folder / "apps/again/client.pem").read_bytes() not in contents(leaked).values()
+    assert "intruder" not in (folder / "apps/again/profile.toml").read_text()
 
 
 def test_one_command_at_a_time_replaces_certificates(folder: Path) -> None:

@@ -94,7 +94,7 @@ class MountedRequests:
             return path in self._router.mounts.by_path
         return operation.opcode == OpCode.SET_ACL and path in self._machine.znodes
 
-    def check_transactional(self, caller: Caller, path: str) -> None:
+    def check_in_multi(self, caller: Caller, path: str) -> None:
         """Raise `RequestRefused` if a znode cannot be part of a multi, because the client cannot reach it, or because
         the log does not write it."""
         if not caller.reaches(self._machine.znodes, path, writes=True):
