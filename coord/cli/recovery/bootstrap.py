@@ -26,7 +26,7 @@ from coord.core.config import MAX_FRAME_BYTES
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.types import MemberId
 from coord.core.state.machine import Machine
-from coord.core.state.znodes.znode import MAX_INT32
+from coord.core.state.znodes.znode import APPS_PATH, MAX_INT32
 from coord.server.configuration.loading import parse_members
 from coord.server.configuration.settings import ConfigError
 from coord.server.storage.bootstrap import reserve_directory
@@ -128,6 +128,8 @@ class BootstrapPlan:
             f"{len(machine.znodes):,} znodes,\n{restored.ended:,} sessions and leases ended, zxids continue from "
             f"{restored.log_id.index}"
         )
+        if APPS_PATH in machine.znodes:
+            click.echo("note: replaced certificates may be admitted again; check with `coord app list`", err=True)
         self._print_other_commands([*command_line, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
 
     def _check_losses(self, losses: Sequence[DroppedItem]) -> None:

@@ -9,6 +9,7 @@ a new subject, because an intruder may have read or written any file in the appl
 """
 
 import json
+import os
 import re
 import shutil
 from collections import Counter
@@ -17,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 import click
+from click.core import ParameterSource
 
 from coord.cli.common.cluster import ClusterOptions, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments, errors_as_exit_codes
@@ -251,6 +253,12 @@ def list_applications(*, folder: Path, as_json: bool, via: str | None, timeout: 
         for row in rows:
             table.add_row(*map(str, row.values()))
         table.print()
+        if any(row["certificate"] != "admitted" for row in rows):
+            click.echo(
+                "warning: for `refused` and `missing`, the cluster may admit an older certificate, which may have"
+                " leaked; run `coord app rekey NAME` or `coord app remove NAME`",
+                err=True,
+            )
 
 
 def _how_to_undo(root: str) -> str:
@@ -262,6 +270,10 @@ def _how_to_undo(root: str) -> str:
 
 def _cluster_in(folder: Path, via: str | None, timeout: float) -> tuple[str, ClusterOptions]:
     """Return the servers in the operator's profile, and the options with which this command connects."""
+    chosen = os.environ.get("COORD_PROFILE")
+    is_default = click.get_current_context().get_parameter_source("folder") is ParameterSource.DEFAULT
+    if chosen and is_default and not Path(chosen).resolve().is_relative_to(folder.resolve()):
+        raise click.UsageError(f"COORD_PROFILE is not in {folder}, so it may mean another cluster; pass --folder")
     profile = read_operator_profile(folder)
     with checking_arguments():
         tls = tls_files(profile.get("tls_ca"), profile.get("tls_cert"), profile.get("tls_key"))

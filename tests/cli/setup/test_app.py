@@ -15,7 +15,7 @@ from coord.cli.setup.folder import locked
 from coord_client import ACL, AuthFailed, NoAuth, QuotaExceeded
 from coord_client._profiles.file import read_profile
 from coord_client.sync import connect
-from tests.cli.commands import Ended
+from tests.cli.commands import Ended, Shell
 from tests.cli.setup.clusters import contents, coord, local_hosts, serving
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
@@ -177,7 +177,21 @@ def test_list_shows_sessions_and_a_certificate_that_the_cluster_refuses(folder: 
     assert listed(folder, "listed") == (0, "refused")
     certificate.unlink()
     assert listed(folder, "listed") == (0, "missing")
-    assert "missing" in app(folder, "list").text
+    ended = app(folder, "list")
+    assert ("missing" in ended.text, "coord app rekey NAME" in ended.stderr) == (True, True)
+
+
+def test_profile_of_another_cluster_keeps_the_default_folder_from_being_used(
+    folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app(folder, "add", "live")
+    (tmp_path / "coord-cluster").symlink_to(folder)
+    monkeypatch.chdir(tmp_path)
+
+    ended = Shell("").ask("app", "remove", "live", COORD_PROFILE="trial/operator/profile.toml")
+
+    assert (ended.code, listed(folder, "live")) == (2, (0, "admitted"))
+    assert Shell("").ask("app", "list", COORD_PROFILE=str(folder / "operator/profile.toml")).code == 0
 
 
 def test_application_reads_what_the_operator_writes_and_no_other_client_does(folder: Path) -> None:
