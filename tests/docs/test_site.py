@@ -151,7 +151,7 @@ def test_colours_follow_the_system(site: Path, browser: Any, dark: bool) -> None
 
 
 def test_copy_button_leaves_out_prompt_and_output(site: Path, browser: Any) -> None:
-    show(browser, site / "reference" / "commands.html")
+    show(browser, site / "installation.html")
     browser.execute_script("document.addEventListener('copy', event => { window.copied = event.target.value })")
 
     block = browser.find_element("css selector", ".highlight-console:has(.go)")
