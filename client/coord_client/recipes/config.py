@@ -4,11 +4,8 @@
 
     async with client.config("/config/limits", dict[str, int], default={}) as config:
         print(config.value["mails"])                       # from memory, at any time
-        await client.set("/config/limits", b'{"mails": 20}')
-        async with config.changes() as changes:
-            async for state in changes:                    # the current state, then each newer one
-                if state.value["mails"] == 20:
-                    break
+
+`config.changes()` gives the current state, and then each newer state.
 
 If the data is invalid, `value` keeps the last valid value, and `refused` holds the data and the error. If the client
 may no longer read the znode, the value stays too, `refused` has `NoAuth`, and `is_live` is False. Both cases are logged

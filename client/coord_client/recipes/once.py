@@ -4,9 +4,8 @@
         if run:                                                 # None on all workers but one
             print("writing the report")
 
-    for _ in range(3):                                          # without a scheduler, usually `while True`
-        async with client.once_per("/jobs/poll", 5, wait=True):
-            print("polling")
+    async with client.once_per("/jobs/poll", 5, wait=True):     # without a scheduler, called in a loop
+        print("polling")
 
 A lock is not enough: a job of 0.3 s has already released the lock when a machine whose clock is a second late asks for
 it. So a worker also claims a period of `interval` seconds. Only the cluster's time is used (`Stat.mtime`).
