@@ -44,6 +44,8 @@ LINES: Final = {
     f"acl get {NAME}": "world:anyone",
     "policy list": "",
     "quota list": "",
+    "put -p /jobs/items/item-100-0000000000 job": "",
+    "queue list /jobs": "1 due",
     "lease list": "",
     "session list": "",
     "member list": "leader",
@@ -63,9 +65,9 @@ SECURE_LINES: Final = (
     "app add shop --timeout 600",
     "app rekey shop",
     "app list",
-    "app remove shop",
     "renew",
     "ls / --profile coord-cluster/apps/shop/profile.toml",
+    "app remove shop",
 )
 """Commands for a cluster with TLS, whose server starts when the first command has written its files."""
 
