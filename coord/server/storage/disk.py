@@ -83,6 +83,7 @@ class Disk:
         self.durations = durations
         self._queue: SimpleQueue[_LogWork] = SimpleQueue()
         self._snapshot_queue: SimpleQueue[_SnapshotWork | None] = SimpleQueue()
+        self._check_room_at = time.monotonic() + ROOM_CHECK_INTERVAL
         self._had_room = True
         """Whether the disk had room according to the latest `DiskSpaceChanged`."""
         self._failure: Exception | None = None
@@ -190,18 +191,9 @@ class Disk:
     def _work_on_snapshots(self) -> None:
         """Main function of the snapshot thread."""
         with suppress(Exception):  # `fail` has informed the loop
-            while (given := self._next_snapshot_work()) is not None:
+            while (given := self._snapshot_queue.get()) is not None:
                 if not self._is_closing:
                     self._call_or_fail(self._execute_request, given)
-
-    def _next_snapshot_work(self) -> _SnapshotWork | None:
-        """Wait for work of the snapshot thread. Meanwhile, let the log thread check the free space."""
-        while True:
-            try:
-                return self._snapshot_queue.get(timeout=ROOM_CHECK_INTERVAL)
-            except Empty:
-                if self._queue.empty():  # the checks must not pile up while the disk hangs
-                    self._queue.put(_CheckRoom())
 
     def _execute_request(self, given: _SnapshotWork) -> None:
         """Execute one disk request. For `BeginSnapshot`, first wait until the log thread has sent the log's
@@ -223,13 +215,19 @@ class Disk:
             self._post(answer)
 
     def _take_all(self) -> list[_LogWork]:
-        """Return all queued items; wait if the queue is empty. The item None means that the disk is being closed."""
-        writes = [self._queue.get()]
-        try:
+        """Return all queued items; wait if the queue is empty. The item None means that the disk is being closed.
+
+        This thread adds the regular check of the free space itself, because a full disk can block the snapshot thread.
+        """
+        items: list[_LogWork] = []
+        with suppress(Empty):
+            items.append(self._queue.get(timeout=ROOM_CHECK_INTERVAL))
             while True:
-                writes.append(self._queue.get_nowait())
-        except Empty:
-            return writes
+                items.append(self._queue.get_nowait())
+        if (now := time.monotonic()) >= self._check_room_at:
+            self._check_room_at = now + ROOM_CHECK_INTERVAL
+            items.insert(0, _CheckRoom())
+        return items
 
 
 def _groups_of(items: list[_LogWork]) -> Iterator[list[Persist | _OrderedWork]]:

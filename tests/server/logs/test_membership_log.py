@@ -11,10 +11,11 @@ from coord.server.logs.membership_log import MembershipLog
 from coord_protocol.address import Address
 
 
-def test_advice_about_other_addresses_excludes_clones(caplog: pytest.LogCaptureFixture) -> None:
+def test_other_addresses_get_no_advice_that_would_harm_a_clone(caplog: pytest.LogCaptureFixture) -> None:
     settings = Settings(members={1: Address("a", 1), 2: Address("b", 1)})
 
     with caplog.at_level(logging.INFO, "coord.server"):
         MembershipLog(settings).on_membership(Membership(Index(5), Configuration((MemberId(1), MemberId(2)))))
 
-    assert "if this server is a clone, do not" in caplog.messages[-1]
+    assert "[members] differs" in caplog.messages[-1]
+    assert "member move" not in caplog.messages[-1]
