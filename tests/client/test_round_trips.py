@@ -34,10 +34,10 @@ PROMISED = {name: int(count) for name, count in re.findall(r"(?m)^\| (.+) \| (\d
 
 @contextmanager
 def as_promised(operation: str) -> Iterator[None]:
-    """Check the duration of the block against the row `operation` in the reference."""
+    """Check the duration of the block against the reference. An operation without a row takes one round trip."""
     started = trio.current_time()
     yield
-    assert (trio.current_time() - started) // ROUND_TRIP == PROMISED[operation], operation
+    assert (trio.current_time() - started) // ROUND_TRIP == PROMISED.get(operation, 1), operation
 
 
 async def enter_and_leave(scope: AbstractAsyncContextManager[object], entering: str, leaving: str) -> None:

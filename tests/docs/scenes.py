@@ -286,6 +286,5 @@ SCENES: dict[str, dict[str, Scene]] = {
         "coord get /checkout": Scene(stand_in=GOOD_TIME),
         "coord export /checkout": Scene(stand_in=GOOD_TIME),
     },
-    "coord/docs/reference/protocol.md": {"socket.create_connection": Scene(prints="/ exists")},
 }
 """The scenes by the page, and by a text that only one example of that page contains."""
