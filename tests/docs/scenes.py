@@ -42,24 +42,7 @@ SCENES: dict[str, dict[str, Scene]] = {
         "kind=chain": Scene(after="coord policy clear /features; coord rm --recursive --yes /features"),
     },
     "coord/docs/concepts/consistency.md": {
-        "client.position()": Scene("""
-            async def notify_web_servers(position):
-                async with connect() as receiver:
-                    await receiver.sync(at_least=position)
-                    assert (await receiver.get("/shop/status")).data == b"sold out"
-            """),
         "/prices": Scene("coord put /prices 1"),
-    },
-    "coord/docs/concepts/crdts.md": {
-        "crdt.register": Scene(
-            """
-            from coord.admin import Admin
-            await Admin(client).set_policy("/theme", "kind=crdt type=register")
-            await client.crdt.register("/theme/title").write("green")
-            """,
-            "print(await colour.read())",
-            prints="blue",
-        ),
     },
     "coord/docs/concepts/sessions.md": {
         "lease.detach": Scene('def save_secret(key): open("key", "w").write(key)'),
@@ -94,10 +77,8 @@ SCENES: dict[str, dict[str, Scene]] = {
             def save_position(position): print("saved")
             """,
         ),
-        "get_and_watch": endless("the errand is b'done'"),
     },
     "coord/docs/guides/connecting.md": {
-        "client.states()": endless("coord is CONNECTED"),
         "default_acl": Scene(
             after="""
             try:
@@ -115,10 +96,6 @@ SCENES: dict[str, dict[str, Scene]] = {
             async def send_reminders(leadership): leads.set()
             serve_requests = leads.wait
             """),
-        "watch_leader": endless(
-            "the leader is db7", 'await client.election("/elections/scheduler", name="db7").acquire()'
-        ),
-        "/periodic/cleanup": endless("cleaning up", 'await client.delete("/periodic/cleanup", recursive=True)'),
     },
     "coord/docs/guides/frameworks.md": {
         "client_of": Scene(after="write_report()", prints="writing, with token"),
@@ -131,7 +108,6 @@ SCENES: dict[str, dict[str, Scene]] = {
     },
     "coord/docs/guides/groups.md": {
         "/services/mail": Scene("async def serve_requests(): print(list(servers.values()))", prints="10.0.0.7"),
-        "migrate()": Scene('async def migrate(): assert "migration" in barriers'),
         "ready.wait": Scene("""
             for number in 2, 3, 4:
                 await client.ensure_path(f"/runs/2026-12-30/ready/worker-{number}")
@@ -162,9 +138,6 @@ SCENES: dict[str, dict[str, Scene]] = {
             database.execute(FENCES_TABLE)
             database.execute("CREATE TABLE payments (amount INTEGER)")
             """),
-        "FileFence": Scene(
-            after='print([handle({"Fencing-Token": token}) for token in ("18", "17")])', prints="[200, 409]"
-        ),
     },
     "coord/docs/guides/other-recipes.md": {
         "EventType": endless("2 apples"),
@@ -188,17 +161,6 @@ SCENES: dict[str, dict[str, Scene]] = {
             """,
             prints="too many requests",
         ),
-        "dead_letters": Scene(
-            """
-            from contextlib import suppress
-            mails = client.queue("/queues/undeliverable", max_attempts=1)
-            await mails.put(b"mail")
-            with suppress(ValueError):
-                async with mails.take():
-                    raise ValueError("no such user")
-            """,
-            prints="trying again after ValueError: no such user",
-        ),
         "make_thumbnail": Scene(
             'async def make_thumbnail(image): return b"small/" + image',
             """
@@ -212,7 +174,6 @@ SCENES: dict[str, dict[str, Scene]] = {
         ),
     },
     "coord/docs/guides/replicated-state.md": {
-        "stock.changes": endless("{'apples': 3}", 'await client.put("/stock/apples", b"3", make_parents=True)'),
         "draft.put": Scene(
             'await client.delete("/theatre/seats", recursive=True)',
             """
@@ -264,10 +225,6 @@ SCENES: dict[str, dict[str, Scene]] = {
     },
     "coord/docs/guides/command-line.md": {
         "/bakery/opens": Scene(after="coord rm -r --yes /bakery"),
-        "coord watch /mode": Scene("coord put /mode slow; coord put /mode fast; coord rm /mode"),
-        "coord queue list /newsletter": Scene(
-            "coord put --parents --sequence /newsletter/items/item-100- 'to: ada'", "coord rm -r --yes /newsletter"
-        ),
         "tee store.json": Scene("coord put --parents /store/timeout 30"),
         "--dry-run": Scene("sed -i s/30/45/ store.json"),
         "/staging/store": Scene(after="coord rm -r --yes /store /staging"),
@@ -276,6 +233,7 @@ SCENES: dict[str, dict[str, Scene]] = {
         "coord history /locks/invoices": Scene("coord lock /locks/invoices --name night-shift -- true"),
         "coord history /checkout": Scene(
             """
+            coord rm --recursive --yes --force /checkout
             coord put --parents /checkout/timeout 30
             sleep 1; date +%T > good-time
             coord put /checkout/timeout 3
@@ -283,7 +241,6 @@ SCENES: dict[str, dict[str, Scene]] = {
             """,
             stand_in=GOOD_TIME,
         ),
-        "coord get /checkout": Scene(stand_in=GOOD_TIME),
         "coord export /checkout": Scene(stand_in=GOOD_TIME),
     },
 }

@@ -1,4 +1,4 @@
-"""The examples in the guide to connecting reach a server that requires TLS certificates and has SASL users."""
+"""The examples in the guide to connecting reach a server that requires TLS certificates."""
 
 import sys
 from collections.abc import Iterator
@@ -21,14 +21,11 @@ def address(tmp_path: Path) -> Iterator[str]:
     authority, address = Authority(tmp_path), f"{LOOPBACK}:{free_ports(1)[0]}"
     papers = authority.issue(LOOPBACK)
     authority.issue("client", "ann")
-    (tmp_path / "users.json").write_text('{"ann": "secret"}')
-    (tmp_path / "login").write_text("ann:secret\n")
     (tmp_path / "coord.toml").write_text(f'[production]\nservers = "{address}"\nauth = ["digest:bob:secret"]\n')
     (tmp_path / "coord.toml").chmod(0o600)
     command = [
         *(sys.executable, "-m", "coord", "serve", "--data", str(tmp_path / "data"), "--client", address),
         *("--tls-cert", str(papers.cert), "--tls-key", str(papers.key), "--tls-ca", str(authority.pem)),
-        *("--sasl-users", str(tmp_path / "users.json")),
     ]
     with serving(command, address, tmp_path):
         yield address
@@ -38,7 +35,7 @@ def test_each_example_connects_with_its_identity(address: str, tmp_path: Path, m
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     examples = [each.text for each in examples_in(CLIENT_GUIDE) if needs_credentials(CLIENT_GUIDE, each)]
-    identities = [("digest", "bob"), ("x509", "CN=ann,OU=ops,O=Example"), ("sasl", "ann")]
+    identities = [("digest", "bob"), ("x509", "CN=ann,OU=ops,O=Example")]
 
     for example, identity in zip(examples, identities, strict=True):
         names: dict[str, Any] = {}
