@@ -38,10 +38,6 @@ kill $(jobs -p | sed -n 2p)
 """,
     ("members", "Replace a failed member"): "is_gone 2; has_kept 2184; grep 2184/shop coord-cluster/apps/*/*.toml\n",
     ("members", "Add a member"): "is_voter 5; has_kept 2185\n",
-    ("members", "Add a learner"): """
-has_kept 2186; coord member list | grep learner
-coord member remove 6; sed -i '/^members.6 /d' coord-cluster/hosts.toml
-""",
     ("members", "Remove a member"): "is_gone 5\n",
     ("members", "Move the leadership"): """
 is_voter 4

@@ -47,8 +47,9 @@ releases/old/bin/python "$WRITER" >> acknowledged &
 writer=$!
 writes_go_on
 """,
-    "Check before a restart": "",
-    "Monitor": f"""
+    "Check before a restart": f"""
+cp old/coord/packaging/monitoring/alerts.yml .
+prometheus --config.file prometheus.yml --web.listen-address 127.0.0.1:9090 2> prometheus.log &
 prometheus_shows 'count(coord_info{{version="{__version__}"}}) == 3 and sum(coord_ready) == 3'
 prometheus_shows 'synced_followers == 2'
 """,
@@ -158,6 +159,12 @@ def check_out(directory: Path, release: str) -> None:
     version.write_text(version.read_text().replace(__version__, release))
 
 
+def prometheus_settings(host: str) -> str:
+    """Return the `prometheus.yml` of the guide to monitoring, with short intervals, for three members on one host."""
+    (text,) = [each.text for each in examples_in("coord/docs/guides/monitoring.md") if each.language == "yaml"]
+    return re.sub(r"10\.0\.0\.(\d):2381", rf"{host}:238\1", text).replace("15s", "2s")
+
+
 def test_each_block_is_part_of_the_script() -> None:
     tested = [text for section in CHECKS for _, text in blocks(PAGE, section)]
 
@@ -184,5 +191,7 @@ def test_no_write_is_lost_from_installation_to_replacement(
     }
     script = "".join(commands_of(section) + checks for section, checks in CHECKS.items())
     script += re.sub(r"coord serve .*", "start 4", replacement()) + AFTER_REPLACEMENT
+    host = f"{new_network()}.1"
+    (tmp_path / "prometheus.yml").write_text(prometheus_settings(host))
 
-    run_script((FUNCTIONS + script).replace("127.0.0.1", f"{new_network()}.1"), environment, tmp_path, TEST_TIMEOUT)
+    run_script((FUNCTIONS + script).replace("127.0.0.1", host), environment, tmp_path, TEST_TIMEOUT)

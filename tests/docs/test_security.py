@@ -28,6 +28,7 @@ from tests.docs.reader import (
     shell_environment,
 )
 from tests.java import SHORT_LIVED
+from tests.packaging.processes import new_network
 from tests.requirements import JARS
 
 PAGE = "coord/docs/guides/security.md"
@@ -85,7 +86,7 @@ def script_with_cluster(hosts: list[str], script: str) -> str:
 @pytest.mark.needs("bash")
 def test_guide_adds_repairs_and_rekeys_an_application(tmp_path: Path) -> None:
     add, set_quota, list_and_remove = commands_of("Add an application")
-    rekey, undo = commands_of("Replace leaked credentials")
+    rekey, undo, _ = commands_of("Replace leaked credentials")
     repair, revoke = commands_of("Act as an operator")
     (tmp_path / "program.py").write_text(example_with("connect(profile="))
     script = f"""
@@ -144,25 +145,34 @@ def test_guide_renews_certificates_after_and_before_they_expire(tmp_path: Path) 
     run_script(script_with_cluster(local_hosts(3), script), shell_environment(), tmp_path)
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 @pytest.mark.needs("bash")
-def test_new_folder_replaces_all_keys_and_keeps_the_data(tmp_path: Path) -> None:
-    hosts = local_hosts(1)
+def test_guide_replaces_all_keys_after_the_replacement_of_a_member(tmp_path: Path) -> None:
+    *_, replace_keys = commands_of("Replace leaked credentials")
+    _, *replace_member = (text for _, text in blocks("coord/docs/guides/members.md", "Replace a failed member"))
     script = f"""
         start
         coord app add shop
         coord put --if-absent /config $shop
-        kill $!; wait
-        mv coord-cluster leaked
-        coord init {hosts[0]}
-        mv leaked/member-1/data coord-cluster/member-1
+        kill $(jobs -p | sed -n 2p)
+        {"".join(replace_member)}
+        sed -i 's/^aliases.*/aliases = ["lb.example.com"]/' coord-cluster/hosts.toml
+        {replace_keys}
+        grep -F lb.example.com coord-cluster/hosts.toml
+        kill $(jobs -p) || true; wait
+        for n in 1 3 4; do mv leaked/member-$n/data coord-cluster/member-$n; done
         start
         coord app rekey shop
-        coord get /config $shop
-        if coord ls / --profile leaked/operator/profile.toml --timeout 1; then false; fi
+        grep -F 127.0.0.1:2181,127.0.0.1:2183,127.0.0.1:2184/shop coord-cluster/apps/shop/profile.toml
+        for n in 1 3 4; do coord get /config $shop --servers 127.0.0.1:218$n/shop --timeout 30; done
+        for old in operator apps/shop; do
+            if coord ls / --profile leaked/$old/profile.toml --timeout 1; then false; fi
+        done
     """
+    script = script_with_cluster(["127.0.0.1"] * 3, script)
 
-    run_script(script_with_cluster(hosts, script), shell_environment(), tmp_path)
+    run_script(script.replace("127.0.0.1", f"{new_network()}.1"), shell_environment(), tmp_path)
 
 
 CURATOR_PROGRAM = """
