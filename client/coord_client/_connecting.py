@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 import warnings
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -137,6 +137,7 @@ async def open_client(
     dial: Dial = dial_tcp,
     host_provider: HostProvider | None = None,
     rng: Random | None = None,
+    observer: Callable[[Client], Coroutine[object, object, None]] | None = None,
 ) -> AsyncIterator[Client]:
     """Do the work of `connect`, with further arguments for the command line, the simulator and the tests.
 
@@ -147,6 +148,7 @@ async def open_client(
     - `host_provider`: decides the order and pace of connection attempts.
     - `rng`: source of all randomness of the client and its recipes. Unique znode names come from it, so each client
       needs a different seed.
+    - `observer`: task that starts before the first connection, and ends with the client at the latest.
     """
     target = _choose_target(hosts, profile, auth, default_acl, tls)
     addresses, chroot = parse_hosts(target.hosts)
@@ -185,9 +187,12 @@ async def open_client(
     async with client_tasks(session):
         if prefer_near and not status_only and len(session.connector.host_provider.addresses) > 1:
             session.start_soon(Placement(session).run)
+        client = Client(session=session, default_acl=target.acl)
+        if observer is not None:
+            session.start_soon(observer, client)
         if wait:
             await wait_for_first_connection(session, target.hosts)
-        yield Client(session=session, default_acl=target.acl)
+        yield client
 
 
 class _Target(NamedTuple):

@@ -3,6 +3,7 @@
 import json
 import os
 import select
+import shutil
 import subprocess
 import sys
 import time
@@ -12,11 +13,22 @@ from pathlib import Path
 from typing import Any, Self
 
 import click
+import pytest
 from click.testing import CliRunner
 
 from coord.cli import main
 
 TEST_TIMEOUT = 60.0  # seconds; reached only by a failing test
+SETPRIV = shutil.which("setpriv")
+
+
+def obeying_permissions() -> list[str]:
+    """Return the words before a command that take from root the right to ignore the permissions of files."""
+    if os.geteuid() != 0:
+        return []
+    if SETPRIV is None:
+        pytest.skip("root ignores permissions, and setpriv is missing")
+    return [SETPRIV, "--bounding-set=-all"]
 
 
 @dataclass(frozen=True)

@@ -185,6 +185,8 @@ class ClusterOptions:
         options.setdefault("prefer_near", False)  # a move would show as an interruption, for example in `watch`
         if self.list_timeout is None:  # the user's --timeout includes the look-ups
             options.setdefault("look_up_timeout", LOOK_UP_TIMEOUT)
+        if self.timeout > DEFAULT_TIMEOUT and not self.named:
+            options.setdefault("observer", _report_search)
         is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)
         # A SASL login sends no password, and a server may require the login before it reports its cluster id.
         auth = self.logins if is_learned else self.renewable_auth or self.auth
@@ -344,6 +346,13 @@ class ClusterOptions:
 def or_as_operator(work: Work[T]) -> Work[T]:
     """Return work that is repeated on the server's operator socket if an ACL forbids it."""
     return lambda client: as_operator(client, work)
+
+
+async def _report_search(client: Client) -> None:
+    """Print why no server is reached, at the time when a command with the default timeout would fail."""
+    await anyio.sleep(DEFAULT_TIMEOUT)
+    if not client.session.connections:
+        click.echo(printable(f"waiting: no server reached yet: {client.session.last_error}"), err=True)
 
 
 async def _with_suggestion(work: Work[T], client: Client) -> T:

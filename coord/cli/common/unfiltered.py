@@ -11,10 +11,7 @@ from coord_protocol.errors import NotOperator
 
 T = TypeVar("T")
 
-HIDDEN_BY_ACLS: Final = (
-    "note: ACLs hide some paths or names; to see all, run this on a server's machine as its user or root,"
-    f" {AS_SUPERUSER}"
-)
+HIDDEN_BY_ACLS: Final = f"note: ACLs hide some paths or names; to see all, {AS_SUPERUSER}"
 
 
 async def read_unfiltered(

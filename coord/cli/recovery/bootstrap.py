@@ -74,6 +74,8 @@ class BootstrapPlan:
     as_json: bool = False
     drops_invalid: bool = False
     """Whether invalid znodes outside /zookeeper may be dropped."""
+    folder: Path | None = None
+    """The folder whose list has the members; None without --folder."""
 
     def dry_run(self, machine: Machine) -> None:
         """Raise the errors that `carry_out` would raise for invalid znodes or for an unusable directory. Changes
@@ -108,6 +110,9 @@ class BootstrapPlan:
                 " another parent before the numbers exceed 32 bits",
                 err=True,
             )
+        if APPS_PATH in machine.znodes:
+            check = "when the cluster runs, check with `coord app list --folder FOLDER`"
+            click.echo(f"note: replaced certificates may be admitted again; {check}", err=True)
         bootstrap_time = datetime.fromtimestamp(self.new.bootstrap_ms / 1000, UTC).isoformat(timespec="milliseconds")
         document = {
             "cluster": f"{restored.cluster.id:016x}",
@@ -128,8 +133,6 @@ class BootstrapPlan:
             f"{len(machine.znodes):,} znodes,\n{restored.ended:,} sessions and leases ended, zxids continue from "
             f"{restored.log_id.index}"
         )
-        if APPS_PATH in machine.znodes:
-            click.echo("note: replaced certificates may be admitted again; check with `coord app list`", err=True)
         self._print_other_commands([*command_line, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
 
     def _check_losses(self, losses: Sequence[DroppedItem]) -> None:
@@ -144,12 +147,14 @@ class BootstrapPlan:
     def _print_other_commands(self, command_line: Sequence[str], bootstrap_time: str) -> None:
         """Print the commands that create the other members."""
         others = sorted(self.new.members.keys() - {self.new.member})
+        needs_data = self.folder is None or self.data != self.folder / f"member-{self.new.member}" / "data"
         if others:
-            click.echo("create the other members from the same files, each with its own --data:")
+            click.echo(f"create the other members from the same files{', each with its own --data' * needs_data}:")
         listed = ",".join(f"{member}={address}" for member, address in sorted(self.new.members.items()))
+        members = ["--members", listed] if self.folder is None else ["--folder", str(self.folder)]
         for member in others:
-            line = ["--id", str(member), "--members", listed, "--bootstrap-time", bootstrap_time, "--data"]
-            click.echo(f"{shlex.join([*command_line, *line])} …")
+            line = shlex.join([*command_line, "--id", str(member), *members, "--bootstrap-time", bootstrap_time])
+            click.echo(f"{line} --data …" if needs_data else line)
 
 
 def _size_warnings(machine: Machine) -> list[str]:
@@ -199,13 +204,9 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         help="Data directory of the new member; must be empty or not exist.  [default: FOLDER/member-ID/data]",
     )  # fmt: skip
     @click.option(
-        "--id",
-        "member",
-        type=click.IntRange(1, MAX_MEMBER_ID),
-        default=1,
-        show_default=True,
+        "--id", "member", type=click.IntRange(1, MAX_MEMBER_ID), default=1, show_default=True,
         help="Id of the new member.",
-    )
+    )  # fmt: skip
     @click.option(
         "--members", type=Parsed("1=HOST:PEERPORT,…", parse_new_members, ConfigError, ValueError),
         help="All members of the new cluster, as for `coord serve`.  [default: only this one]",
@@ -246,7 +247,7 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         moment = _now_ms() if bootstrap_time is None else bootstrap_time
         all_members = {MemberId(member): ""} if members is None else members
         new = NewMember(MemberId(member), all_members, moment, secrets.randbits(63))
-        return command(BootstrapPlan(new, data, as_json, drop_invalid), *args, **kwargs)
+        return command(BootstrapPlan(new, data, as_json, drop_invalid, folder), *args, **kwargs)
 
     return with_plan
 

@@ -11,6 +11,7 @@ a new subject, because an intruder may have read or written any file in the appl
 import json
 import os
 import re
+import shlex
 import shutil
 from collections import Counter
 from contextlib import suppress
@@ -105,24 +106,21 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
     own, pending = folder / "apps" / name, folder / "apps" / f"{name}{PENDING}"
     root, quota = f"/{name}", f"{QUOTA_PATH}/{name}"
     limits = limits_text(max_znodes=max_znodes, max_bytes=max_bytes)
+    start_anew = f"otherwise choose another name, or end that application first with {_quote(f'app remove {name}')}"
 
     async def create(client: Client) -> None:
         await client.sync()  # the server must know the result of an earlier try
         if await client.exists(root):
             if pending.exists() and await _admitted_subject(client, name) == _subject_in(pending):
                 return
-            raise Failure(
-                f"{root} exists already, and was not changed; choose another name, or give that subtree new credentials"
-                f" with `coord app rekey {name}`",
-                ExitCode.NO,
-            )
+            remedy = f"choose another name, or give the subtree credentials with {_quote(f'app rekey {name} --adopt')}"
+            raise Failure(f"{root} exists already, and was not changed; {remedy}", ExitCode.NO)
         if await client.exists(quota + LIMITS) or await client.exists(quota + STATS):
             remedy = f"{_how_to_undo(root)}; otherwise remove the quota with `coord quota clear {root}`"
             raise Failure(f"{root} has a quota already; {remedy}", ExitCode.NO)
         admitted = await _admitted_subject(client, name)
         if admitted:
-            remedy = f"{_how_to_undo(root)}; otherwise run `coord app remove {name}` first"
-            raise Failure(f"the application {name} exists already; {remedy}", ExitCode.NO)
+            raise Failure(f"the application {name} exists already; {_how_to_undo(root)}; {start_anew}", ExitCode.NO)
         if not pending.exists():
             create_folder(pending, files)
         await client.transaction(
@@ -134,7 +132,7 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
 
     with errors_as_exit_codes(OSError):
         authority = load_authority(folder, "clients")
-        refuse_existing(own, f"{_how_to_undo(root)}, which needs no new credentials; otherwise choose another name")
+        refuse_existing(own, f"{_how_to_undo(root)}, which needs no new credentials; {start_anew}")
         servers, cluster = _cluster_in(folder, via, timeout)
         files = client_files(authority, NAME_PREFIX + name, servers + root)
         with locked(folder):
@@ -146,34 +144,36 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
 @app.command()
 @_name_argument
 @folder_option
+@click.option("--adopt", is_flag=True, help="Also accept a subtree that has never belonged to an application.")
 @_via_option
 @_timeout_option
-def rekey(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
+def rekey(*, name: str, folder: Path, adopt: bool, via: str | None, timeout: float) -> None:
     """Replace the leaked or lost credentials of an application, and print the path of its profile.
 
     The command writes all files of FOLDER/apps/NAME again, and admits the new certificate in place of the old one. That
     ends all sessions and leases of the application. Data and ACLs stay as they are. Copy the folder to the
     application's hosts afterwards.
 
-    The command also makes an existing subtree /NAME an application, for example after `coord app remove`. That shuts
-    out the subtree's other clients, and sets no quota. After an interruption, run the command again.
+    With --adopt, the command makes any existing subtree /NAME an application. That shuts out the subtree's other
+    clients, and sets no quota. After an interruption, run the command again.
     """
     own, root = folder / "apps" / name, f"/{name}"
 
     async def replace_identity(client: Client) -> None:
         await client.sync()
         if await client.exists(root) is None:
-            remedy = f"{_how_to_undo(root)}; otherwise create the application with `coord app add {name}`"
+            remedy = f"{_how_to_undo(root)}; otherwise create the application with {_quote(f'app add {name}')}"
             raise Failure(f"{root} does not exist; {remedy}", ExitCode.NO)
+        admitted = await _admitted_subject(client, name)
+        if admitted is None and not adopt:
+            remedy = "to give all its data to a new application, and to shut out its other clients, add --adopt"
+            raise Failure(f"{root} belongs to no application, and was not changed; {remedy}", ExitCode.NO)
         if own.exists():
             for file, content in files.items():
                 replace_file(own / file, content)
         else:
             create_folder(own, files)
-        if await client.exists(record_of(name)):
-            await client.set(record_of(name), _subject_in(own))
-        else:
-            await client.create(record_of(name), _subject_in(own))
+        await (client.create if admitted is None else client.set)(record_of(name), _subject_in(own))
 
     with errors_as_exit_codes(OSError):
         authority = load_authority(folder, "clients")
@@ -203,7 +203,7 @@ def remove(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
         if await _admitted_subject(client, name):
             await client.set(record_of(name), b"")  # without a record, only ACLs would protect the data
         elif not own.exists():  # otherwise an earlier try was interrupted
-            raise Failure(f"there is no application {name}; see `coord app list`", ExitCode.NO)
+            raise Failure(f"there is no application {name}; see {_quote('app list')}", ExitCode.NO)
 
     with errors_as_exit_codes(OSError):
         _, cluster = _cluster_in(folder, via, timeout)
@@ -224,21 +224,21 @@ def remove(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
 def list_applications(*, folder: Path, as_json: bool, via: str | None, timeout: float) -> None:
     """List the applications, with the number of their sessions, and the state of their certificates in FOLDER/apps.
 
-    A certificate is `admitted`, `refused` or `missing`. The cluster refuses the folder's certificate after an
-    interrupted rekey, and after the restore of an older backup. `coord app rekey` then admits a new certificate.
+    A certificate is `admitted`, `refused`, `unreadable` or `missing`. The cluster refuses the folder's certificate
+    after an interrupted rekey, and after the restore of an older backup. `coord app rekey` admits a new certificate.
     """
 
     async def read(client: Client) -> list[dict[str, object]]:
         await client.sync()
         sessions = Counter(info.application for info in await client.leases.list("session", with_znodes=False))
-        folders = [file.parent for file in folder.glob(f"apps/*/{CLIENT_CERTIFICATE}")]
-        stored = {own.name: _subject_in(own) for own in folders if "." not in own.name}  # a temporary name has a dot
+        folders = [file.parent.name for file in folder.glob(f"apps/*/{CLIENT_CERTIFICATE}")]
+        stored = {name for name in folders if "." not in name}  # a temporary name has a dot
         names = await client.get_children(APPS_PATH) if await client.exists(APPS_PATH) else []
         rows: list[dict[str, object]] = []
         for name in sorted({*names, *stored}):
             admitted = await _admitted_subject(client, name)
             if admitted or name in stored:
-                state = "missing" if name not in stored else "admitted" if stored[name] == admitted else "refused"
+                state = _state_of(folder / "apps" / name, admitted) if name in stored else "missing"
                 rows.append({"name": name, "sessions": sessions[name], "certificate": state})
         return rows
 
@@ -254,17 +254,28 @@ def list_applications(*, folder: Path, as_json: bool, via: str | None, timeout: 
             table.add_row(*map(str, row.values()))
         table.print()
         if any(row["certificate"] != "admitted" for row in rows):
-            click.echo(
-                "warning: for `refused` and `missing`, the cluster may admit an older certificate, which may have"
-                " leaked; run `coord app rekey NAME` or `coord app remove NAME`",
-                err=True,
-            )
+            risk = "unless the state is `admitted`, the cluster may admit an older certificate, which may have leaked"
+            click.echo(f"warning: {risk}; run {_quote('app rekey NAME')} or {_quote('app remove NAME')}", err=True)
+
+
+def _state_of(own: Path, admitted: bytes | None) -> str:
+    """Return the state of the certificate in an application's folder. `admitted` is the data of its record."""
+    with suppress(Failure, OSError, ValueError):  # a damaged subject raises ValueError
+        return "admitted" if _subject_in(own) == admitted else "refused"
+    return "unreadable"
+
+
+def _quote(command: str) -> str:
+    """Return a `coord app` command for a message, with the options that select the running command's cluster."""
+    given = click.get_current_context().params
+    options = [f"--{name} {shlex.quote(str(given[name]))}" for name in ("folder", "via") if given[name]]
+    return f"`coord {command} {' '.join(options)}`"
 
 
 def _how_to_undo(root: str) -> str:
     return (
-        f"if {root} was deleted by mistake, find the moment with `coord history {root} --recursive`, and bring it back"
-        " with `coord export --at` and `coord import --live`"
+        f"if {root} was deleted by mistake, use the operator's profile to find the moment with `coord history {root}"
+        " --recursive`, and to bring it back with `coord export --at` and `coord import --live`"
     )
 
 

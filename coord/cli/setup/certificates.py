@@ -57,7 +57,7 @@ class Authority:
     @classmethod
     def load(cls, certificate: Path, key: Path) -> Authority:
         """Read the files of a CA. Raises `Failure` or `OSError`."""
-        own = _read_certificates(certificate)[0]
+        own = _read_certificate(certificate)
         with suppress(ValueError, TypeError):  # the file has no key, or an encrypted key
             private = serialization.load_pem_private_key(key.read_bytes(), None)
             if isinstance(private, ec.EllipticCurvePrivateKey) and private.public_key() == own.public_key():
@@ -144,13 +144,13 @@ class Authority:
 
 def identity_in(file: Path) -> str:
     """Return the id that a certificate gives its client in the ACL scheme `x509`. Raises `Failure` or `OSError`."""
-    return _read_certificates(file)[0].subject.rfc4514_string()
+    return _read_certificate(file).subject.rfc4514_string()
 
 
-def _read_certificates(file: Path) -> list[x509.Certificate]:
+def _read_certificate(file: Path) -> x509.Certificate:
     try:
-        return x509.load_pem_x509_certificates(file.read_bytes())
-    except ValueError:
+        return x509.load_pem_x509_certificates(file.read_bytes())[0]
+    except (ValueError, x509.InvalidVersion):
         raise Failure(f"{file}: expected a certificate in PEM; restore the file", ExitCode.NO) from None
 
 

@@ -20,6 +20,7 @@ HOSTS: Final = "hosts.toml"
 PEER_OFFSET: Final = 100
 HTTP_OFFSET: Final = 200
 
+_FORMAT: Final = 'a line aliases = [...], and a line members.ID = "HOST:PORT" with the client address of each member'
 _LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _is_dns_name: Final = re.compile(rf"(?:{_LABEL}\.)*(?![0-9]+$){_LABEL}").fullmatch  # 10.0.0.256 is no name
 
@@ -83,11 +84,10 @@ class Hosts:
                     members = {int(str(key)): parse_member(str(text)) for key, text in listed.items()}
                     if all(0 < member <= MAX_MEMBER_ID and address.port for member, address in members.items()):
                         return cls(members, [parse_alias(str(alias)) for alias in aliases])
-            raise ValueError('expected aliases = [...], and members.ID = "HOST:PORT" for each member')
+            raise ValueError(f"expected {_FORMAT}")
         except OSError as error:
-            raise Failure(
-                f"{file}: {error.strerror}; give --folder the folder that `coord init` wrote", ExitCode.NO
-            ) from None
+            remedy = f"if --folder is right, restore the file from a copy, or write it with {_FORMAT}"
+            raise Failure(f"{file}: {error.strerror}; {remedy}", ExitCode.NO) from None
         except ValueError as error:
             raise Failure(f"{file}: {error}; correct the file", ExitCode.NO) from None
 

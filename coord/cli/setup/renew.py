@@ -42,15 +42,22 @@ def renew(*, folder: Path, valid_for: float) -> None:
                 target, own = Path(os.path.realpath(file)), names.get(file.parent, [])
                 if file.parent.parent == folder and file.parent.name.startswith("member-") and not own:
                     click.echo(f"warning: {file} was not renewed, because {HOSTS} does not list its member", err=True)
-                elif target.is_file() and (
+                elif _is_readable(target) and (
                     new := clients.renew(target, lifetime, own) or members.renew(target, lifetime, own)
                 ):
                     replace_file(target, new)
                     click.echo(file)
                 else:
-                    reason = "it is not a certificate of this cluster's CAs with its key"
+                    reason = "it is not a readable certificate of this cluster's CAs with its key"
                     click.echo(f"warning: {file} was not renewed, because {reason}", err=True)
             _write_addresses(folder, hosts)
+    copy = f"copy these files to the hosts that use their folders; those in {folder / 'ca'} stay here"
+    restart = "restart only a member whose address has changed, and programs that use another client than coord's"
+    click.echo(f"next: {copy}\nnext: coord reloads certificates by itself; {restart}", err=True)
+
+
+def _is_readable(file: Path) -> bool:
+    return os.access(file, os.R_OK) and file.is_file()
 
 
 def _write_addresses(folder: Path, hosts: Hosts) -> None:
@@ -66,13 +73,15 @@ def _write_addresses(folder: Path, hosts: Hosts) -> None:
         _set_keys(own / PROFILE, {"servers": str(address)})
     for profile in operator_profile(folder), *sorted(folder.glob(f"apps/[!.]*/{PROFILE}")):
         servers, slash, chroot = _servers_in(profile).partition("/")
-        if servers.split(",")[0].rsplit(":", 1)[0].strip("[]") not in hosts.aliases:
+        if not servers:
+            click.echo(f"warning: {profile} was not updated, because it has no readable line `servers`", err=True)
+        elif servers.split(",")[0].rsplit(":", 1)[0].strip("[]") not in hosts.aliases:
             _set_keys(profile, {"servers": hosts.servers + slash + chroot})
 
 
 def _servers_in(profile: Path) -> str:
-    """Return the first value of `servers` in a file; "" if the file or the key is missing."""
-    found = re.search(rb'(?m)^servers = "([ -~]*?)"', profile.read_bytes()) if profile.is_file() else None
+    """Return the first value of `servers` in a file; "" if the file is unreadable, or lacks the key."""
+    found = re.search(rb'(?m)^servers = "([ -~]*?)"', profile.read_bytes()) if _is_readable(profile) else None
     return found[1].decode() if found else ""
 
 

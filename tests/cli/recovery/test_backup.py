@@ -1,5 +1,6 @@
 """`coord backup`, `restore` and `recovery rebuild`. `tests/e2e` tests the restored clusters."""
 
+import shlex
 from pathlib import Path
 
 import pytest
@@ -97,6 +98,23 @@ def test_restore_prints_commands_for_other_members(backup: Path, tmp_path: Path)
     cluster = first.text.split("cluster ")[1].split()[0]
     assert first.code == second.code == 0
     assert f"member 2 of the new cluster {cluster}" in second.text
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("has_own_data", [False, True])
+def test_restore_with_a_folder_names_it_for_other_members(backup: Path, tmp_path: Path, has_own_data: bool) -> None:
+    shell, folder = Shell("127.0.0.1:1"), tmp_path / "the cluster"
+    shell.ask("init", "a", "b", "--folder", str(folder))
+    data = ["--data", str(tmp_path / "1")] if has_own_data else []
+
+    first = shell.ask("restore", str(backup), "--folder", str(folder), *data)
+    words = [str(tmp_path / "2") if word == "…" else word for word in shlex.split(first.lines[-1])]
+    second = shell.ask(*words[1:])
+
+    cluster = first.text.split("cluster ")[1].split()[0]
+    place = tmp_path / "2" if has_own_data else folder / "member-2/data"
+    assert f"member 2 of the new cluster {cluster} is in {place}:" in second.text
+    assert ("--members" in words, "coord app" in first.stderr) == (False, False)
 
 
 @pytest.mark.parametrize(

@@ -20,13 +20,10 @@ from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from tests.backup.building import OldCluster
 from tests.certificates import Authority
-from tests.cli.commands import TEST_TIMEOUT
+from tests.cli.commands import TEST_TIMEOUT, obeying_permissions
 from tests.servers import coord_command, serving, wait_while_running
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
-
-SETPRIV = shutil.which("setpriv")
-"""Program that takes from root the right to ignore the permissions of files."""
 
 
 @dataclass
@@ -69,10 +66,7 @@ class Setup:
             file.write(data)
 
     def forbid(self, path: Path, mode: int) -> None:
-        if os.geteuid() == 0:
-            if SETPRIV is None:
-                pytest.skip("root ignores permissions, and setpriv is missing")
-            self.command = [SETPRIV, "--bounding-set=-all", *self.command]
+        self.command = [*obeying_permissions(), *self.command]
         self.resources.callback(path.chmod, path.stat().st_mode)
         path.chmod(mode)
 

@@ -1,5 +1,6 @@
 """`coord app` at a real server. `tests/docs` runs the commands of the guides."""
 
+import shlex
 import shutil
 import subprocess
 import sys
@@ -36,6 +37,11 @@ def app(folder: Path, *arguments: str) -> Ended:
 
 def as_operator(folder: Path, *arguments: str) -> Ended:
     return coord(*arguments, "--profile", folder / "operator/profile.toml")
+
+
+def type_remedy(refusal: Ended) -> Ended:
+    """Run the last command that a message names."""
+    return coord(*shlex.split(refusal.stderr.split("`")[-2])[1:])
 
 
 def crash_before_naming(name: str, folder: Path, *arguments: str) -> None:
@@ -129,6 +135,19 @@ def test_unreachable_cluster_blocks_no_second_try(folder: Path) -> None:
     assert app(folder, "add", "late").code == 0
 
 
+def test_wait_for_a_server_is_reported_with_its_reason(folder: Path, tmp_path: Path) -> None:
+    servers = read_profile(str(folder / "operator/profile.toml"), pytest.fail)["servers"]
+    coord("init", servers, "--folder", tmp_path / "other")
+
+    with Shell("").start("app", "list", "--folder", str(tmp_path / "other"), stderr=subprocess.PIPE) as command:
+        assert command.stderr is not None
+        line = command.stderr.readline()
+        command.kill()
+
+    assert line.startswith(b"waiting: ")
+    assert b"certificate" in line
+
+
 @pytest.mark.parametrize(("name", "next_name"), [("early", "early.pending"), ("committed", "committed")])
 def test_add_continues_after_a_crash(folder: Path, name: str, next_name: str) -> None:
     crash_before_naming(next_name, folder, "add", name)
@@ -179,6 +198,31 @@ def test_list_shows_sessions_and_a_certificate_that_the_cluster_refuses(folder: 
     assert listed(folder, "listed") == (0, "missing")
     ended = app(folder, "list")
     assert ("missing" in ended.text, "coord app rekey NAME" in ended.stderr) == (True, True)
+
+
+def test_unreadable_certificate_hides_no_other_application(folder: Path) -> None:
+    for name in "damaged", "intact", "unopened":
+        app(folder, "add", name)
+    (folder / "apps/damaged/client.pem").write_text("damaged")
+    (folder / "apps/unopened/client.pem").unlink()
+    (folder / "apps/unopened/client.pem").mkdir()  # root opens a file with any permissions
+
+    states = [listed(folder, name) for name in ("damaged", "intact", "unopened")]
+
+    assert states == [(0, "unreadable"), (0, "admitted"), (0, "unreadable")]
+    assert (app(folder, "rekey", "damaged").code, listed(folder, "damaged")) == (0, (0, "admitted"))
+    assert (app(folder, "remove", "unopened").code, listed(folder, "unopened")) == (0, None)
+
+
+def test_application_is_sent_to_the_operator_for_what_acls_hide(folder: Path) -> None:
+    """The machine of a server gives an application no further rights."""
+    (profile,), (neighbour,) = app(folder, "add", "curious").lines, app(folder, "add", "private").lines
+
+    with connect(profile=neighbour, name="hidden"):
+        own, all_ = coord("session", "list", "--profile", profile), as_operator(folder, "session", "list")
+
+    assert ("use the operator's profile" in own.stderr, "machine" in own.stderr) == (True, False)
+    assert ("hidden" in own.text, "hidden" in all_.text, all_.stderr) == (False, True, "")
 
 
 def test_profile_of_another_cluster_keeps_the_default_folder_from_being_used(
@@ -291,6 +335,35 @@ def test_rekey_replaces_a_lost_folder_and_needs_the_subtree(folder: Path) -> Non
 
     assert coord("put", "--if-absent", "/mine", "--profile", profile).code == 0
     assert (app(folder, "rekey", "unknown").code, (folder / "apps/unknown").exists()) == (1, False)
+
+
+def test_rekey_adopts_a_subtree_only_on_request(folder: Path) -> None:
+    assert as_operator(folder, "put", "/config", "secret").code == 0
+
+    refused = app(folder, "rekey", "config")
+
+    assert (refused.code, "--adopt" in refused.stderr, listed(folder, "config")) == (1, True, None)
+    (profile,) = type_remedy(app(folder, "add", "config")).lines
+    assert coord("get", "/", "--profile", profile).text == "secret"
+
+
+def test_remedies_end_with_a_new_application_if_the_cluster_lacks_the_old_one(folder: Path) -> None:
+    """The restore of a backup that is older than the application leaves only its folder."""
+    app(folder, "add", "model")
+    shutil.copytree(folder / "apps/model", folder / "apps/forgotten")
+
+    refused = type_remedy(app(folder, "rekey", "forgotten"))
+
+    assert (refused.code, type_remedy(refused).code, app(folder, "add", "forgotten").code) == (1, 0, 0)
+
+
+def test_restore_warns_of_old_certificates(folder: Path, tmp_path: Path) -> None:
+    app(folder, "add", "saved")
+    assert as_operator(folder, "backup", str(tmp_path / "backup")).code == 0
+
+    for name, options in {"text": [], "json": ["--json"]}.items():
+        restored = coord("restore", tmp_path / "backup", "--data", tmp_path / name, *options)
+        assert (restored.code, "`coord app list" in restored.stderr) == (0, True)
 
 
 def test_deleted_subtree_is_to_be_brought_back_from_the_history(folder: Path) -> None:

@@ -17,6 +17,7 @@ from coord.cli.setup.certificates import Authority
 from coord.cli.setup.folder import client_files, create_folder, load_authority
 from coord.server.configuration.loading import load_settings
 from coord_client._profiles.file import read_profile
+from tests.cli.commands import obeying_permissions
 from tests.cli.setup.clusters import contents, coord
 
 HOSTS = ("zk1.example.com", "10.0.0.2", "fd00::3")
@@ -244,6 +245,29 @@ def test_replaced_member_leaves_the_profiles_and_gets_no_certificate(folder: Pat
     assert list(load_settings(folder / "member-1/coord.toml", {}).members) == [1, 2, 3]
 
 
+@pytest.mark.parametrize(("host", "port"), [("10.0.0.2", 2182), ("zk1.example.com", 2182), ("zk9", 2181)])
+def test_replacement_gets_no_port_of_a_member_that_may_still_run(folder: Path, host: str, port: int) -> None:
+    options = "--id=9", "--replace=2", "--join=zk1.example.com:2281", "--folder", folder
+    assert coord("init", "10.0.0.2:2181", *options).code == 2
+
+    joined = coord("init", host, *options)
+
+    new = load_settings(folder / "member-9/coord.toml", {})
+    assert [str(address)[-4:] for address in (new.client, new.peer)] == [str(port), str(port + 100)]
+    assert f"coord member replace 2 9 {host}:{port + 100} " in joined.text
+
+
+def test_lost_list_of_hosts_can_be_written_from_the_message(folder: Path) -> None:
+    (folder / "hosts.toml").unlink()
+
+    refused = coord("renew", "--folder", folder)
+
+    assert refused.code == 1
+    assert all(line in refused.stderr for line in ("aliases = [", 'members.ID = "HOST:PORT"'))
+    (folder / "hosts.toml").write_text('aliases = []\nmembers.1 = "zk1.example.com:2181"')
+    assert coord("renew", "--folder", folder).code == 0
+
+
 @pytest.mark.parametrize(
     ("old", "new"),
     [
@@ -278,6 +302,26 @@ def test_old_and_renewed_certificates_work_together(folder: Path, tmp_path: Path
         x509.load_pem_x509_certificate((each / "operator/client.pem").read_bytes()) for each in (old, folder)
     )
     assert (after.subject, (after.not_valid_after_utc - before.not_valid_after_utc).days) == (before.subject, 365)
+
+
+def test_renewal_names_the_next_steps(folder: Path) -> None:
+    copy, reload = coord("renew", "--folder", folder).stderr.splitlines()
+
+    assert ("copy" in copy, str(folder / "ca") in copy, "restart" in reload) == (True, True, True)
+
+
+@pytest.mark.ci
+def test_unreadable_files_of_an_application_block_no_renewal(folder: Path) -> None:
+    create_folder(folder / "apps/shop", client_files(load_authority(folder, "clients"), "shop", "zk1:2181/shop"))
+    unreadable = [folder / "apps/shop/client.pem", folder / "apps/shop/profile.toml"]
+    for file in unreadable:
+        file.chmod(0)
+    command = [*obeying_permissions(), sys.executable, "-m", "coord", "renew", "--folder", str(folder)]
+
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert (ended.returncode, str(folder / "member-1/peer.pem") in ended.stdout) == (0, True)
+    assert all(f"warning: {file}" in ended.stderr for file in unreadable)
 
 
 def test_renewal_keeps_the_certificates_of_other_cas(folder: Path) -> None:

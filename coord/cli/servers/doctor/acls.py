@@ -135,11 +135,8 @@ def _evaluate(survey: Survey) -> Iterator[Finding]:
             "when all znodes are restricted, erase the history of all znodes: coord admin erase-history",
         )
     if survey.refused:
-        yield unknown(
-            "ACLs",
-            f"not checked, because this client may not read them: {_name_some(list(survey.refused))}",
-            f"run this on a server's machine as its user or root, {AS_SUPERUSER}",
-        )
+        refused = _name_some(list(survey.refused))
+        yield unknown("ACLs", f"not checked, because this client may not read them: {refused}", AS_SUPERUSER)
     if survey.skipped:
         yield unknown(
             "ACLs", f"not checked: {survey.skipped:,} children of the root after the first {MAX_CHECKED_CHILDREN:,}"
