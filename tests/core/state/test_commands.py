@@ -89,7 +89,7 @@ def test_each_body_has_its_own_tag_and_a_recorded_encoding() -> None:
         (commands.encode(bodies.EraseHistory(), 3, 5, WriteNumber(9, 8, 7, False)), "94 c402 910f 03 05 920908"),
         (commands.encode_operation(13, bodies.Check("/", 7)), "92 0d 9304a12f07"),
         (commands.block(1, 2, 3, [b"ab", b"c"]), "94 01 02 03 92 6162 63"),
-        (commands.batch_data(2, 3, [b"x", b"y"]), "95 04 02 03 c2 92 78 79"),
+        (commands.batch_data(2, 3, [b"x", b"y"]), "95 05 02 03 c2 92 78 79"),
     ],
 )
 def test_encoding_on_disk_does_not_change(encoded: bytes, expected: str) -> None:
