@@ -1,5 +1,6 @@
 """Admission and confinement of the applications of `coord app`. `tests/cli/setup/test_app.py` runs real servers."""
 
+from random import Random
 from typing import Final
 
 import pytest
@@ -7,6 +8,8 @@ import pytest
 from coord.core.frontend.events import LoginFailed
 from coord.core.frontend.operations import OPERATIONS, Kind
 from coord.core.raft.types import MemberId
+from coord.core.replica.reporting.events import SnapshotInstalled
+from coord.core.state.machine import Machine
 from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.applications import record_of
 from coord_protocol.errors import Code
@@ -284,3 +287,58 @@ def test_member_without_a_quorum_admits_and_confines_by_its_own_state() -> None:
     assert (intruder.is_closed, intruder.frames) == (True, [])
     codes = [shop.ask(OpCode.GET_DATA, GetDataRequest(path, False))[0] for path in ("/shop", "/mail")]
     assert codes == [Code.OK, Code.NO_AUTH]
+
+
+def use_certificate(world: World, member: int, name: str, number: int) -> None:
+    """Connect, and send writes that name their certificate. The caller runs the turns."""
+    certificate = subject(name, number)
+    client, data = world.client(member, subject=certificate), certificate.encode()
+    client.greet(version=EXTENSIONS_VERSION)
+    client.request(OpCode.CREATE, CreateRequest(f"/{name}/held-", data, OPEN, CreateMode.EPHEMERAL_SEQUENTIAL))
+    client.request(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, certificate, b""))
+    client.request(OpCode.SET_DATA, SetDataRequest(f"/{name}", data, -1))
+
+
+def certificates_with_access(machine: Machine, name: str) -> set[bytes]:
+    """Return the certificates that hold a znode or a lease, or have written since the last rekey."""
+    znodes, root = machine.znodes, machine.znodes[f"/{name}"]
+    holders = {znode.data for path, znode in znodes.items() if path.startswith(f"/{name}/held-")}
+    holders |= {lease.name.encode() for lease in machine.leases.table.values() if f":{name}." in lease.name}
+    return {each for each in holders | {root.data if root.mzxid > znodes[record_of(name)].mzxid else b""} if each}
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_only_the_present_certificate_has_access_despite_races_elections_and_snapshots(seed: int) -> None:
+    random, world = Random(seed), World(3, snapshot_log_bytes=2000)
+    newest = {"shop": 1, "mail": 1}
+    add_applications(world, *newest)
+    world.pass_time(0.2)
+    admitted = set()
+
+    for step in range(100):
+        if step % 20 == 0:
+            world.cut_off = {MemberId(step // 20 % 3 + 1)}
+            world.pass_time(1.5, step=0.05)
+        for _ in range(4):
+            name, member = random.choice(list(newest)), random.randint(1, 3)
+            if random.random() < 0.2:
+                newest[name] += 1
+                operator = world.client(member, is_operator=True)
+                operator.greet()
+                operator.request(
+                    OpCode.SET_DATA, SetDataRequest(record_of(name), subject(name, newest[name]).encode(), -1)
+                )
+            else:
+                use_certificate(world, member, name, newest[name] - random.randint(0, 1))
+            world.take_turns(random.randrange(4))
+        world.pass_time(0.05, step=0.05)
+
+        for replica in world.replicas.values():
+            for name in newest:
+                found = certificates_with_access(replica.machine, name)
+                assert found <= {replica.machine.znodes[record_of(name)].data}
+                admitted |= found
+
+    assert len(admitted) > 10
+    assert any(isinstance(event, SnapshotInstalled) for event in world.events)
+    assert any(isinstance(event, LoginFailed) for event in world.events)
