@@ -59,7 +59,7 @@ class App:
         self._terminal = terminal
         self._samples = Samples()
         self._follower = HistoryFollower()
-        self._newest = self._shown = ClusterView(at=0.0, wall_ms=0)
+        self._newest = self._shown = ClusterView(wall_ms=0)
         """The model of the newest sample, and the model on the screen, which also has the past and the page's data."""
         self._is_sampled = trio.Event()
         self._page_read = trio.CancelScope()

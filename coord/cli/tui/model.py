@@ -230,7 +230,6 @@ class MemberView:
 class ClusterView:
     """State of the cluster at one moment."""
 
-    at: float
     wall_ms: int
     """The cluster's time; 0 if no server has ever answered."""
 

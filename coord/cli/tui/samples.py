@@ -87,7 +87,6 @@ class Samples:
         diagnosis = diagnose(statuses)
         known, servers = _freshest(sample.answers), self._members(sample)
         model = ClusterView(
-            at=sample.at,
             wall_ms=self._wall_ms,
             leader=diagnosis.leader,
             diagnosis=diagnosis if statuses and diagnosis.remedies else None,

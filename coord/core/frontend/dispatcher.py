@@ -9,7 +9,7 @@
 
 A read or write in a subtree with a policy goes to `MountedRequests` instead.
 
-A request whose path is beyond the boundary of an application is refused first (`Operation.named_paths`).
+A request whose path is beyond the boundary of an application is refused first (`Operation.named_path`).
 
 No request is served while the pending requests of its connection weigh more than `MAX_QUEUED_BYTES`, except a ping.
 No audited request is served while the `RequestListener` is full, except the requests that only operators may send.
@@ -199,14 +199,16 @@ class Dispatcher:
 
     def _refuse_beyond_boundary(self, connection: Connection, opcode: int, xid: int, frame: bytes) -> bool:
         """Refuse a request and return True if its client cannot reach its path, whether or not the znode exists."""
-        if _begins_below(connection.caller.application, frame) or (operation := OPERATIONS.get(opcode)) is None:
+        caller = connection.caller
+        if caller.application and _begins_below(caller.application, frame):
             return False
-        for path in operation.named_paths(frame):
-            if not connection.caller.reaches(self._machine.znodes, path, writes=operation.kind is Kind.WRITE):
-                self._context.touch(connection)
-                self._context.reply.reply_to(connection, operation, xid, frame).fail(Code.NO_AUTH)
-                return True
-        return False
+        if (operation := OPERATIONS.get(opcode)) is None or (path := operation.named_path(frame)) is None:
+            return False
+        if caller.reaches(self._machine.znodes, path, writes=operation.kind is Kind.WRITE):
+            return False
+        self._context.touch(connection)
+        self._context.reply.reply_to(connection, operation, xid, frame).fail(Code.NO_AUTH)
+        return True
 
     def _serve_read_only(self, connection: Connection, opcode: int, xid: int, frame: bytes) -> Served | None:
         """Refuse a request that needs a quorum, unless a backend serves it. Return None for a request that is served

@@ -120,13 +120,14 @@ class Operation:
     works_without_session: bool = False
     """Whether the request is served on a status-only connection."""
 
-    def named_paths(self, frame: bytes) -> list[str]:
+    def named_path(self, frame: bytes) -> str | None:
         """Return the path that the dispatcher compares with the boundaries of the applications: see `Caller.reaches`.
 
         A request with several paths has none. The handlers of multi, multiRead and setWatches check each path as they
         decode it, because decoding them twice would take too long.
         """
-        return _first_path(frame) if self.record is not None and "path" in self.record.wire_fields else []
+        has_path = self.record is not None and "path" in self.record.wire_fields
+        return next(iter(_first_path(frame)), None) if has_path else None
 
 
 def _read(

@@ -60,9 +60,9 @@ def test_data_on_tmpfs_gives_a_warning() -> None:
 
 
 def test_disk_verdict_depends_on_sync_latency() -> None:
-    assert evaluate_syncs("disk", "syncs", 0.1, 1.0).verdict is Verdict.OK
-    assert evaluate_syncs("disk", "syncs", machine.SLOW_SYNC_MS, 50.0).verdict is Verdict.WARN
-    assert evaluate_syncs("disk", "syncs", 0.1, machine.STALLED_SYNC_MS).verdict is Verdict.BAD
+    assert evaluate_syncs("syncs", 0.1, 1.0).verdict is Verdict.OK
+    assert evaluate_syncs("syncs", machine.SLOW_SYNC_MS, 50.0).verdict is Verdict.WARN
+    assert evaluate_syncs("syncs", 0.1, machine.STALLED_SYNC_MS).verdict is Verdict.BAD
 
 
 def probe(member: int, *, skew: float = 0.0, **changes: Any) -> Probe:

@@ -213,7 +213,7 @@ def model(*, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] 
     `lost`: members that have not answered since the fifth second, with their `why_silent`.
     """
     history = Samples()
-    seen = ClusterView(0.0, 0)
+    seen = ClusterView(0)
     for sample in samples():
         answers = [
             ServerAnswer(answer.address, samples(5)[-1].answers[member - 1].status, (lost or {})[member], 4.0)

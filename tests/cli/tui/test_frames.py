@@ -123,7 +123,7 @@ def test_hostile_name_cannot_change_the_question(name: str) -> None:
 
 
 def test_before_the_first_answer() -> None:
-    check(view(ClusterView(0.0, 0), Screen(), SMALL), "nothing-yet")
+    check(view(ClusterView(0), Screen(), SMALL), "nothing-yet")
 
 
 def test_without_height_all_lines_are_shown() -> None:

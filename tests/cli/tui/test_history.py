@@ -25,7 +25,7 @@ async def client(coord_address: str) -> AsyncIterator[Client]:
 
 
 async def updated(follower: HistoryFollower, client: Client, seconds: float = TEST_TIMEOUT) -> ClusterView:
-    model = ClusterView(0.0, time.time_ns() // 1_000_000, holdings=holdings_of(await client.leases.list(), {}, {}))
+    model = ClusterView(time.time_ns() // 1_000_000, holdings=holdings_of(await client.leases.list(), {}, {}))
     await follower.update([client], model, seconds)
     return follower.added_to(model)
 
@@ -166,16 +166,16 @@ async def test_hand_overs_displace_no_loss(client: Client, coord_address: str, m
 async def test_failed_read_is_named(coord_address: str) -> None:
     async with connect(coord_address) as closed:
         follower = HistoryFollower()
-    await follower.update([closed], ClusterView(0.0, 0), 1.0)
+    await follower.update([closed], ClusterView(0), 1.0)
 
-    assert follower.added_to(ClusterView(0.0, 0)).why_events_missing.startswith("cannot read the quotas")
+    assert follower.added_to(ClusterView(0)).why_events_missing.startswith("cannot read the quotas")
 
 
 async def test_hidden_changes_and_missing_servers_are_reported(client: Client) -> None:
     follower = HistoryFollower()
     assert not (await updated(follower, client)).why_events_missing
-    await follower.update([], ClusterView(0.0, 0), 1.0)
-    assert follower.added_to(ClusterView(0.0, 0)).why_events_missing
+    await follower.update([], ClusterView(0), 1.0)
+    assert follower.added_to(ClusterView(0)).why_events_missing
     assert not (await updated(follower, client)).why_events_missing
 
     await client.create("/secret", acl=[ACL(Permission.WRITE, "world", "anyone")], ephemeral=True)

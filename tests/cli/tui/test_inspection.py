@@ -158,7 +158,7 @@ async def test_details_of_a_queue_list_its_items(coord_address: str) -> None:
             async with client.queue("/jobs", max_attempts=1).take():
                 raise ValueError("503")
         timeline = await read_timeline(client, Timeline("/jobs"), Container.QUEUE)
-    model = ClusterView(0.0, 0, holdings=[Holding("/jobs", Container.QUEUE)], timeline=timeline)
+    model = ClusterView(0, holdings=[Holding("/jobs", Container.QUEUE)], timeline=timeline)
 
     text = view(model, Screen(Page(View.DETAILS, "/jobs"), (Page(),)), ScreenSize(120, 24)).text
 

@@ -16,7 +16,7 @@ def answer(member: int, at: float = 0.0, **said: Any) -> ServerAnswer:
 def seen(*rounds: list[ServerAnswer]) -> ClusterView:
     """Return the model after these rounds of answers, one second apart."""
     samples = Samples()
-    last = ClusterView(0.0, 0)
+    last = ClusterView(0)
     for at, answers in enumerate(rounds):
         last = samples.observe(Sample(float(at), answers, []))
     return last

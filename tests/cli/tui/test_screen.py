@@ -155,7 +155,7 @@ def test_idle_sessions_are_shown_on_demand() -> None:
 
 def test_keys_without_rows_do_nothing() -> None:
     for key in ("down", "enter", "end", "x"):
-        assert press(Screen(), key, ClusterView(0.0, 0)) == Screen()
+        assert press(Screen(), key, ClusterView(0)) == Screen()
 
 
 def confirmed(screen: Screen) -> str | None:

@@ -111,19 +111,19 @@ def _check_disk(place: Path) -> Finding:
         )
     last = len(milliseconds) - 1  # rounding down leaves out the slowest sync, which may be an outlier
     p50, p99 = milliseconds[last // 2], milliseconds[last * 99 // 100]
-    return evaluate_syncs("disk", f"{len(milliseconds)} syncs of 4 KiB in {place}", p50, p99)
+    return evaluate_syncs(f"{len(milliseconds)} syncs of 4 KiB in {place}", p50, p99)
 
 
-def evaluate_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
+def evaluate_syncs(what: str, p50: float, p99: float) -> Finding:
     """Judge the latency of disk syncs. `what` describes the syncs; `p50` and `p99` are in milliseconds."""
     message = f"{what}: median {p50:.2f} ms, 99th percentile {p99:.2f} ms"
     if p99 >= STALLED_SYNC_MS:
         return bad(
-            check,
+            "disk",
             f"{message}: a sync of this length on the leader can cause an election",
             "give the log a disk of its own, or raise timing.election on all members",
         )
-    return evaluate_median_sync(check, message, p50)
+    return evaluate_median_sync("disk", message, p50)
 
 
 def evaluate_median_sync(check: str, message: str, p50: float) -> Finding:
