@@ -26,7 +26,7 @@ from coord_protocol.multi import decode_multi_response, find_failure, iterate_mu
 from coord_protocol.numbering import FIRST_NUMBERED_XID, RecallResponse, split_numbered
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH, Policy
-from coord_protocol.records import WatcherEvent
+from coord_protocol.records import EventType, WatcherEvent
 from coord_protocol.requests import ExistsResponse, OpCode, SyncRequest
 from tests.sim.checks.views import ProcessView
 
@@ -100,7 +100,8 @@ class ChainChecks:
             if policies is None or not policies.chains:
                 continue
             if xid == _EVENT_XID:
-                self._show(process, WatcherEvent.decode(frame[REPLY_HEADER.size :]).path or "/", zxid)
+                event = WatcherEvent.decode(frame[REPLY_HEADER.size :])
+                self._show(process, event.path or "/", change_shown_by(event, zxid, process.machine))
             elif request is None or error not in _REVEALING:
                 continue
             elif request.opcode in _READS:
@@ -181,6 +182,21 @@ class ChainChecks:
 def check_report(server: Server, report: ChainReport) -> None:
     """Check a report when it is sent: the member may be stopped before the end of this turn."""
     _check_holder(server, report.index, REPORTED, f"member {server.member} reports")
+
+
+def change_shown_by(event: WatcherEvent, zxid: int, machine: Machine) -> int:
+    """Return the zxid of the newest change that an event with `zxid` shows; 0 if later changes have replaced it.
+
+    The wake-up of a consumer or a contender has the zxid of the end of an entry batch, which may change nothing in the
+    subtree. That event shows the earlier changes of its queue or lock.
+    """
+    if event.type not in (EventType.ITEM_FREE, EventType.TURN):
+        return zxid
+    path, znodes = event.path or "/", machine.znodes
+    if (parent := znodes.get(path if event.type == EventType.ITEM_FREE else parent_of(path))) is None:
+        return 0
+    changes = [parent.pzxid, *(znodes[child].pzxid for child in parent.children or ())]
+    return max((each for each in changes if each <= zxid), default=0)
 
 
 def has_lease(process: ProcessView) -> bool:

@@ -12,7 +12,7 @@ from coord_protocol.frames import PING_XID
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import policy_path
-from coord_protocol.records import ACL
+from coord_protocol.records import ACL, EventType, WatcherEvent
 from coord_protocol.requests import (
     AddWatchMode,
     AddWatchRequest,
@@ -30,6 +30,7 @@ from coord_protocol.requests import (
     SetDataRequest,
     SetWatches,
 )
+from coord_protocol.turns import ContendRequest
 from tests.core.features.chain.world import (
     LEASE_ENDS,
     create,
@@ -104,6 +105,37 @@ def test_committed_write_is_answered_only_when_the_tail_has_it(write: Request) -
     heal(world)
     world.pass_time(0.2)
     assert take_code(head) == Code.OK
+
+
+@pytest.mark.parametrize(
+    ("wait", "write", "wake_up"),
+    [
+        (
+            claiming("/c", waits=True),
+            (OpCode.CREATE, CreateRequest("/c/item-100-0000000000", b"", OPEN, 0)),
+            EventType.ITEM_FREE,
+        ),
+        (
+            (OpCode.CONTEND, ContendRequest("/c/a/next__lock__", b"", OPEN, "")),
+            (OpCode.DELETE, DeleteRequest("/c/a/first__lock__0000000000", -1)),
+            EventType.TURN,
+        ),
+    ],
+)
+def test_wake_up_is_sent_only_when_the_tail_has_its_cause(wait: Request, write: Request, wake_up: EventType) -> None:
+    world, (head, waiting, tail) = start()
+    create(head, "/c/a/first__lock__", mode=CreateMode.EPHEMERAL_SEQUENTIAL)
+    assert waiting.ask(*wait)[0] == Code.OK
+    world.cut_off.add(tail.member)
+
+    head.request(*write)
+    head.request(*SET_PLAIN)  # the event gets the zxid of this write, which the chain does not pass on
+    world.pass_time(0.2)
+    assert not waiting.frames
+
+    heal(world)
+    world.pass_time(0.2)
+    assert WatcherEvent.decode(waiting.take()[3]).type == wake_up
 
 
 def test_failed_write_waits_like_a_read() -> None:
