@@ -149,7 +149,8 @@ class BootstrapPlan:
         others = sorted(self.new.members.keys() - {self.new.member})
         needs_data = self.folder is None or self.data != self.folder / f"member-{self.new.member}" / "data"
         if others:
-            click.echo(f"create the other members from the same files{', each with its own --data' * needs_data}:")
+            own_data = ", each with its own --data" if needs_data else ""
+            click.echo(f"create the other members from the same files{own_data}:")
         listed = ",".join(f"{member}={address}" for member, address in sorted(self.new.members.items()))
         members = ["--members", listed] if self.folder is None else ["--folder", str(self.folder)]
         for member in others:

@@ -18,7 +18,7 @@ from coord.cli.setup.hosts import HOSTS, Hosts
 @click.command()
 @folder_option
 @click.option(
-    "--valid-for", type=Duration(min=1, max=CA_LIFETIME.total_seconds()), default=f"{LIFETIME.days}d",
+    "--valid-for", type=Duration(min=1, max=int(CA_LIFETIME.total_seconds())), default=f"{LIFETIME.days}d",
     show_default=True, help="Time until the new certificates of members and clients expire.",
 )  # fmt: skip
 def renew(*, folder: Path, valid_for: float) -> None:
