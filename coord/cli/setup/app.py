@@ -110,15 +110,16 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
 
     async def create(client: Client) -> None:
         await client.sync()  # the server must know the result of an earlier try
+        admitted = await _admitted_subject(client, name)
         if await client.exists(root):
-            if pending.exists() and await _admitted_subject(client, name) == _subject_in(pending):
+            if pending.exists() and admitted == _subject_in(pending):
                 return
-            remedy = f"choose another name, or give the subtree credentials with {_quote(f'app rekey {name} --adopt')}"
+            rekey = _quote(f"app rekey {name} --adopt" if admitted is None else f"app rekey {name}")
+            remedy = f"choose another name, or shut out its present clients and give it new credentials with {rekey}"
             raise Failure(f"{root} exists already, and was not changed; {remedy}", ExitCode.NO)
         if await client.exists(quota + LIMITS) or await client.exists(quota + STATS):
             remedy = f"{_how_to_undo(root)}; otherwise remove the quota with `coord quota clear {root}`"
             raise Failure(f"{root} has a quota already; {remedy}", ExitCode.NO)
-        admitted = await _admitted_subject(client, name)
         if admitted:
             raise Failure(f"the application {name} exists already; {_how_to_undo(root)}; {start_anew}", ExitCode.NO)
         if not pending.exists():
@@ -152,10 +153,10 @@ def rekey(*, name: str, folder: Path, adopt: bool, via: str | None, timeout: flo
 
     The command writes all files of FOLDER/apps/NAME again, and admits the new certificate in place of the old one. That
     ends all sessions and leases of the application. Data and ACLs stay as they are. Copy the folder to the
-    application's hosts afterwards.
+    application's hosts afterwards. After an interruption, run the command again.
 
     With --adopt, the command makes any existing subtree /NAME an application. That shuts out the subtree's other
-    clients, and sets no quota. After an interruption, run the command again.
+    clients, and sets no quota.
     """
     own, root = folder / "apps" / name, f"/{name}"
 

@@ -347,6 +347,16 @@ def test_rekey_adopts_a_subtree_only_on_request(folder: Path) -> None:
     assert coord("get", "/", "--profile", profile).text == "secret"
 
 
+def test_add_names_a_plain_rekey_for_an_application_whose_folder_is_lost(folder: Path) -> None:
+    app(folder, "add", "mislaid")
+    shutil.rmtree(folder / "apps/mislaid")
+
+    refused = app(folder, "add", "mislaid")
+
+    assert (refused.code, "--adopt" in refused.stderr) == (1, False)
+    assert (type_remedy(refused).code, listed(folder, "mislaid")) == (0, (0, "admitted"))
+
+
 def test_remedies_end_with_a_new_application_if_the_cluster_lacks_the_old_one(folder: Path) -> None:
     """The restore of a backup that is older than the application leaves only its folder."""
     app(folder, "add", "model")
