@@ -82,7 +82,7 @@ def test_names_link_to_the_reference_unless_they_belong_to_another_library(site:
 
     assert links("guides/locks")["held.check()"] == "recipes.html#coord_client.Held.check"
     assert links("guides/partitions")["Partition"] == "recipes.html#coord_client.Partition"
-    assert links("guides/queues")["coord queue list PATH"] == "commands.html#coord-queue-list"
+    assert links("guides/troubleshooting")["coord queue list /jobs"] == "commands.html#coord-queue-list"
     assert links("concepts/raft")["timing.election"] == "settings.html#timing-election"
     assert {"Counter", "Lock", "Queue"} & links("guides/from-kazoo-or-redis").keys() == set()
 
@@ -151,14 +151,16 @@ def test_colours_follow_the_system(site: Path, browser: Any, dark: bool) -> None
 
 
 def test_copy_button_leaves_out_prompt_and_output(site: Path, browser: Any) -> None:
-    show(browser, site / "installation.html")
+    show(browser, site / "guides/command-line.html")
     browser.execute_script("document.addEventListener('copy', event => { window.copied = event.target.value })")
 
     block = browser.find_element("css selector", ".highlight-console:has(.go)")
     block.find_element("css selector", "button.copybtn").click()
 
-    assert block.text.startswith("$ coord --version\ncoord, version")
-    assert browser.execute_script("return window.copied").strip() == "coord --version"
+    shown = block.text.splitlines()
+    commands = [line.removeprefix("$ ") for line in shown if line.startswith("$ ")]
+    assert 0 < len(commands) < len(shown)
+    assert [line for line in browser.execute_script("return window.copied").splitlines() if line] == commands
 
 
 def test_no_page_scrolls_sideways_on_a_phone(site: Path, browser: Any) -> None:
