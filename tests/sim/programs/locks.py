@@ -181,6 +181,9 @@ async def _compete_as(program: Program, library: _Library, *, reads: bool) -> No
             with suppress(NoNode):
                 _, watch = await client.get_and_watch(join(path, max(ahead, key=lambda name: name[-10:])))
                 await watch.wait()
+    except NoNode:  # the contender was deleted with its session, and then the empty parent was deleted too
+        if believes():
+            raise
     finally:
         await clean_up(client, leave)
 
