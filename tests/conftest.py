@@ -1,10 +1,9 @@
 """Fixtures for several packages: a new coord for each test, one ZooKeeper for all, and an artificial feature level."""
 
 import gc
-import os
-import signal
-import sys
 from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 import trio
@@ -16,9 +15,7 @@ from coord.core.state.log.commands import CONTAINER, KINDS
 from coord.core.state.log.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
 from coord.platform import IS_UNIX
 from coord.platform.descriptors import raise_limit_of_files
-from coord.server.configuration.environment import VARIABLES
 from coord.testing.local.ports import free_ports
-from coord_client._profiles.settings import OPTIONS
 from tests.servers import serving, zookeeper_command
 
 
@@ -33,19 +30,9 @@ def pytest_configure(config: pytest.Config) -> None:
         suppress_health_check=[HealthCheck.too_slow],
     )
     settings.load_profile("coord")
-    # A shell that starts pytest in the background ignores SIGINT, and all programs that the tests interrupt would
-    # inherit that.
-    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-    # The tests start a thousand processes. Without the bytecode cache, which many images disable, each would compile
-    # all modules.
-    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-    sys.dont_write_bytecode = False
     if IS_UNIX:
         raise_limit_of_files()  # macOS begins with 256
     gc.set_threshold(20_000, 10, 10)  # the collection creates a million objects, and frees few of them
-    for name in (*VARIABLES, *(f"COORD_{option.upper()}" for option in OPTIONS)):
-        os.environ.pop(name, None)  # servers and commands of the tests must not use the developer's cluster or data
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -56,6 +43,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def pytest_collection_finish() -> None:
     """Keep the garbage collector away from the modules and the thousands of tests, which live until the end."""
     gc.freeze()
+
+
+@pytest.fixture
+def socket_directory() -> Iterator[Path]:
+    """An empty directory for Unix sockets, for which the path of `tmp_path` can be too long."""
+    with TemporaryDirectory() as directory:
+        yield Path(directory)
 
 
 @pytest.fixture

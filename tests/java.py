@@ -2,5 +2,6 @@
 
 from typing import Final
 
-SHORT_LIVED: Final = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
-"""For programs that run for minutes at most: the optimising compiler would take more time than it saves."""
+SHORT_LIVED: Final = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData")
+"""For programs that run for minutes at most: the optimising compiler would take more time than it saves.
+Performance data would be written to /tmp, regardless of TMPDIR."""

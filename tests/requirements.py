@@ -7,14 +7,20 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 JARS: Final = Path("/usr/share/java")
 ZOOKEEPER_JAR: Final = str(JARS / "zookeeper.jar")  # its manifest names the other jars
 GO_PATH: Final = Path("/usr/share/gocode")
 HAPROXY: Final = Path("/usr/sbin/haproxy")
 POSTGRESQL: Final = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path("/usr/lib/postgresql"))
-WINDOWS_PYTHON: Final = Path(
-    os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "coord/python-windows/python.exe"
+
+DOWNLOAD_CACHE: Final = Path(
+    os.environ.get("TESTS_DOWNLOAD_CACHE") or os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
 )
+"""The user's cache directory. `.ci/setup` installs software in its folder `coord`, and tests share its folder `uv`."""
+
+WINDOWS_PYTHON: Final = DOWNLOAD_CACHE / "coord/python-windows/python.exe"
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +31,8 @@ class Requirement:
     programs: tuple[str, ...] = ()
     files: tuple[Path, ...] = ()
     modules: tuple[str, ...] = ()
+    downloads: bool = False
+    """Whether its tests install packages, and therefore get the user's proxy and index (`tests.hermetic`)."""
 
     def is_installed(self) -> bool:
         return (
@@ -70,7 +78,7 @@ REQUIREMENTS: Final = {
     "mount": Requirement("apt-get install mount", ("mount",)),
     # Linux's user namespaces must also be allowed, unless the tests run as root.
     "namespaces": Requirement("apt-get install iproute2 mount util-linux", ("ip", "mount", "nsenter", "unshare")),
-    "node": Requirement("apt-get install npm", ("node", "npm")),
+    "node": Requirement("apt-get install npm", ("node", "npm"), downloads=True),
     "openssl": Requirement("apt-get install openssl", ("openssl",)),
     "postgresql": Requirement(
         "apt-get install postgresql && uv sync --group ci", files=(POSTGRESQL / "postgres",), modules=("psycopg",)
@@ -91,13 +99,18 @@ REQUIREMENTS: Final = {
     "strace": Requirement("apt-get install strace", ("strace",)),
     "systemd": Requirement("apt-get install systemd", ("systemd-analyze",)),
     "tmux": Requirement("apt-get install tmux", ("tmux",)),
-    "uv": Requirement("pip install uv", ("uv",)),  # these tests install packages, so they also need a package index
+    "uv": Requirement("pip install uv", ("uv",), downloads=True),
     # Tests with this requirement form a tier of their own, because wine is large.
-    "wine": Requirement(".ci/long windows", ("ld", "uv", "wine", "wineserver"), (WINDOWS_PYTHON,)),
+    "wine": Requirement(".ci/long windows", ("ld", "uv", "wine", "wineserver"), (WINDOWS_PYTHON,), downloads=True),
     "zookeeper": Requirement("apt-get install zookeeper", ("java",), (Path(ZOOKEEPER_JAR),)),
     "zookeeper-bin": Requirement("apt-get install zookeeper-bin", files=(Path("/usr/lib/zookeeper/bin/cli_mt"),)),
     "zsh": Requirement("apt-get install zsh", ("zsh",)),
 }
+
+
+def requirements_of(test: pytest.Item) -> dict[str, Requirement]:
+    """Return the requirements that the test's `needs` marks name."""
+    return {name: REQUIREMENTS[name] for mark in test.iter_markers("needs") for name in mark.args}
 
 
 def has_zookeeper() -> bool:

@@ -91,12 +91,16 @@ def test_installed_program_is_found_only_with_the_mark(project: pytest.Pytester)
     result.stdout.fnmatch_lines(["*must have the mark `needs`*", "FAILED *::test_without*"])
 
 
-def test_missing_requirement_is_an_error_with_the_remedy(project: pytest.Pytester) -> None:
+@pytest.mark.parametrize(("is_required", "outcome"), [("", "skipped"), ("1", "errors")])
+def test_missing_software_is_reported_with_the_remedy(
+    project: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, is_required: str, outcome: str
+) -> None:
+    monkeypatch.setenv("TESTS_REQUIRE_SOFTWARE", is_required)
     project.makepyfile(TESTS)
 
-    result = project.runpytest("--tier=ci")
+    result = project.runpytest("--tier=ci", "-ra")
 
-    result.assert_outcomes(passed=1, errors=1)
+    result.assert_outcomes(passed=1, **{outcome: 1})
     assert "apt-get install tmux" in result.stdout.str()
 
 

@@ -24,7 +24,7 @@ from typing import Final, Literal
 
 import pytest
 
-from tests.requirements import REQUIREMENTS
+from tests.requirements import REQUIREMENTS, requirements_of
 
 Tier = Literal["quick", "default", "ci", "slow", "kerberos", "site", "windows"]
 
@@ -64,7 +64,7 @@ BASIC_PROGRAMS: Final = (
     "touch",
     "true",
 )
-"""Programs that every installation of Linux and macOS has."""
+"""Programs that every installation of Linux and macOS has, except that Alpine lacks bash."""
 
 BASIC_PATH: Final = pytest.StashKey[str]()
 
@@ -72,7 +72,7 @@ BASIC_PATH: Final = pytest.StashKey[str]()
 def tier_of(test: pytest.Item) -> Tier:
     """Return the first tier that runs the test."""
     marks = {mark.name for mark in test.iter_markers()}
-    needs = {name for mark in test.iter_markers("needs") for name in mark.args}
+    needs = requirements_of(test)
     if "kerberos" in needs:
         return "kerberos"
     if "site" in needs:
@@ -106,9 +106,8 @@ def pytest_configure(config: pytest.Config) -> None:
     directory = TemporaryDirectory(prefix="basic-programs-")
     config.add_cleanup(directory.cleanup)
     for name in BASIC_PROGRAMS:
-        program = shutil.which(name)
-        assert program is not None, f"{name} is not on the PATH"
-        Path(directory.name, name).symlink_to(program)
+        if program := shutil.which(name):
+            Path(directory.name, name).symlink_to(program)
     config.stash[BASIC_PATH] = os.pathsep.join([sysconfig.get_path("scripts"), directory.name])
 
 
@@ -147,9 +146,13 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 
 @pytest.hookimpl(tryfirst=True)  # before the fixtures
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    for name in (name for mark in item.iter_markers("needs") for name in mark.args):
-        if not REQUIREMENTS[name].is_installed():
-            pytest.fail(f"{name} is not installed: use .ci/run, or `{REQUIREMENTS[name].remedy}`", pytrace=False)
+    for name, requirement in requirements_of(item).items():
+        if requirement.is_installed():
+            continue
+        reason = f"{name} is not installed: use .ci/run, or `{requirement.remedy}`"
+        if os.environ.get("TESTS_REQUIRE_SOFTWARE"):
+            pytest.fail(reason, pytrace=False)
+        pytest.skip(reason)
 
 
 @pytest.hookimpl(tryfirst=True)  # before the report is made

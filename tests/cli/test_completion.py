@@ -1,6 +1,7 @@
 """Shell completion of commands, options and paths. Names of znodes are never interpreted by the shell."""
 
 import os
+import shutil
 import sys
 from pathlib import Path
 from typing import Final
@@ -117,23 +118,22 @@ def test_hostile_name_is_completed_literally(
     name: str, quotes: str, shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Press Tab and Enter in a real shell: it must call `coord` with the path, and run nothing else."""
+    if shutil.which(name) is None:
+        pytest.skip(f"{name} is not installed")
     program = tmp_path / "coord"
     program.write_text(PROGRAM.format(python=sys.executable))
     program.chmod(0o755)
+    if not os.access(program, os.X_OK):
+        pytest.skip("the temporary directory is mounted with noexec")
     rc = tmp_path / ".zshrc"
     rc.write_text(f"{PROMPTS[name]}\n{shell.ask('--completion', name).text}")
     start = [word.format(rc=rc, directory=tmp_path) for word in STARTS[name]]
     monkeypatch.chdir(tmp_path)
-    environment = (
-        "env",
-        f"PATH={tmp_path}:{os.environ['PATH']}",
-        "LC_ALL=C.UTF-8",
-        "TERM=xterm",
-    )
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     with connect(shell.servers) as client:
         client.create(f"/hostile/{HOSTILE}", make_parents=True)
 
-    with Terminal([sys.executable, "-c", ON_A_TERMINAL, *environment, *start], shell) as terminal:
+    with Terminal([sys.executable, "-c", ON_A_TERMINAL, *start], shell) as terminal:
         terminal.until_shown(">>")
         terminal.type(f"coord get {quotes}/hostile/\t\r")
         wait_until((tmp_path / "called").exists)

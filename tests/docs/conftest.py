@@ -1,5 +1,6 @@
 """The environment of a reader: packages that a page names, built from this checkout, and nothing else of it."""
 
+import os
 import shlex
 import shutil
 import sys
@@ -31,7 +32,7 @@ def install(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Environ
         uv("venv", "--python", sys.executable, scripts.parent)
         uv("pip", "install", "--python", scripts / "python", "--constraints", versions,
            *(wheels.get(package, package) for package in packages))  # fmt: skip
-        return {"PATH": f"{scripts}:/usr/bin:/bin", "HOME": str(directory)}
+        return os.environ | {"PATH": f"{scripts}:/usr/bin:/bin", "HOME": str(directory)}
 
     return lambda command: installed(*shlex.split(command, comments=True)[2:])
 

@@ -16,7 +16,7 @@ from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import wait_while_running
 
 PACKAGING = ROOT / "coord" / "packaging"
-PATH = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", "PYTHONPATH": os.environ.get("PYTHONPATH", "")}
+PATH = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin"}
 
 
 def new_network() -> str:
@@ -57,7 +57,9 @@ class Server:
 def started(command: Sequence[str], variables: Mapping[str, str], log: Path) -> Iterator[Server]:
     with (
         log.open("wb") as file,
-        subprocess.Popen(command, env={**PATH, **variables}, cwd=log.parent, stdout=file, stderr=file) as process,
+        subprocess.Popen(
+            command, env={**os.environ, **PATH, **variables}, cwd=log.parent, stdout=file, stderr=file
+        ) as process,
     ):
         try:
             yield Server(process, log)
@@ -68,7 +70,7 @@ def started(command: Sequence[str], variables: Mapping[str, str], log: Path) -> 
 def finished(
     command: Sequence[str], variables: Mapping[str, str], directory: Path | None = None
 ) -> subprocess.CompletedProcess[str]:
-    environment = {**PATH, **variables}
+    environment = {**os.environ, **PATH, **variables}
     return subprocess.run(
         command, env=environment, cwd=directory, capture_output=True, text=True, timeout=TEST_TIMEOUT, check=False
     )

@@ -283,10 +283,10 @@ async def test_client_without_operator_rights_is_refused() -> None:
             await Admin(stranger).revoke_lease(client.session_id)
 
 
-async def test_socket_of_another_server_grants_no_operator_rights(tmp_path: Path) -> None:
+async def test_socket_of_another_server_grants_no_operator_rights(socket_directory: Path) -> None:
     """The socket may have the same path in another container, but the name to which the server bound it differs."""
     server = InlineServer()
-    path = str(tmp_path / "socket")
+    path = str(socket_directory / "socket")
     socket = OperatorSocketAddress(path=path, name="/tmp/coord-1234/operators")
     status = StatusResponse(encode_json(replace(statuses.LEADER, operator_socket=socket))).encode()
     server.on_request = lambda opcode, _: Reply(Code.OK, status) if opcode == OpCode.STATUS else Action.SERVE

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.needs("postgresql")]
 def database() -> Iterator[str]:
     """Connection string of a new PostgreSQL server, which listens only on a Unix socket."""
     user = "postgres" if os.geteuid() == 0 else None  # PostgreSQL refuses to run as root
-    with TemporaryDirectory(dir="/tmp") as home:  # another user cannot enter `tmp_path`
+    with TemporaryDirectory() as home:  # another user cannot enter `tmp_path`
         if user is not None:
             shutil.chown(home, user)
         subprocess.run([POSTGRESQL / "initdb", "-N", "-U", "postgres", home], user=user, cwd=home, check=True)

@@ -1,6 +1,5 @@
 """The past is as private as it was. Each case is checked in memory and in files, for queries and for watches."""
 
-import sys
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -15,6 +14,7 @@ from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode
 from tests.core.history.reading import User, files_of, small_world
 from tests.core.world import World
+from tests.line_count import count_calls
 
 OWNER, STRANGER = "10.0.0.1", "10.0.0.2"
 SECRET_PATH, SECRET = "/payroll/token-5f1c", b"salary"
@@ -158,17 +158,6 @@ def test_client_that_has_lost_its_access_reads_no_deleted_data(path: str, later_
     assert SECRET not in former.past(path).values
 
 
-def calls_of(action: Callable[[], object]) -> int:
-    """Return the number of function calls that `action` makes. It stands for the time, which is not repeatable."""
-    events, earlier = list[str](), sys.getprofile()
-    sys.setprofile(lambda _frame, event, _argument: events.append(event))
-    try:
-        action()
-    finally:
-        sys.setprofile(earlier)
-    return events.count("call") + events.count("c_call")
-
-
 @pytest.mark.parametrize("query", [User.past, User.watched])
 def test_work_of_a_query_does_not_reveal_the_letters_of_a_hidden_name(query: Callable[[User, str], object]) -> None:
     world = World()
@@ -179,7 +168,7 @@ def test_work_of_a_query_does_not_reveal_the_letters_of_a_hidden_name(query: Cal
 
     guesses = "/payroll/tok", "/payroll/tox", "/payroll/xxx"
 
-    assert len({calls_of(partial(query, stranger, guess)) for guess in guesses}) == 1
+    assert len({count_calls(partial(query, stranger, guess)) for guess in guesses}) == 1
 
 
 def test_skipped_files_do_not_follow_from_the_names() -> None:

@@ -17,7 +17,7 @@ from tests.core.raft.cluster import Cluster
 
 MEMBERS = st.integers(1, 5)
 CHOICE = st.integers(0, 1 << 30)
-SCHEDULES = int(os.environ.get("COORD_SCHEDULES", "15"))
+SCHEDULES = int(os.environ.get("TESTS_SCHEDULES", "15"))
 
 
 class Schedule(RuleBasedStateMachine):

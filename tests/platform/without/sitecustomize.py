@@ -16,7 +16,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any, Final
 
-VARIABLE: Final = "WITHOUT_FEATURES"
+VARIABLE: Final = "TESTS_WITHOUT_FEATURES"
 """Environment variable with the names of the hidden features, separated by spaces."""
 
 

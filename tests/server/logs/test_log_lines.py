@@ -151,7 +151,8 @@ def test_server_logs_only_json_and_folds_a_flood(tmp_path: Path) -> None:
 def test_error_that_ends_the_server_is_json(
     tmp_path: Path, command: str, variable: str, member: int | None, text: str
 ) -> None:
-    arguments, variables = [sys.executable, "-m", *command.split()], {"COORD_LOG_FORMAT": variable}
+    arguments = [sys.executable, "-m", *command.split()]
+    variables = os.environ | {"COORD_LOG_FORMAT": variable}
 
     ended = subprocess.run(
         arguments, env=variables, cwd=tmp_path, capture_output=True, timeout=TEST_TIMEOUT, check=False

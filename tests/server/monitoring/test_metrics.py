@@ -168,6 +168,7 @@ def test_server_whose_disk_hangs_is_not_ready() -> None:
     assert why_not_ready(replica) == ""
 
 
+@pytest.mark.needs_linux("/proc")
 def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
     queries = " ".join([*re.findall(r"expr: (.*)", ALERTS.read_text()), *queries_of_dashboard()])
     without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\b(on|max by) \(.*?\)|\b(and|or)\b|\w+\(", " ", queries)
@@ -177,6 +178,7 @@ def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
     assert used - exported == {"up"}  # from Prometheus itself
 
 
+@pytest.mark.needs_linux("/proc")
 def test_each_defined_metric_is_exported(seen: Seen) -> None:
     """The reference lists the definitions. These servers have no chain subtree."""
     exported = set(re.findall(r"^# TYPE (\w+)", seen.healthy + with_tls(), re.MULTILINE))

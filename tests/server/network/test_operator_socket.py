@@ -97,12 +97,12 @@ def test_unknown_user_is_refused_where_peers_can_be_identified() -> None:
 
 
 @pytest.mark.needs_linux("/proc")
-def test_operator_socket_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_operator_socket_leaves_no_file(socket_directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So no file is left when the server is killed, either."""
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    monkeypatch.setattr(tempfile, "tempdir", str(socket_directory))
     with coord.embedded() as server, sync.connect(server.address) as client:
         operate(client, Admin.snapshot)
-        assert list(tmp_path.iterdir()) == []
+        assert list(socket_directory.iterdir()) == []
 
 
 async def test_operator_client_finds_the_local_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -30,13 +30,20 @@ def integrity_of(data: Path) -> Integrity:
 
 def shell(script: str, directory: Path) -> None:
     time.sleep(CLOCK_STEP)
-    subprocess.run(["sh", "-ec", script], cwd=directory, env={"PATH": os.defpath}, check=True)
+    subprocess.run(["sh", "-ec", script], cwd=directory, env=os.environ | {"PATH": os.defpath}, check=True)
 
 
 @pytest.fixture(params=[True, False], ids=["birth times", "no birth times"])
 def each_file_system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if not request.param:
         monkeypatch.setattr(platform_files, "_statx", None)
+
+
+@pytest.fixture
+def distinguishable_copies(each_file_system: None, tmp_path: Path) -> None:
+    """Skip the test where the backup guide says that a copy can go unnoticed."""
+    if platform_files._creation_time(str(tmp_path)) is None and platform_files._file_handle(str(tmp_path)) is None:
+        pytest.skip("needs birth times or file handles, because a copy can get the inode number of its original")
 
 
 @pytest.mark.usefixtures("each_file_system")
@@ -58,7 +65,7 @@ def test_change_of_metadata_costs_no_vote(tmp_path: Path, change: str) -> None:
     assert integrity_of(tmp_path / "data") is Integrity.INTACT
 
 
-@pytest.mark.usefixtures("each_file_system")
+@pytest.mark.usefixtures("distinguishable_copies")
 @pytest.mark.parametrize("is_restarted", [True, False])
 @pytest.mark.parametrize(
     ("save", "put_back"),
@@ -84,7 +91,7 @@ def test_old_copy_is_noticed(tmp_path: Path, save: str, put_back: str, is_restar
     assert integrity_of(tmp_path / "data") is Integrity.UNSURE
 
 
-@pytest.mark.usefixtures("each_file_system")
+@pytest.mark.usefixtures("distinguishable_copies")
 @pytest.mark.parametrize("put_back", ["cp -Rp copy/. data", "cp -R copy/* data"])
 def test_copy_from_the_last_run_is_noticed_after_a_crash(tmp_path: Path, put_back: str) -> None:
     """The identity file is the same in the copy, and `cp` writes into the existing files."""
