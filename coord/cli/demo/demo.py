@@ -1,5 +1,7 @@
 """`coord demo`: three servers and four workers do each job once, through a deployment and three leader failures."""
 
+import shlex
+import sys
 import tempfile
 from collections.abc import Callable
 from contextlib import suppress
@@ -85,7 +87,9 @@ class Demo:
         """Run the demo, and print each step. Raises `Failure` if any job was not done exactly once."""
         pool = self._pool
         self._print(f"member {await self._cluster.leader()} leads the cluster")
-        self._print(f"to see more, run in another terminal: coord top --servers {self._cluster.address(1)}")
+        # After `uv run coord demo`, another terminal has no `coord` on its PATH.
+        top_command = shlex.join([sys.executable, "-m", "coord", "top", "--servers", self._cluster.servers])
+        self._print(f"to see more, run in another terminal: {top_command}")
         jobs = await add_jobs(self._client, JOB_COUNT)
         self._print(f"{len(jobs)} jobs for {len(WORKERS)} workers, which elect a leader")
         for name in WORKERS:

@@ -1,11 +1,13 @@
 """`coord demo` shows a deployment and three failovers, and leaves nothing behind."""
 
+import os
 import re
 from pathlib import Path
 
 import pytest
+import trio
 
-from coord.cli.demo.worker_pool import SESSION_TIMEOUT
+from coord.cli.demo.worker_pool import LEADER, SESSION_TIMEOUT
 from tests.cli.processes import coord
 
 
@@ -40,3 +42,18 @@ async def test_interrupted_demo_leaves_nothing_behind(tmp_path: Path) -> None:
         assert status == 130
         assert demo.processes_left() == []
         assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.ci
+@pytest.mark.e2e
+async def test_suggested_command_works_outside_the_virtual_environment(tmp_path: Path) -> None:
+    async with coord("demo", directory=tmp_path) as demo:
+        await demo.until_printed("leads the pool")
+        (command,) = re.findall(r"another terminal: (.*)", "\n".join(demo.printed))
+
+        environment = os.environ | {"PATH": os.defpath}
+        top = await trio.run_process(
+            f"{command} --once", shell=True, cwd=tmp_path, env=environment, capture_stdout=True
+        )
+
+    assert LEADER in top.stdout.decode()
