@@ -52,6 +52,8 @@ FOR_DOWNLOADS: Final = (
     "NETRC",
     "NODE_EXTRA_CA_CERTS",
     "NPM_CONFIG_*",
+    "PIP_*INDEX*",
+    "PIP_CERT",
     "SSL_*",
     "UV_*INDEX*",
     "UV_CACHE_DIR",
@@ -62,7 +64,7 @@ FOR_DOWNLOADS: Final = (
     "UV_OFFLINE",
     "UV_SYSTEM_CERTS",
 )
-"""Patterns of the variables that tell uv and npm how to reach a package index."""
+"""Patterns of the variables that tell uv, pip and npm how to reach a package index."""
 
 SIMPLE_PATH: Final = re.compile(r"[\w/.-]{1,24}", re.ASCII)
 """A directory that needs no quoting in a shell, and leaves room for Unix sockets, whose paths end at 103 bytes."""
@@ -131,12 +133,12 @@ def _create_environment(scratch: Path) -> dict[str, str]:
 
 
 def _read_download_settings() -> dict[str, str]:
-    """Return variables with which uv and npm find the user's proxy, package index and cache without the real home."""
+    """Return the variables that lead uv, pip and npm to the user's proxy, package index and configuration files."""
     defaults = {
         "NETRC": os.path.expanduser("~/.netrc"),
         "NPM_CONFIG_USERCONFIG": os.path.expanduser("~/.npmrc"),
         "UV_CACHE_DIR": str(DOWNLOAD_CACHE / "uv"),
-        "XDG_CONFIG_DIRS": os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"),  # for uv/uv.toml
+        "XDG_CONFIG_DIRS": os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"),
     }
     settings = defaults | _select_variables(FOR_DOWNLOADS)
 

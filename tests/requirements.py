@@ -100,6 +100,7 @@ REQUIREMENTS: Final = {
     "systemd": Requirement("apt-get install systemd", ("systemd-analyze",)),
     "tmux": Requirement("apt-get install tmux", ("tmux",)),
     "uv": Requirement("pip install uv", ("uv",), downloads=True),
+    "venv": Requirement("apt-get install python3-venv", modules=("ensurepip",), downloads=True),
     # Tests with this requirement form a tier of their own, because wine is large.
     "wine": Requirement(".ci/long windows", ("ld", "uv", "wine", "wineserver"), (WINDOWS_PYTHON,), downloads=True),
     "zookeeper": Requirement("apt-get install zookeeper", ("java",), (Path(ZOOKEEPER_JAR),)),

@@ -24,7 +24,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"  # the checkout belongs to another user
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"  # the checkout belongs to another user
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
         env:

@@ -25,6 +25,6 @@ jobs:
         with:
           fetch-depth: 0  # the test of a rolling upgrade starts from the last release
           persist-credentials: false
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"  # the checkout belongs to another user
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"  # the checkout belongs to another user
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/${{ matrix.script }}

@@ -21,7 +21,7 @@ def install(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Environ
     directory = tmp_path_factory.mktemp("installed")
     uv("build", "--all-packages", "--wheel", "--out-dir", directory)
     (client,), (server,) = directory.glob("coord_client-*.whl"), directory.glob("coord-*.whl")
-    wheels: dict[str, str | Path] = {"./client": client, ".": server, ".[cryptography]": f"{server}[cryptography]"}
+    wheels: dict[str, str | Path] = {"./client": client, ".": server}
     # The versions of the lock file: a new release of another package must not break the tests.
     versions = directory / "versions"
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", versions)

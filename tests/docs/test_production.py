@@ -15,7 +15,7 @@ from coord_client import CoordError, NoAuth
 from coord_client.renewal import tls_files
 from coord_client.sync import connect
 from tests.cli.setup.clusters import coord, local_hosts, serving
-from tests.docs.reader import ROOT, Environment, blocks, examples_in, run_script, shell_environment, uv
+from tests.docs.reader import ROOT, Environment, blocks, examples_in, installations, run_script, shell_environment, uv
 from tests.packaging.processes import new_network
 
 PAGE = "coord/docs/guides/production.md"
@@ -182,7 +182,7 @@ def test_no_write_is_lost_from_installation_to_replacement(
     check_out(tmp_path / "old", __version__)
     check_out(tmp_path / "new", NEXT_RELEASE)
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", tmp_path / "versions")
-    (installation,) = re.findall(r"`(pip install .*?)`", (ROOT / PAGE).read_text())
+    (installation,) = installations("README.md")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("COORD_", "PYTHON"))} | {
         "PATH": f"{install(installation)['PATH']}:{os.environ['PATH']}",
         "UV_PYTHON": sys.executable,

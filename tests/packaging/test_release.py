@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from coord.version import __version__
-from tests.docs.reader import ROOT, blocks, run_script
+from tests.docs.reader import ROOT, blocks, run_script, shell_environment, uv
 
 
 @pytest.mark.parametrize(
@@ -31,15 +31,34 @@ def test_both_packages_have_the_same_licence() -> None:
     assert (ROOT / "client" / "LICENSE").read_text() == (ROOT / "LICENSE").read_text()
 
 
+def copy_checkout(target: Path) -> None:
+    """Copy the files that git tracks, with their uncommitted changes."""
+    command = ["git", "ls-files", "-z"]
+    tracked = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    for name in filter(None, tracked.split("\0")):
+        (target / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, target / name)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("uv", "git", "venv")
+@pytest.mark.timeout(400)
+def test_documented_steps_run_the_tests_without_uv(tmp_path: Path) -> None:
+    """pytest imports all test modules, and runs the tests that start the commands."""
+    ((_, steps),) = blocks("coord/docs/contributing/tests.md", "Run the tests without uv")
+    copy_checkout(tmp_path)
+    uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", tmp_path / "versions")
+    settings = {"PIP_CONSTRAINT": str(tmp_path / "versions"), "PYTEST_ADDOPTS": "-n0 -k test_smoke"}
+
+    run_script(steps, {**shell_environment(), **settings}, tmp_path, timeout=360)
+
+
 @pytest.mark.slow
 @pytest.mark.needs("uv", "git")
 @pytest.mark.timeout(400)
 def test_documented_steps_build_complete_packages(tmp_path: Path) -> None:
     ((_, steps),) = blocks("coord/docs/contributing/releasing.md", "Build")
-    tracked = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    for name in filter(None, tracked.split("\0")):
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(ROOT / name, tmp_path / name)
+    copy_checkout(tmp_path)
 
     run_script(steps, dict(os.environ), tmp_path, timeout=360)
 

@@ -27,7 +27,7 @@ def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.e2e
-def test_installed_wheels_serve(dist: Path, tmp_path: Path) -> None:
+def test_installed_wheels_serve_and_create_certificates(dist: Path, tmp_path: Path) -> None:
     address, scripts, versions = f"{new_network()}.1:2181", tmp_path / "venv" / "bin", tmp_path / "versions"
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
     uv("venv", "--python", sys.executable, scripts.parent)
@@ -38,6 +38,8 @@ def test_installed_wheels_serve(dist: Path, tmp_path: Path) -> None:
         with connect(address, connect_timeout=TEST_TIMEOUT) as client:
             client.create("/installed")
         server.stop()
+
+    subprocess.run([scripts / "coord", "init", "localhost"], cwd=tmp_path, check=True)
 
 
 @pytest.mark.slow

@@ -79,8 +79,7 @@ _timeout_option: Final = click.option(
 def app() -> None:
     """Give an application its subtree, its quota and its credentials, in a cluster of `coord init`.
 
-    These commands use the clients' CA and the operator's profile in the cluster's folder. They need the package
-    cryptography.
+    These commands use the clients' CA and the operator's profile in the cluster's folder.
     """
 
 

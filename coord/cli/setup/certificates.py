@@ -15,32 +15,17 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
 from coord.cli.common.exit_codes import ExitCode, Failure
-
-try:
-    from cryptography import x509
-    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-    from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
-
-    IS_INSTALLED = True
-except ImportError:  # the help of the commands works without the package
-    IS_INSTALLED = False
 
 LIFETIME: Final = timedelta(days=365)
 CA_LIFETIME: Final = timedelta(days=3650)
 CLOCK_SKEW: Final = timedelta(days=1)  # a new certificate is also valid on a machine whose clock is late by this time
-
-
-def require_cryptography() -> None:
-    """Raise `Failure` if the package cryptography is missing. Call it before any other function of this module."""
-    if not IS_INSTALLED:
-        raise Failure(
-            "this command needs the package cryptography: run `pip install cryptography`, or install coord from a"
-            " checkout with `pip install ./client '.[cryptography]'`",
-            ExitCode.NO,
-        )
 
 
 @dataclass(frozen=True, slots=True)

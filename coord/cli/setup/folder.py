@@ -22,7 +22,7 @@ from typing import Any, Final, Literal
 import click
 
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
-from coord.cli.setup.certificates import Authority, require_cryptography
+from coord.cli.setup.certificates import Authority
 from coord.platform import IS_UNIX
 from coord.platform.files import sync_data, sync_directory, try_to_lock
 from coord_client._profiles.file import read_profile
@@ -42,7 +42,6 @@ folder_option: Final = click.option(
 
 def load_authority(folder: Path, name: Literal["clients", "members"]) -> Authority:
     """Read a CA of the cluster. Raises `Failure` or `OSError`."""
-    require_cryptography()
     key = folder / "ca" / f"{name}-ca.key"
     if not key.exists():
         raise Failure(f"{key} does not exist: give --folder the folder that `coord init` wrote", ExitCode.NO)

@@ -9,7 +9,7 @@ import click
 
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.parameters import Parsed
-from coord.cli.setup.certificates import Authority, require_cryptography
+from coord.cli.setup.certificates import Authority
 from coord.cli.setup.folder import (
     CLIENTS_CA,
     PROFILE,
@@ -67,11 +67,10 @@ def init(
     and HTTP at PORT + 200. PORT is 2181 by default, and 2182 and so on for further members on the same host.
 
     FOLDER/hosts.toml lists the members and the aliases, for `coord renew` and `coord restore`. With --join, the command
-    updates that list. It overwrites no other file. It needs the package cryptography.
+    updates that list. It overwrites no other file.
     """
     if (join is None) != (member is None) or (old is not None if join is None else len(hosts) > 1):
         raise click.UsageError("a member that joins needs --join, --id and one HOST")
-    require_cryptography()
     with errors_as_exit_codes(OSError):
         if join is None or member is None:
             _create_cluster(folder, Hosts(dict(enumerate(_with_ports(hosts), start=1)), aliases))

@@ -30,7 +30,7 @@ def renew(*, folder: Path, valid_for: float) -> None:
     The members' certificates get the names in FOLDER/hosts.toml. After a change of that list, the command also writes
     the new addresses into the members' settings, and into each profile that does not begin with an alias.
 
-    The command uses no server, so it also works after the certificates have expired. It needs the package cryptography.
+    The command uses no server, so it also works after the certificates have expired.
     """
     lifetime = timedelta(seconds=valid_for)
     with errors_as_exit_codes(OSError):

@@ -183,14 +183,6 @@ def test_failure_halfway_blocks_no_second_try(tmp_path: Path, failure: str) -> N
     assert coord("init", *HOSTS, "--folder", tmp_path / "cluster").code == 0
 
 
-@pytest.mark.ci
-def test_missing_extra_is_named(tmp_path: Path) -> None:
-    ended = run_init("sys.modules['cryptography'] = None", tmp_path / "cluster")
-
-    assert (ended.returncode, list(tmp_path.iterdir())) == (1, [])
-    assert "pip install cryptography" in ended.stderr
-
-
 def test_joining_member_gets_the_credentials_of_the_cluster(folder: Path) -> None:
     assert coord("init", "zk9", "--id=9", "--join=10.0.0.2:2281", "--folder", folder).code == 0
 
