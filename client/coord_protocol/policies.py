@@ -164,6 +164,8 @@ def reason_for(code: int, path: str) -> str:
             f"the subtree {subtree} must be empty to get a CRDT policy; to end one, run `coord policy clear`"
         )
         reasons[Code.NO_NODE] = f"create {subtree} first, and the policy znode"
+    elif path.startswith("/zookeeper/quota/"):
+        reasons[Code.BAD_ARGUMENTS] = f"a quota has the form count=N,bytes=N, with 64-bit numbers; {_SYSTEM_RULE}"
     return reasons.get(code, "")
 
 

@@ -18,12 +18,12 @@ from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
 from coord.cli.common.znode_paths import path_argument
 from coord.core.state.znodes import sizes
-from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS, QuotaUse, parse_quota
+from coord.core.state.znodes.quotas import LIMITS, MAX_LIMIT, QUOTA_PATH, STATS, QuotaUse, parse_quota
 from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Op, Set
 from coord_protocol.errors import ExtensionUnavailable, NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import parent_of
 
-LIMIT: Final = click.IntRange(0, 2**63 - 1)  # a Java long, as in ZooKeeper
+LIMIT: Final = click.IntRange(0, MAX_LIMIT)
 SIZE: Final = Size(0, LIMIT.max)
 COLUMNS: Final = (
     *("path", "percent"),

@@ -67,6 +67,7 @@ def with_acl(acl: Acl) -> OldZnode:
         (f"{POLICY_PATH}/missing", old(COUNTER)),
         (QUOTA, old(b"data")),
         (QUOTA + LIMITS, old(b"count=many")),
+        (QUOTA + LIMITS, old(b"count=%d" % 2**63)),
         (QUOTA + LIMITS, old(b"count=1", owner=7)),
         (f"{QUOTA}{LIMITS}/child", old()),
         (QUOTA_PATH + LIMITS, old(b"countHardLimit=0")),

@@ -4,9 +4,10 @@ import pytest
 
 from coord.core.state.alerts import SoftQuotaPassed
 from coord.core.state.outcomes import Created, MultiFailed
+from coord.core.state.znodes.quotas import Quota
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
-from tests.core.state.world import EPHEMERAL, Client, MachineWorld, creating, deleting, setting
+from tests.core.state.world import EPHEMERAL, Client, MachineWorld, creating, deleting, ensuring, setting
 
 QUOTA = "/zookeeper/quota/app"
 
@@ -174,3 +175,25 @@ def test_snapshot_restores_quotas(world: MachineWorld, client: Client) -> None:
 
     assert isinstance(client.create("/app/a"), Created)
     assert client.create("/app/b") == Code.QUOTA_EXCEEDED
+
+
+@pytest.mark.parametrize("name", ["zookeeper_limits", "zookeeper_stats"])
+@pytest.mark.parametrize("key", [b"count", b"bytes", b"countHardLimit", b"byteHardLimit"])
+@pytest.mark.parametrize(("valid", "invalid"), [(2**63 - 1, 2**63), (-(2**63), -(2**63) - 1)])
+def test_numbers_must_fit_in_64_bits(client: Client, name: str, key: bytes, valid: int, invalid: int) -> None:
+    path = f"{QUOTA}/{name}"
+    overflowing = b"count=1,%b=%d" % (key, invalid)
+
+    assert client.create(path, overflowing) == Code.BAD_ARGUMENTS
+    assert isinstance(client.multi(creating(path, overflowing)), MultiFailed)
+    assert isinstance(client.multi(ensuring(path, overflowing)), MultiFailed)
+
+    assert isinstance(client.create(path, b"%b=%d" % (key, valid)), Created)
+    assert client.set_data(path, overflowing) == Code.BAD_ARGUMENTS
+    assert isinstance(client.multi(setting(path, overflowing)), MultiFailed)
+
+
+def test_overhead_limit_of_the_largest_quota_fits_in_64_bits() -> None:
+    quota = Quota(-1, -1, hard_znodes=2**63 - 1, hard_data_bytes=2**63 - 1)
+
+    assert quota.max_overhead_bytes == 2**63 - 1

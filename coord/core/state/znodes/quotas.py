@@ -42,6 +42,9 @@ _BELOW_QUOTAS: Final = f"{QUOTA_PATH}/"
 
 _NONE: Final = -1
 
+MAX_LIMIT: Final = 2**63 - 1
+"""Largest number in a quota. ZooKeeper and the reply to `readQuotas` use signed 64-bit integers."""
+
 MAX_QUOTA_TEXT_BYTES: Final = 200
 """Maximum length of a quota's text. ZooKeeper writes at most 125 bytes."""
 
@@ -96,7 +99,8 @@ class Quota(NamedTuple):
     @property
     def max_overhead_bytes(self) -> int:
         """Limit of a hard quota for the memory of its znodes without their data (`coord.core.state.znodes.sizes`)."""
-        return BASE_OVERHEAD_BYTES + max(self.hard_data_bytes, 0) + OVERHEAD_BYTES_PER_ZNODE * max(self.hard_znodes, 0)
+        allowance = max(self.hard_data_bytes, 0) + OVERHEAD_BYTES_PER_ZNODE * max(self.hard_znodes, 0)
+        return min(BASE_OVERHEAD_BYTES + allowance, MAX_LIMIT)
 
     def exceeded(self, needed: Size, more: Size) -> Resource | None:
         """Return the first hard limit that forbids a change, or None. The change adds `more`, and the subtree then has
@@ -190,12 +194,14 @@ class QuotaUse(NamedTuple):
 
 
 def is_quota_text(data: bytes) -> bool:
-    """Return whether `data` is the text of a quota, in the format of any ZooKeeper release.
+    """Return whether `data` is the text of a quota, in the format of any ZooKeeper release, with 64-bit numbers.
 
     >>> is_quota_text(b"count=5,bytes=-1=;byteHardLimit=10"), is_quota_text(b"count=five")
     (True, False)
     """
-    return len(data) <= MAX_QUOTA_TEXT_BYTES and _match_pairs(data) is not None
+    if len(data) > MAX_QUOTA_TEXT_BYTES or _match_pairs(data) is None:
+        return False
+    return all(-MAX_LIMIT - 1 <= int(number) <= MAX_LIMIT for _, number in _find_pairs(data))
 
 
 def parse_quota(data: bytes | None) -> Quota:
