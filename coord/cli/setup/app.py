@@ -25,6 +25,7 @@ from coord.cli.common.cluster import ClusterOptions, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments, errors_as_exit_codes
 from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.tables import PlainTable
+from coord.cli.common.znode_documents import format_id
 from coord.cli.setup.certificates import identity_in
 from coord.cli.setup.folder import (
     CLIENT_CERTIFICATE,
@@ -46,7 +47,9 @@ from coord.core.state.znodes.znode import APPS_PATH
 from coord_client import Client, Create, Set
 from coord_client._profiles.values import check_servers, parse_acl
 from coord_client.renewal import tls_files
-from coord_protocol.errors import NoNode
+from coord_protocol.errors import NoNode, NotEmpty
+from coord_protocol.paths import is_within
+from coord_protocol.printable import printable
 
 # The defaults leave room for several applications in the Helm chart's default limit of the state.
 DEFAULT_MAX_ZNODES: Final = 10_000
@@ -155,7 +158,8 @@ def rekey(*, name: str, folder: Path, adopt: bool, via: str | None, timeout: flo
     application's hosts afterwards. After an interruption, run the command again.
 
     With --adopt, the command makes any existing subtree /NAME an application. That shuts out the subtree's other
-    clients, and sets no quota.
+    clients, and sets no quota. Stop those clients first: the command exits with 1 while a session or lease holds
+    anything in the subtree, such as a lock, a queue item or an ephemeral znode.
     """
     own, root = folder / "apps" / name, f"/{name}"
 
@@ -168,12 +172,24 @@ def rekey(*, name: str, folder: Path, adopt: bool, via: str | None, timeout: flo
         if admitted is None and not adopt:
             remedy = "to give all its data to a new application, and to shut out its other clients, add --adopt"
             raise Failure(f"{root} belongs to no application, and was not changed; {remedy}", ExitCode.NO)
-        if own.exists():
+
+        had_folder = own.exists()
+        if had_folder:
             for file, content in files.items():
                 replace_file(own / file, content)
         else:
             create_folder(own, files)
-        await (client.create if admitted is None else client.set)(record_of(name), _subject_in(own))
+
+        if admitted is not None:
+            await client.set(record_of(name), _subject_in(own))
+            return
+        try:
+            await client.create(record_of(name), _subject_in(own))
+        except NotEmpty:
+            if not had_folder:
+                shutil.rmtree(own)
+            reason = await _describe_holder(client, root)
+            raise Failure(f"{root} is in use, and was not adopted: {reason}", ExitCode.NO) from None
 
     with errors_as_exit_codes(OSError):
         authority = load_authority(folder, "clients")
@@ -256,6 +272,20 @@ def list_applications(*, folder: Path, as_json: bool, via: str | None, timeout: 
         if any(row["certificate"] != "admitted" for row in rows):
             risk = "unless the state is `admitted`, the cluster may admit an older certificate, which may have leaked"
             click.echo(f"warning: {risk}; run {_quote('app rekey NAME')} or {_quote('app remove NAME')}", err=True)
+
+
+async def _describe_holder(client: Client, root: str) -> str:
+    """Return a message that names a session or lease with a znode in the subtree, and says how to end it."""
+    remedy = "stop the subtree's clients, and run the command again"
+    for holder in await client.leases.list():
+        for path in holder.znodes:
+            if is_within(path, root):
+                holder_id = format_id(holder.lease_id)
+                return (
+                    f"{holder.kind} {holder_id} {holder.name!r} holds {printable(path)}; {remedy}. If the {holder.kind}"
+                    f" outlives its client, end it with `coord {holder.kind} revoke {holder_id}`"
+                )
+    return f"a client held a znode there a moment ago; {remedy}"
 
 
 def _state_of(own: Path, admitted: bytes | None) -> str:

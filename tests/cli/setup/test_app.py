@@ -347,6 +347,23 @@ def test_rekey_adopts_a_subtree_only_on_request(folder: Path) -> None:
     assert coord("get", "/", "--profile", profile).text == "secret"
 
 
+def test_refused_adoption_names_the_holder_and_a_remedy_that_works(folder: Path) -> None:
+    with connect(profile=folder / "operator/profile.toml", name="old-worker") as client:
+        client.create("/occupied")
+        client.create("/occupied/held", ephemeral=True)
+
+        refused = app(folder, "rekey", "occupied", "--adopt")
+
+        assert refused.code == 1
+        assert "old-worker" in refused.stderr
+        assert "/occupied/held" in refused.stderr
+        assert listed(folder, "occupied") is None
+
+        remedy = shlex.split(refused.stderr.split("`")[-2])
+        assert as_operator(folder, *remedy[1:]).code == 0
+        assert app(folder, "rekey", "occupied", "--adopt").code == 0
+
+
 def test_add_names_a_plain_rekey_for_an_application_whose_folder_is_lost(folder: Path) -> None:
     app(folder, "add", "mislaid")
     shutil.rmtree(folder / "apps/mislaid")

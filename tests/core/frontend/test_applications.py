@@ -22,8 +22,9 @@ from coord_protocol.extensions import (
     LeaseInfoRequest,
     NameSessionRequest,
 )
+from coord_protocol.jute import Record
 from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
-from coord_protocol.queues import Settlement, SettleRequest
+from coord_protocol.queues import ClaimRequest, Settlement, SettleRequest
 from coord_protocol.records import ACL, WatcherEvent
 from coord_protocol.requests import (
     AddWatchMode,
@@ -37,6 +38,7 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
+from coord_protocol.turns import ContendRequest
 from tests.core.every_request import bodies_of
 from tests.core.world import Client, World
 
@@ -222,6 +224,58 @@ def test_refused_write_of_the_record_ends_no_session() -> None:
     operator.ask(OpCode.MULTI, encode_multi_request(operations))
 
     assert shop.ask(OpCode.SET_DATA, rekey("shop"))[0] == Code.NO_AUTH
+
+
+ADOPTION: Final = CreateRequest(record_of("shop"), subject("shop").encode(), OPEN, CreateMode.PERSISTENT)
+ACQUIRING_OPCODES: Final = [OpCode.CREATE, OpCode.CREATE_WITH_LEASE, OpCode.CONTEND, OpCode.CLAIM]
+
+
+def prepare_to_acquire(client: Client, opcode: OpCode) -> Record:
+    """Create /shop with a queue, and return a request that makes the client a holder there."""
+    for path in "/shop", "/shop/items", "/shop/items/item-100-0000000000":
+        assert create(client, path) == Code.OK
+    lease = client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b""), LeaseGrantResponse)
+    requests = {
+        OpCode.CREATE: CreateRequest("/shop/held", b"", OPEN, CreateMode.EPHEMERAL),
+        OpCode.CREATE_WITH_LEASE: CreateWithLeaseRequest("/shop/held", b"", OPEN, 0, lease.lease_id, lease.secret),
+        OpCode.CONTEND: ContendRequest("/shop/lock/a__lock__", b"", OPEN, ""),
+        OpCode.CLAIM: ClaimRequest("/shop/items", "consumer", retry_delay_ms=0, waits=False),
+    }
+    return requests[opcode]
+
+
+@pytest.mark.parametrize("opcode", ACQUIRING_OPCODES)
+def test_subtree_is_adopted_only_without_holders(opcode: OpCode) -> None:
+    world = World()
+    operator = connected(world, is_operator=True)
+    holder = connected(world)
+    assert holder.ask(opcode, prepare_to_acquire(holder, opcode))[0] == Code.OK
+    znodes = world.leader.machine.znodes
+    (held,) = [path for path, znode in znodes.items() if znode.owner]
+    assert create(holder, "/shopping", mode=CreateMode.EPHEMERAL) == Code.OK
+
+    assert operator.ask(OpCode.CREATE, ADOPTION)[0] == Code.NOT_EMPTY
+    operator.ask(OpCode.MULTI, encode_multi_request([(OpCode.CREATE, ADOPTION)]))
+    assert record_of("shop") not in znodes
+
+    assert operator.ask(OpCode.DELETE, DeleteRequest(held, -1))[0] == Code.OK
+    assert operator.ask(OpCode.CREATE, ADOPTION)[0] == Code.OK
+
+
+@pytest.mark.parametrize("opcode", ACQUIRING_OPCODES)
+def test_request_behind_the_adoption_in_the_log_acquires_nothing(opcode: OpCode) -> None:
+    """The server has not applied the adoption when it accepts the request."""
+    world = World()
+    operator = connected(world, is_operator=True)
+    stranger = connected(world)
+    request = prepare_to_acquire(stranger, opcode)
+
+    operator.request(OpCode.CREATE, ADOPTION)
+    stranger.request(opcode, request)
+    world.settle()
+
+    assert record_of("shop") in world.leader.machine.znodes
+    assert world.leader.machine.leases.count().znodes == 0
 
 
 def test_handshake_behind_the_rekey_in_the_log_gets_no_session() -> None:

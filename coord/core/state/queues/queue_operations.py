@@ -51,6 +51,8 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     tree, directory = transaction.tree, request.path
     if refusal := _directory_refusal(tree, directory) or _consumer_refusal(transaction, directory):
         return refusal
+    if not session_may_write(tree.znodes, transaction.session, directory):
+        return Code.NO_AUTH
     path = _choose(transaction, request)
     if path is None:
         return None

@@ -12,17 +12,21 @@ Admission
 Confinement
     An application reaches only its own subtree. Other clients reach no application's subtree, unless they are
     operators. ACLs apply in addition: they can take access away, but cannot give any across this boundary.
+Adoption
+    A record cannot be created while a session or lease owns a znode in the subtree. The boundary would keep the owner
+    from releasing its lock, and from noticing that it has lost the lock.
 """
 
 import re
 from collections.abc import Mapping
 from typing import Final
 
-from coord.core.state.sessions.leases import Session
+from coord.core.state.sessions.leases import Leases, Session
 from coord.core.state.znodes.acl import APPLICATION, SUPER, Identity
 from coord.core.state.znodes.quotas import QUOTA_PATH
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.znode import APPS_PATH, Znode
+from coord_protocol.paths import is_within
 from coord_protocol.policies import POLICY_PATH
 
 NAME_PREFIX: Final = "coord-app:"
@@ -63,5 +67,13 @@ def may_reach(znodes: Mapping[str, Znode], application: str, path: str, *, write
 
 
 def session_may_write(znodes: Mapping[str, Znode], session: Session, path: str) -> bool:
-    """Apply `may_reach` to a path that the log has derived. The frontend checks only the paths in a request."""
+    """Check `may_reach` while a command is applied.
+
+    The frontend has checked only the paths in the request, and possibly before the subtree was adopted.
+    """
     return SUPER in session.identities or may_reach(znodes, session.application, path, writes=True)
+
+
+def has_holders(leases: Leases, subtree: str) -> bool:
+    """Return whether a session or lease owns a znode in a subtree. This scans all owned znodes of the cluster."""
+    return any(is_within(path, subtree) for lease in leases.table.values() for path in lease.znodes)

@@ -24,7 +24,7 @@ from coord.core.state.outcomes import Created
 from coord.core.state.sessions.leases import Lease, Leases, Session
 from coord.core.state.znodes import system
 from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, OPEN, READ, SUPER, WRITE, Acl, fix_up, permits
-from coord.core.state.znodes.applications import session_may_write
+from coord.core.state.znodes.applications import has_holders, session_may_write
 from coord.core.state.znodes.sizes import overhead_of
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.tree import SYSTEM_PATHS, Tree
@@ -45,7 +45,7 @@ from coord.core.state.znodes.znode import (
 )
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ANY_ZXID
-from coord_protocol.paths import MAX_DEPTH, MAX_SEQUENCE, is_valid_path, join, with_sequence
+from coord_protocol.paths import MAX_DEPTH, MAX_SEQUENCE, is_valid_path, join, parent_of, with_sequence
 from coord_protocol.queues import ITEM_MARK
 from coord_protocol.requests import ANY_VERSION
 
@@ -109,9 +109,10 @@ def create(
         if (numbered := with_sequence(path, parent.creates)) is None:
             return Code.BAD_ARGUMENTS
         path = numbered
-        if APPS_PATH in znodes and not session_may_write(znodes, session, path):  # /shop has become /shop0000000007
-            return Code.NO_AUTH
         tree.indexes.note_access(path)
+    # A sequence number turns /shop into /shop0000000007, and a new holder may follow an adoption in the log.
+    if (mode & SEQUENTIAL or holder) and APPS_PATH in znodes and not session_may_write(znodes, session, path):
+        return Code.NO_AUTH
     # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.6 µs less
     # than `is_valid_path`, about 5 % of a pipelined create; measured). The exceptions are: names that end like "", "."
     # or ".."; "//name", whose parent seems to be the root; and paths that are long enough to be too deep.
@@ -152,9 +153,12 @@ def _system_refusal(
     tree: Tree, leases: Leases, session: Session, path: str, data: bytes | None, acl: Acl
 ) -> Code | None:
     """Return the error code if a session may not create this system znode; otherwise None."""
-    refusal = system.refusal(tree, session.identities, path, data)
-    if refusal or SUPER in session.identities:  # an operator must be able to set a quota also at a limit
+    if refusal := system.refusal(tree, session.identities, path, data):
         return refusal
+    if parent_of(path) == APPS_PATH and has_holders(leases, path.removeprefix(APPS_PATH)):
+        return Code.NOT_EMPTY
+    if SUPER in session.identities:  # an operator must be able to set a quota also at a limit
+        return None
     return (
         Code.QUOTA_EXCEEDED
         if tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl))
