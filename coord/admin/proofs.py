@@ -43,7 +43,7 @@ async def prove(client: Client, old: LogHead | None, zxid: int) -> LogHead:
 
 
 def _check_extension(old: LogHead, head: LogHead, path: list[bytes]) -> None:
-    causes = "the cluster was restored, repaired or rolled back, or its files were changed"
+    causes = "the cluster was restored or rolled back, or its files were changed"
     if head.size < old.size:
         raise ClusterReset(
             f"the log up to zxid {old.zxid} was replaced: it had {old.size} entry batches, and now there are"

@@ -15,12 +15,15 @@ from dataclasses import dataclass
 from coord.backup.errors import BootstrapError
 from coord.core.raft.types import EntryBatch, Index, Integrity, LogId, MemberId
 from coord.core.state.machine import Machine
-from coord.server.storage.errors import CorruptLog, CorruptSnapshot
+from coord.server.storage.errors import CorruptIdentity, CorruptLog, CorruptSnapshot, DamagedDirectory, ForeignMember
 from coord.server.storage.files import ReadableFiles
-from coord.server.storage.identity import Identity, read_identity
+from coord.server.storage.identity import IDENTITY_NAME, Identity, read_identity
+from coord.server.storage.records import SEGMENT_NAME
 from coord.server.storage.recovery import Recovered, recover
 from coord.server.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, intact_head
 from coord.server.storage.snapshot_format import Head, SnapshotReader, name_of
+from coord.server.storage.store import Store
+from coord.server.storage.trial import TrialFiles
 
 
 class Survivor:
@@ -36,12 +39,14 @@ class Survivor:
         try:
             identity = read_identity(self._files)
             if identity is None:
+                if any(SEGMENT_NAME.fullmatch(name) for name in files.names()):
+                    raise CorruptIdentity(directory, IDENTITY_NAME, "is missing, though there is a log")
                 raise BootstrapError(f"{directory} is not a member's data directory: it has no identity.json")
             self.identity: Identity = identity
             self.cluster = identity.cluster
             found = recover(self._files, identity.member)
             if not found.sequence:
-                raise BootstrapError(f"{directory} has lost its log: recover without it")
+                raise DamagedDirectory(directory, f"{directory} has lost its log")
             self.values = found.values
             """Local values of this member, such as unmerged writes to CRDT subtrees. The new cluster does not get
             them."""
@@ -64,6 +69,24 @@ class Survivor:
 
     def close(self) -> None:
         self._files.close()
+
+
+def salvage(directory: str) -> Survivor:
+    """Return the data that precedes the damage in a directory. The caller must hold the directory's lock.
+
+    The directory is repaired in memory, as a member repairs itself when it starts. The result is marked as having lost
+    data, so it does not count toward a majority.
+    """
+    try:
+        return _salvage_as(directory, MemberId(1))
+    except ForeignMember as error:  # the log names its member even if the identity file is damaged
+        return _salvage_as(directory, error.owner)
+
+
+def _salvage_as(directory: str, member: MemberId) -> Survivor:
+    trial = TrialFiles(directory, checks_permissions=False)
+    Store.open(trial, member, repairs=True).close()
+    return Survivor(trial)
 
 
 @dataclass(frozen=True, slots=True)

@@ -72,7 +72,7 @@ SECTIONS = {
         "backup": ("recovery.backup:backup", "Save a cluster in one file, while it serves."),
         "restore": ("recovery.restore:restore", "Create a new cluster from a backup, or from data directories."),
         "verify": ("recovery.verify:verify", "Check backups, data directories, or the log of a running cluster."),
-        "admin": ("", "Rare tasks: migrate, bench, snapshot, erase-history, repair, skip."),
+        "admin": ("", "Rare tasks: migrate, bench, snapshot, erase-history, skip."),
     },
 }
 ADMIN_COMMANDS = {
@@ -80,14 +80,13 @@ ADMIN_COMMANDS = {
     "admin bench": ("bench.command:bench", "Measure any servers that speak ZooKeeper's protocol."),
     "admin snapshot": ("servers.snapshot:snapshot", "Have a server write a snapshot now."),
     "admin erase-history": ("servers.erase_history:erase_history", "Erase the history of all znodes on all members."),
-    "admin repair": ("recovery.repair:repair", "Start a single server without its damaged data."),
     "admin skip": ("recovery.skip:skip", "Skip a log entry that no member can apply."),
 }
 COMMANDS = {name: command for section in (*SECTIONS.values(), ADMIN_COMMANDS) for name, command in section.items()}
 # Commands that run servers, use the files of servers, or need process groups. Windows has only the other commands.
 NEED_UNIX = (
     "demo", "dev", "serve", "lock", "elect", "once", "restore",
-    "admin migrate", "admin bench", "admin repair", "admin skip",
+    "admin migrate", "admin bench", "admin skip",
 )  # fmt: skip
 # Names that users know from zkCli, etcdctl and Unix, or that they may guess → what to type here.
 OTHER_NAMES = {
@@ -95,14 +94,13 @@ OTHER_NAMES = {
     "mkdir": "put --if-absent", "del": "rm", "delete": "rm", "deleteall": "rm -r", "getacl": "acl get",
     "setacl": "acl set", "digest": "acl digest", "setquota": "quota set", "listquota": "quota list",
     "delquota": "quota clear", "reconfig": "member", "transfer": "member transfer", "prove": "verify --log",
-    "recover": "restore", "recovery": "restore", "rebuild": "restore",
+    "recover": "restore", "recovery": "restore", "rebuild": "restore", "repair": "restore",
     "tour": "demo tour", "completion": "--completion", "exit-codes": "--exit-codes",
     **{name.removeprefix("admin "): name for name in ADMIN_COMMANDS},
 }  # fmt: skip
 _ADMIN_HELP = """Rare tasks of operators.
 
-`repair` and `skip` get stopped servers running again. A cluster that has a majority needs neither, because it repairs
-its members by itself. To return to a backup, or if a majority is lost, use `coord restore`.
+To return to a backup, or to recover from quorum loss or a damaged single server, use `coord restore`.
 """
 # Options that may also precede the name of a command. Each takes a value. `common.cluster` defines them, but importing
 # that module would slow down `coord --help`.

@@ -65,7 +65,7 @@ USES: Final = {
 
 WITHOUT_LISTS: Final = {
     *("serve", "dev", "demo", "demo tour", "admin bench", "acl digest"),  # they read no cluster
-    *("restore", "admin migrate", "admin repair", "admin skip"),  # they read files
+    *("restore", "admin migrate", "admin skip"),  # they read files
     *("init", "renew", "app add", "app rekey", "app remove", "app list"),  # they need the folder of a cluster
     *("member add", "member remove", "member replace", "member move", "member transfer"),  # they read the status
     *("shell", "watch", "lock", "elect", "once"),  # they use the paths of their user's application

@@ -32,7 +32,7 @@ WITHOUT_CLUSTER = {
         "app remove",
         "app list",
     ),  # they take all TLS files from the cluster's folder
-    *("restore", "admin migrate", "admin repair", "admin skip", "acl digest"),
+    *("restore", "admin migrate", "admin skip", "acl digest"),
 }
 ARGUMENTS = {
     "admin erase-history": "--yes",

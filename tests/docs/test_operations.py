@@ -69,7 +69,11 @@ stop_all
 has_kept 2184; has_two_followers; has_members; shop_reads_at 2187
 stop_all; rm -r coord-cluster/member-[34]/data
 """,
-    ("backup", "Rebuild a cluster"): "has_kept 2184; has_two_followers; has_members\n",
+    (
+        "backup",
+        "Rebuild a cluster",
+    ): "has_kept 2184; has_two_followers; has_members; rm trial/member-1/data/identity.json\n",
+    ("backup", "A single server is damaged"): "until trial get /shop/kept; do sleep 0.1; done\n",
 }
 
 

@@ -187,7 +187,7 @@ async def test_damaged_log_is_named_and_prevents_start(tmp_path: Path) -> None:
         segment.write_bytes(damaged)
         text = refusal("--data", str(tmp_path / "member-1"))
         assert "0000000001.wal, offset" in text
-        assert "`coord admin repair " in text
+        assert "`coord restore " in text
 
 
 @pytest.mark.ci

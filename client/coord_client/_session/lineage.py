@@ -1,6 +1,6 @@
 """Detects that the cluster was restored or replaced, so that writes which the client has seen may no longer exist.
 
-A restore, a recovery, and a start on empty directories each make a cluster with a new id. A repair or a rolled back
+A restore, a recovery, and a start on empty directories each make a cluster with a new id. A rolled back
 disk keeps the id, but takes the zxids back. The session compares both numbers before it uses a connection. If they do
 not continue its `Lineage`, it marks that lineage as lost, expires, and begins a new lineage. A server of another
 cluster may be only a stray server, so the client skips it until the session's deadline.

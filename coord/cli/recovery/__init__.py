@@ -1,1 +1,1 @@
-"""Commands for backups and data directories: save, check and repair them, or create a new cluster from them."""
+"""Commands for backups and data directories: save and check them, or create a new cluster from them."""

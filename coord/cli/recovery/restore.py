@@ -8,7 +8,7 @@ import click
 from coord.backup.backup_file import Backup
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS, BootstrapError
-from coord.backup.survivors import Survivor, most_up_to_date
+from coord.backup.survivors import Survivor, most_up_to_date, salvage
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
@@ -33,6 +33,9 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
     stopped. The most up-to-date directory is used, and none is changed. The command reports what may be lost, and asks
     for confirmation.
 
+    A damaged directory is read up to the damage. Use this to recover a single server that has no newer backup. A
+    damaged member of a working cluster needs no restore, because it repairs itself when it starts.
+
     Run this for each member, with copies of the same files. Leave out --bootstrap-time for the first member, and give
     the other members the value that the first run printed. Directories made from other files, or with other --members,
     belong to another cluster, and their servers refuse each other. Then start all members with `coord serve`.
@@ -52,9 +55,8 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
     The data is checked as a server checks requests. Invalid policies and quotas are dropped with a warning. Invalid
     paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid.
 
-    Exits with 1 if --data is not empty, if a directory is in use, or if the data is damaged or invalid. The message
-    names the damaged place. If a directory is damaged, run the command without it. To keep a cluster whose servers
-    do not start, see `coord admin repair` and `coord admin skip`.
+    Exits with 1 if --data is not empty, if a directory is in use, if a backup is damaged, or if the data is invalid.
+    If the servers stop with "cannot apply entry", see `coord admin skip`.
     """
     directories = [source for source in sources if source.is_dir()]
     if len(sources) > 1 and (other := next((source for source in sources if source not in directories), None)):
@@ -65,20 +67,15 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
         require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS), ExitStack() as stack:
         require_empty(StoppedFiles(str(plan.data)))
-        survivors = []
-        for directory in directories:  # they stay locked, so that their servers cannot start meanwhile
-            click.echo(f"reading {directory}", err=True)
-            try:
-                survivors.append(stack.enter_context(closing(Survivor(StoppedFiles(str(directory))))))
-            except DamagedDirectory as damage:
-                raise BootstrapError(
-                    f"{damage.what}. Leave {directory} out. To use its intact beginning instead, first start and stop"
-                    f" its member once, or for a single server run `coord admin repair {directory}`"
-                ) from None
+        survivors = [_open_directory(directory, stack) for directory in directories]
         saved = most_up_to_date(survivors) if survivors else Backup(sources[0])
         with progress_bar("loading"):
             machine = load(saved)
         if isinstance(saved, Survivor):
+            if machine.cluster is None:
+                raise BootstrapError(
+                    f"{saved.directory} has no intact data: restore a backup, or start with an empty directory"
+                )
             report_losses(survivors, saved, machine)
             if not yes:
                 click.confirm("Create a new cluster from it?", abort=True, err=True)
@@ -86,3 +83,15 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
         if isinstance(saved, Backup):
             for warning in policy_warnings(machine):
                 click.echo(warning, err=True)
+
+
+def _open_directory(directory: Path, stack: ExitStack) -> Survivor:
+    """Read a data directory up to any damage. It stays locked until `stack` closes, so that its server cannot start."""
+    click.echo(f"reading {directory}", err=True)
+    files = stack.enter_context(closing(StoppedFiles(str(directory))))
+    try:
+        return Survivor(files)
+    except DamagedDirectory as damage:
+        click.echo(f"warning: {damage.what}; only the data before the damage is used", err=True)
+    files.lock()  # `Survivor` releases the lock when it fails
+    return salvage(str(directory))

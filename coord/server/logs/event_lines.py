@@ -54,8 +54,7 @@ MAX_QUOTED: Final = 200  # characters of a name or path, so that a long one does
 
 DATA_LOSS_WARNING = (
     "this member may have lost data that it acknowledged: it restores the data from the other members, and has no "
-    "vote until then. If most members are permanently lost, use `coord restore DIRECTORY`; for a single server, "
-    "use `coord admin repair`"
+    "vote until then. If most members are permanently lost, or this is a single server, use `coord restore DIRECTORY`"
 )
 
 

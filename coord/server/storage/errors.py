@@ -87,7 +87,7 @@ class DamagedDirectory(StorageError):
         super().__init__(
             f"{what}. A member of a cluster repairs itself when it starts with --members or --join. For a single"
             " server, restore a backup with `coord restore`, or continue without the damaged part:"
-            f" `coord admin repair {shlex.quote(directory)}`"
+            f" `coord restore {shlex.quote(directory)} --data NEW_DIRECTORY`"
         )
         self.what = what
 

@@ -1,4 +1,4 @@
-"""A data directory on which a start is tried, for `coord serve --check` and `coord admin repair`.
+"""A data directory on which a start is tried, for `coord serve --check` and `coord restore`.
 
 Opening a store changes its directory: it cuts off a torn batch, repairs damage, and writes a new identity. A trial runs
 the same code. It reads the real files, and keeps all changes in memory. A change that this process has no permission to
@@ -40,8 +40,10 @@ class _File:
 class TrialFiles:
     """Implementation of `coord.server.storage.files.Files` that changes nothing on the disk, and holds no lock."""
 
-    def __init__(self, directory: str) -> None:
+    def __init__(self, directory: str, *, checks_permissions: bool = True) -> None:
+        """With `checks_permissions=False`, the trial also succeeds in a read-only directory."""
         self.directory = directory
+        self._checks_permissions = checks_permissions
         self._real = StoppedFiles(directory)
         self._files: dict[str, _File] = {}
         self._subdirectories: dict[str, TrialFiles] = {}
@@ -51,11 +53,11 @@ class TrialFiles:
         if not self._files:  # a second user of the trial sees the first user's changes
             self._find_files()
         if LOCK_NAME in self._files:
-            check_writable(self._path(LOCK_NAME))
+            self._check_writable(self._path(LOCK_NAME))
 
     def subdirectory(self, name: str) -> "TrialFiles":
         if name not in self._subdirectories:
-            below = TrialFiles(self._path(name))
+            below = TrialFiles(self._path(name), checks_permissions=self._checks_permissions)
             below._check_directory()
             below._find_files()
             self._subdirectories[name] = below
@@ -87,7 +89,7 @@ class TrialFiles:
     def write(self, name: str, offset: int, data: bytes) -> None:
         file = self._file(name)
         if file.real_name is not None:
-            check_writable(self._path(file.real_name))
+            self._check_writable(self._path(file.real_name))
         file.writes.append((offset, bytes(data)))
 
     def rename(self, old: str, new: str) -> None:
@@ -124,7 +126,11 @@ class TrialFiles:
             place = os.path.dirname(place)
         if not os.path.isdir(place):
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), place)
-        check_writable(place)
+        self._check_writable(place)
+
+    def _check_writable(self, path: str) -> None:
+        if self._checks_permissions:
+            check_writable(path)
 
     def _find_files(self) -> None:
         self._files = {name: _File(self._real.size(name), name) for name in self._real.names()}

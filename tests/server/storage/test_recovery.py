@@ -93,7 +93,7 @@ def test_damage_error_names_position_and_remedy() -> None:
         "/simulated/0000000001.wal",
         f"offset {caught.value.offset}",
         "index 8",
-        "coord admin repair /simulated",
+        "coord restore /simulated",
     ):
         assert part in str(caught.value)
 

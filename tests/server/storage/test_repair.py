@@ -90,7 +90,7 @@ def test_damaged_files_are_kept_until_member_is_restored() -> None:
 def test_any_damage_is_repaired(damage: Callable[[SimulatedFiles], None]) -> None:
     files = three_segments()
     damage(files)
-    with pytest.raises(DamagedDirectory, match=r"coord admin repair /simulated"):
+    with pytest.raises(DamagedDirectory, match=r"coord restore /simulated"):
         open_store(files.copy())
 
     store = repaired(files)
