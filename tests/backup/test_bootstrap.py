@@ -1,5 +1,7 @@
 """Creating the members of a new cluster from a backup, and the state with which they start."""
 
+from contextlib import closing
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -12,7 +14,7 @@ from coord.backup.survivors import Survivor
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import LogId, MemberId
 from coord.core.state.machine import Machine
-from coord.core.state.restore import INDEX_JUMP, RestoredCluster
+from coord.core.state.restore import INDEX_JUMP, RestoredCluster, restored_at
 from coord.core.state.snapshots import Loader
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import NEAR_OVERFLOW
@@ -77,6 +79,8 @@ def test_restored_state_lacks_only_sessions_and_members_of_old_cluster(
         assert after.creates > before.creates
     assert not machine.leases.table
     assert restored.ended == 3
+    assert restored_at(old) == 0
+    assert old_cluster.last < restored_at(machine) <= restored.log_id.index
     assert machine.members.membership.configuration == new_member().configuration
     assert (machine.members.announced, machine.origins, machine.members.target) == ({}, {}, None)
     assert machine.cluster == restored.cluster
@@ -125,6 +129,20 @@ def test_numbers_continue_above_those_of_earlier_restored_cluster(
 
     assert second.log_id.index > first.log_id.index + 3600 * 1_000_000
     assert behind.log_id.index > old_cluster.last + INDEX_JUMP, "the clock may be wrong"
+
+
+def test_each_restore_continues_above_the_previous_one_whatever_its_source(backup: Path, tmp_path: Path) -> None:
+    """An hour apart, the operator restores a restored cluster twice, and then returns to the original backup."""
+    hour_ms = 3_600_000
+    clusters = [restore_backup(backup, tmp_path / "0")]
+    for hours in 1, 2:
+        new = new_member(bootstrap_ms=BOOTSTRAP_MS + hours * hour_ms)
+        with closing(Survivor(StoppedFiles(str(tmp_path / "0")))) as saved:
+            clusters.append(bootstrap_member(load(saved), saved, new, RealFiles(str(tmp_path / str(hours)))))
+    clusters.append(restore_backup(backup, tmp_path / "3", new_member(bootstrap_ms=BOOTSTRAP_MS + 3 * hour_ms)))
+
+    for earlier, later in pairwise(clusters):
+        assert later.log_id.index > earlier.log_id.index + 3600 * 1_000_000
 
 
 def test_restored_cluster_can_be_recovered_again(backup: Path, tmp_path: Path) -> None:

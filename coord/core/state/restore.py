@@ -34,11 +34,12 @@ from coord.core.state.log.origins import CLUSTER_SENDER, Origin
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import ignore_outcome
 from coord.core.state.subtrees.chain import Chain
+from coord.core.state.znodes.tree import CONFIG_PATH
 from coord.core.state.znodes.znode import MAX_INT32, NEAR_OVERFLOW
 from coord_protocol.paths import MAX_SEQUENCE
 
 INDEX_JUMP = 1 << 40
-"""Minimum number of skipped log indexes: 127 days with 100,000 entries per second."""
+"""Number of log indexes that are skipped if the clock is unusable: 127 days with 100,000 entries per second."""
 
 ENTRIES_PER_SECOND_BITS = 20
 """No cluster writes 2^20 entries a second for long. So an index is always below the seconds since 1970 times 2^20. A
@@ -105,6 +106,8 @@ def restore_cluster(
     data = commands.batch_data(clock_ms, bootstrap_ms, [], is_jump=bootstrap_ms < machine.time_ms)
     machine.apply(EntryBatch(first, 1, term, data), _NO_ORIGIN, ignore_outcome)
     machine.expire_now(ending)
+    config = machine.znodes[CONFIG_PATH]  # its czxid marks the restore: see `restored_at`
+    machine.znodes[CONFIG_PATH] = replace(config, czxid=first, mzxid=first, pzxid=first, body=None)
     last = Index(first + 1)
     machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, ignore_outcome)
     assert machine.applied_index == last, "both entries of the restore are applied"
@@ -116,15 +119,25 @@ def restore_cluster(
     )
 
 
+def restored_at(machine: Machine) -> int:
+    """Return the first zxid after the latest restore or migration, or 0. Both create /zookeeper/config anew."""
+    return machine.znodes[CONFIG_PATH].czxid
+
+
 def first_index(saved: int, bootstrap_ms: int) -> Index:
     """Return the first log index of the new cluster.
+
+    The index depends only on the time, unless the clock is behind the saved log. A cluster that starts ahead of the
+    clock would have higher fencing tokens than a cluster that is restored after it.
 
     >>> first_index(4711, 0) - 4711 == INDEX_JUMP
     True
     >>> first_index(4711, 1_800_000_000_000) == 1_800_000_000 << 20
     True
     """
-    index = max(saved + INDEX_JUMP, bootstrap_ms // 1000 << ENTRIES_PER_SECOND_BITS)
+    index = (bootstrap_ms << ENTRIES_PER_SECOND_BITS) // 1000
+    if index <= max(saved, INDEX_JUMP):
+        index = saved + INDEX_JUMP
     assert index > saved, "no zxid of the old cluster is used again"
     assert index < MAX_NUMBER // 2, "the bootstrap time is not centuries in the future"
     return Index(index)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from coord.testing.local.ports import free_ports
-from coord_client.sync import connect
+from coord_client.sync import HistoryCompacted, connect
 from tests.cli.commands import Shell
 from tests.servers import coord_command, serving
 
@@ -44,3 +44,6 @@ def test_single_server_continues_with_higher_tokens_after_damage(tmp_path: Path)
         assert next_token(address) > lost_token
         assert shell.coord("get", "/b").text == "b" * 2000
         assert shell.coord("get", "/c").code == 1
+        # A watch must not resume, because its client may have seen a lost write.
+        with connect(address) as client, pytest.raises(HistoryCompacted), client.watch("/b", after=lost_token):
+            pass

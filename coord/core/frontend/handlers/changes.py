@@ -28,7 +28,7 @@ from coord.core.state.history.change_history import FileRead
 from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
-from coord.core.state.restore import INDEX_JUMP
+from coord.core.state.restore import restored_at
 from coord.core.state.sessions.leases import Identification
 from coord.core.state.znodes.acl import READ, Acl, memory_of, permits, shown_to
 from coord.core.state.znodes.watches import Watches
@@ -269,7 +269,7 @@ class ChangesHandler:
         Only znodes that the client may read can prove this, because the result tells something about their zxids.
         """
         znodes, paths = self._machine.znodes, [request.path]
-        if self._machine.applied_index - request.after >= INDEX_JUMP:
+        if request.after < restored_at(self._machine):
             return False  # the cluster was restored from a backup, which may have undone changes
         if request.path not in znodes:
             ancestor = _nearest_znode(self._machine, request.path)
