@@ -80,7 +80,7 @@ ROWS: Final = [
     Row("restore given-member --yes --data new", "of the new cluster"),
     Row("verify given-backup", "intact"),
     Row("verify --log", ":"),
-    Row("admin skip 20 given-member --yes", "entry 20"),
+    Row("admin skip 20 given-member --yes", "", 1),  # refused, because the entry can be applied
     Row("acl digest bob", "bob:", moment=IMPORTING.format("hashlib")),
     Row("admin migrate given-zookeeper --log-dir given-zookeeper/version-2 --data new", "of the new cluster"),
     Row("ls -l /", LONG[1:]),

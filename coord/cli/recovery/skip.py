@@ -5,15 +5,18 @@ from pathlib import Path
 
 import click
 
+from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
+from coord.backup.survivors import Survivor
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
-from coord.core.state.log.commands import UnreadableLog, describe
+from coord.core.state.log.commands import CannotApply, UnreadableLog, describe
 from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.identity import read_identity
 from coord.server.storage.recovery import LogRecovery
 from coord.server.storage.skipped import command_of, read_skipped, write_skipped
+from coord.server.storage.trial import TrialFiles
 
 
 @click.command()
@@ -31,8 +34,10 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
     its client, so no acknowledged write is lost. If only one member ends with this error, its machine or its data is at
     fault: replace that member with `coord member replace` instead.
 
-    Exits with 1 if a directory is in use or damaged, or its log has no command at INDEX; in that case no directory is
-    changed.
+    The command first replays the log, and skips only an entry that fails. Any other entry may have granted a lock.
+
+    Exits with 1 if a directory is in use or damaged, or its log has no failing command at INDEX; in that case no
+    directory is changed.
     """
     require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS, UnreadableLog), ExitStack() as stack:
@@ -45,9 +50,26 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
             stack.callback(files.close)
             if (command := command_of(LogRecovery(files, identity.member).run().batches, index)) is None:
                 raise Failure(f"{directory}: its log has no command at index {index}", ExitCode.NO)
+            if index not in read_skipped(files):
+                _require_failure(directory, index)
             print_lines([f"{directory}: member {identity.member}, entry {index}: {describe(command)}"])
             opened.append(files)
         if not yes:
             click.confirm("Skip this entry on these members from now on?", abort=True, err=True)
         for files in opened:
             write_skipped(files, {*read_skipped(files), index})
+
+
+def _require_failure(directory: Path, index: int) -> None:
+    """Raise `Failure` unless a replay of the locked directory's log stops at `index`."""
+    try:
+        load(Survivor(TrialFiles(str(directory))))  # a trial does not take the lock again
+    except CannotApply as error:
+        if error.index != index:
+            raise Failure(f"{directory}: entry {error.index} fails, not {index}; check INDEX", ExitCode.NO) from None
+    else:
+        raise Failure(
+            f"{directory}: entry {index} can be applied, so it may have been acknowledged; if the servers still do not"
+            " start, rebuild the cluster with `coord restore DIRECTORY`",
+            ExitCode.NO,
+        )

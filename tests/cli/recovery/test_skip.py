@@ -9,9 +9,11 @@ import pytest
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import EntryBatch, Index, MemberId
 from coord.core.state.log import commands
-from coord.server.storage.files import RealFiles
+from coord.server.storage.files import RealFiles, StoppedFiles
+from coord.server.storage.skipped import read_skipped
 from coord.server.storage.store import Store
 from coord.testing.local.ports import free_ports
+from coord_client.sync import connect
 from tests.cli.commands import Shell
 from tests.core.state import make
 from tests.servers import coord_command, serving
@@ -43,13 +45,19 @@ def add_poison(directory: str) -> int:
         store.close()
 
 
-def test_member_starts_without_skipped_entry(tmp_path: Path) -> None:
+def skip_with_defect(index: int, directory: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", WITH_DEFECT, "admin", "skip", str(index), directory, "--yes"]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+
+def test_only_the_failing_entry_is_skipped(tmp_path: Path) -> None:
     data = str(tmp_path / "data")
     address = f"127.0.0.1:{free_ports(1)[0]}"
     shell = Shell(address)
     serve = [sys.executable, "-c", WITH_DEFECT, *coord_command(address, tmp_path)[3:]]
-    with serving(serve, address, tmp_path):
-        assert shell.coord("put", "--if-absent", "/a", "kept").code == 0
+    with serving(serve, address, tmp_path), connect(address) as client:
+        client.create("/a", b"kept")
+        acknowledged = client.get("/a").stat.czxid
     index = add_poison(data)
 
     stopped = subprocess.run(serve, capture_output=True, text=True, timeout=60, check=False)
@@ -59,9 +67,14 @@ def test_member_starts_without_skipped_entry(tmp_path: Path) -> None:
     unknown = shell.ask("admin", "skip", str(index + 1), data, "--yes")
     assert unknown.code == 1
     assert f"its log has no command at index {index + 1}" in unknown.stderr
-    skipped = shell.ask("admin", "skip", str(index), data, "--yes")
-    assert skipped.code == 0
-    assert f"member 1, entry {index}: Prune" in skipped.text
+    assert shell.ask("admin", "skip", str(index), data, "--yes").code == 1, "this release can apply the entry"
+    assert skip_with_defect(acknowledged, data).returncode == 1
+    assert read_skipped(StoppedFiles(data)) == []
+
+    skipped = skip_with_defect(index, data)
+    assert skipped.returncode == 0
+    assert f"member 1, entry {index}: Prune" in skipped.stdout
+    assert skip_with_defect(index, data).returncode == 0, "the command is idempotent"
 
     with serving(serve, address, tmp_path):
         assert shell.coord("get", "/a").text == "kept"

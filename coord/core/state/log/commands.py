@@ -211,6 +211,7 @@ class CannotApply(CoordError):
             f" members stop here, run `coord admin skip {index} DIRECTORY` for the data directory of each,"
             " start them again, and report this message"
         )
+        self.index = index
 
 
 # Encoding
