@@ -126,7 +126,8 @@ def _refuse(problem: str, *, force: bool) -> None:
     if problem and not force:
         raise BootstrapError(f"{printable(problem)}. For a rehearsal, or to accept a loss of writes, add --force")
     if problem:
-        click.echo(f"Warning: {printable(problem)}", err=True)
+        remedy = "Restart all clients before they use the new cluster, which may not know their locks"
+        click.echo(f"Warning: {printable(problem)}. {remedy}", err=True)
 
 
 def _prepare(plan: BootstrapPlan, ensemble: Ensemble, until: Path) -> None:

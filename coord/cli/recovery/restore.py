@@ -80,6 +80,11 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
             if not yes:
                 click.confirm("Create a new cluster from it?", abort=True, err=True)
         plan.carry_out(machine, saved, ["coord", "restore", *map(str, sources)])
+        click.echo(
+            "note: all locks are free in the new cluster; before you start it, stop their old holders, or wait until"
+            " their sessions and leases have timed out",
+            err=True,
+        )
         if isinstance(saved, Backup):
             for warning in policy_warnings(machine):
                 click.echo(warning, err=True)
