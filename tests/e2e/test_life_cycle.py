@@ -34,6 +34,9 @@ pytestmark = pytest.mark.e2e
 
 ROOT: Final = "/app"
 
+# A client accepts a restored cluster only after its session timeout, so `eventually` must wait well beyond that.
+SESSION_TIMEOUT: Final = WAIT_TIMEOUT / 4
+
 
 class Operator:
     """Causes the events, with the commands from the guides."""
@@ -380,8 +383,8 @@ async def test_every_recipe_survives(event: Event, tmp_path: Path) -> None:
 
     async with (
         running(tmp_path, event.members) as cluster,
-        connect(cluster.servers, session_timeout=30) as client,
-        connect(cluster.servers, session_timeout=30) as other,
+        connect(cluster.servers, session_timeout=SESSION_TIMEOUT) as client,
+        connect(cluster.servers, session_timeout=SESSION_TIMEOUT) as other,
         trio.open_nursery() as nursery,
     ):
         lives = {name: Life(event, client, other, f"{ROOT}/{name}") for name in STORIES}
