@@ -28,10 +28,14 @@ def test_every_command_has_help(name: str) -> None:
 
 def test_help_imports_no_command() -> None:
     """`coord --help` and shell completion must be fast."""
-    program = (
-        "import sys; from coord.cli import main; main(['--help'], standalone_mode=False);"
-        "sys.exit(any(name in sys.modules for name in ('trio', 'anyio', 'rich', 'coord_client', 'coord.cli.locks')))"
-    )
+    program = """
+import sys
+slow_modules = {"trio", "anyio", "rich", "coord_client", "coord.cli.locks"}
+slow_modules -= sys.modules.keys()  # --without-linux imports trio in advance
+from coord.cli import main
+main(["--help"], standalone_mode=False)
+assert slow_modules.isdisjoint(sys.modules)
+"""
 
     assert subprocess.run([sys.executable, "-c", program], stdout=subprocess.DEVNULL, check=False).returncode == 0
 

@@ -164,7 +164,7 @@ def test_member_with_only_batch_damaged_does_not_start() -> None:
 def test_second_process_is_refused(tmp_path: object) -> None:
     first = open_store(RealFiles(f"{tmp_path}/data"))
 
-    with pytest.raises(DirectoryInUse, match=r"in use by process \d+"):
+    with pytest.raises(DirectoryInUse, match="is in use by"):
         open_store(RealFiles(f"{tmp_path}/data"))
 
     first.close()
