@@ -4,14 +4,32 @@
 groups:
   - name: coord
     rules:
+      # A target is a coord server if it has answered as one, or if its job is named `coord` or `coord-*`.
+      # ALERTS keeps the alert firing when the last answer is older than a day.
       - alert: CoordDown
-        expr: up == 0 and on (job, instance) last_over_time(coord_info[1d])
+        expr: >-
+          up == 0 and on (job, instance) (
+            last_over_time(coord_info[1d]) or up{job=~"coord(-.*)?"} or last_over_time(ALERTS{alertname="CoordDown"}[1d])
+          )
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: Start the server, or replace the member.
           runbook_url: coord/docs/guides/troubleshooting.md#a-server-is-down
+
+      # Service discovery drops the target of a pod without an address, so `up` disappears instead of becoming 0.
+      # The first line finds a cluster that has answered within a week. The second line needs no earlier answer.
+      - alert: CoordUnreachable
+        expr: >-
+          (max by (job, namespace) (last_over_time(coord_info[7d])) unless on (job, namespace) coord_info)
+          or on () absent(coord_info)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No server of the cluster {{ $labels.job }} can be scraped"
+          description: No other alert can report on this cluster. Check the servers, and the targets of Prometheus.
+          runbook_url: coord/docs/guides/troubleshooting.md#no-server-can-be-scraped
 
       - alert: CoordNoLeader
         expr: coord_has_leader == 0

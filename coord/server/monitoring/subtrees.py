@@ -38,6 +38,8 @@ class SubtreeStatistics:
 def count_subtrees(machine: Machine, clock_ms: int) -> Iterator[SubtreeStatistics | None]:
     """Yield the statistics of the root and of each subtree with a quota, and None for each pause before them.
 
+    A queue counts only for the innermost of these subtrees, so that one problem fires one alert.
+
     `clock_ms` is the present value of the lease clock.
     """
     indexes, quotas = machine.indexes, machine.indexes.quotas
@@ -46,10 +48,10 @@ def count_subtrees(machine: Machine, clock_ms: int) -> Iterator[SubtreeStatistic
         if (directory := indexes.queues.directories.get(path)) is not None:
             due, delayed, held, first_due_ms = directory.counts(clock_ms)
             above = ROOT, *(() if quotas is None else quotas.containing(path))
-            for subtree in filter(None, map(subtrees.get, above)):
-                if split(path)[1] == DEAD:
-                    subtree.dead_letters += due + delayed + held
-                    continue
+            subtree = next(subtrees[ancestor] for ancestor in reversed(above) if ancestor in subtrees)
+            if split(path)[1] == DEAD:
+                subtree.dead_letters += due + delayed + held
+            else:
                 subtree.due += due
                 subtree.delayed += delayed
                 if first_due_ms is not None:

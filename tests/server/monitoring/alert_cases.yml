@@ -15,6 +15,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_has_leader{instance="bad"}', values: 0x20}
       - {series: 'coord_has_leader{instance="good"}', values: 1x14 0 1x5}
     promql_expr_test:
@@ -24,6 +25,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_ready{instance="bad"}', values: 0x20}
       - {series: 'coord_ready{instance="good"}', values: 1x10 0x10}
       - {series: 'coord_has_leader{instance="bad"}', values: 1x20}
@@ -35,6 +37,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_peer_silence_seconds{instance="bad"}', values: 0+60x20}
       - {series: 'coord_peer_silence_seconds{instance="good"}', values: 0.05x20}
     promql_expr_test:
@@ -44,6 +47,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_peer_lag_entries{instance="bad"}', values: 50000x20}
       - {series: 'coord_peer_lag_entries{instance="good"}', values: 900x20}
       - {series: 'coord_peer_silence_seconds{instance="bad"}', values: 0x20}
@@ -97,6 +101,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_disk_full{instance="bad"}', values: 1x20}
       - {series: 'coord_disk_full{instance="good"}', values: 0x20}
     promql_expr_test:
@@ -106,6 +111,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_state_bytes{instance="bad"}', values: 850x20}
       - {series: 'coord_state_bytes{instance="good"}', values: 750x20}
       - {series: 'coord_state_limit_bytes{instance="bad"}', values: 1000x20}
@@ -144,6 +150,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_znodes_running_out_of_numbers{instance="bad"}', values: 1x20}
       - {series: 'coord_znodes_running_out_of_numbers{instance="good"}', values: 0x20}
     promql_expr_test:
@@ -153,6 +160,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_audit_failing{instance="bad"}', values: 1x20}
       - {series: 'coord_audit_failing{instance="good"}', values: 0x20}
     promql_expr_test:
@@ -162,6 +170,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_audit_lost_total{instance="bad"}', values: 0x9 5x10}
       - {series: 'coord_audit_lost_total{instance="good"}', values: 5x20}
     promql_expr_test:
@@ -171,6 +180,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_certificate_expiry_timestamp_seconds{instance="bad"}', values: 1200000x20}
       - {series: 'coord_certificate_expiry_timestamp_seconds{instance="good"}', values: 1220000x20}
     promql_expr_test:
@@ -180,6 +190,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_certificate_expiry_timestamp_seconds{instance="bad", setting="tls.ca"}', values: 600x20}
       - {series: 'coord_certificate_start_timestamp_seconds{instance="bad", setting="tls.cert"}', values: 1200x20}
       - {series: 'coord_certificate_start_timestamp_seconds{instance="good", setting="tls.cert"}', values: 600x20}
@@ -190,6 +201,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_quota_used{instance="a", subtree="/bad", resource="znodes"}', values: 85x20}
       - {series: 'coord_quota_used{instance="b", subtree="/bad", resource="znodes"}', values: 85x20}
       - {series: 'coord_quota_used{instance="a", subtree="/good", resource="znodes"}', values: 75x20}
@@ -206,6 +218,7 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_queue_dead_letters{instance="a", subtree="/dead"}', values: 1x20}
       - {series: 'coord_queue_dead_letters{instance="b", subtree="/dead"}', values: 1x20}
       - {series: 'coord_queue_dead_letters{instance="a", subtree="/stuck"}', values: 0x20}
@@ -218,3 +231,73 @@ tests:
         exp_samples:
           - {labels: '{alertname="CoordJobsInTrouble", subtree="/dead"}', value: 1}
           - {labels: '{alertname="CoordJobsInTrouble", subtree="/stuck"}', value: 1}
+
+  # All pods are gone.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="a"}', values: 1x5 stale}
+      - {series: 'coord_info{job="a"}', values: 1x5 stale}
+    promql_expr_test:
+      - expr: count by (alertname, job, namespace) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordUnreachable", job="a"}', value: 1}]
+
+  # One of two clusters has been gone for more than a day.
+  - interval: 1m
+    input_series:
+      - {series: 'coord_info{job="a"}', values: 1x5 stale}
+      - {series: 'coord_info{job="b"}', values: 1x1500}
+    promql_expr_test:
+      - expr: count by (alertname, job, namespace) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 25h
+        exp_samples: [{labels: '{alertname="CoordUnreachable", job="a"}', value: 1}]
+
+  # One of two clusters with the same job is gone.
+  - interval: 1m
+    input_series:
+      - {series: 'coord_info{job="a", namespace="x"}', values: 1x5 stale}
+      - {series: 'coord_info{job="a", namespace="y"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, job, namespace) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordUnreachable", job="a", namespace="x"}', value: 1}]
+
+  # No server has ever answered.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="a"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, job, namespace) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordUnreachable"}', value: 1}]
+
+  # A second cluster has never answered.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="coord-new"}', values: 0x20}
+      - {series: 'coord_info{job="a"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, job, namespace) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordDown", job="coord-new"}', value: 1}]
+
+  # A server has been down for more than a day.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="a", instance="bad"}', values: 1 0x1500}
+      - {series: 'coord_info{job="a", instance="bad"}', values: 1 stale}
+      - {series: 'coord_info{job="a", instance="good"}', values: 1x1500}
+    promql_expr_test:
+      - expr: count by (alertname, job, namespace) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 25h
+        exp_samples: [{labels: '{alertname="CoordDown", job="a"}', value: 1}]
+
+  # A pod has come back with another address.
+  - interval: 1m
+    input_series:
+      - {series: 'coord_info{job="a", instance="old"}', values: 1x5 stale}
+      - {series: 'coord_info{job="a", instance="new"}', values: _x6 1x15}
+    promql_expr_test:
+      - expr: count by (alertname, job, namespace) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 15m
+        exp_samples: []

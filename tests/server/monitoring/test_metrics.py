@@ -170,8 +170,9 @@ def test_server_whose_disk_hangs_is_not_ready() -> None:
 
 @pytest.mark.needs_linux("/proc")
 def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
-    queries = " ".join([*re.findall(r"expr: (.*)", ALERTS.read_text()), *queries_of_dashboard()])
-    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\b(on|max by) \(.*?\)|\b(and|or)\b|\w+\(", " ", queries)
+    conditions = re.findall(r"expr: (.*?)\n +(?:for|labels):", ALERTS.read_text(), re.DOTALL)
+    queries = " ".join([*conditions, *queries_of_dashboard()])
+    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\b(on|max by) \(.*?\)|\b(and|or|unless)\b|\w+\(", " ", queries)
     used = set(re.findall(r"[a-z]\w+", without_syntax)) | OF_ZOOKEEPERS_ALERTS
     exported = {name.partition("{")[0] for name in samples(seen.healthy + with_tls())}
 
@@ -214,3 +215,30 @@ def test_each_alert_fires_for_its_fault_only() -> None:
 
     assert code == 0, output
     assert {*re.findall(r"alert: (\w+)", ALERTS.read_text())} == {*re.findall(r'alertname="(\w+)"', CASES.read_text())}
+
+
+@pytest.mark.needs("prometheus")
+@pytest.mark.parametrize(
+    ("title", "series", "total"),
+    [
+        ("Time without a leader", {'coord_has_leader{job="a"}': 0}, 1),
+        ("Time without a leader", {'coord_has_leader{job="a"}': 1}, 0),
+        ("Leader", {'coord_role{job="a", role="leader"}': 1, 'coord_role{job="a", role="follower"}': 1}, 1),
+        ("Ready servers", {}, 0),
+    ],
+)
+def test_panel_shows_the_present_state(tmp_path: Path, title: str, series: dict[str, int], total: int) -> None:
+    (panel,) = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if panel["title"] == title]
+    query = panel["targets"][0]["expr"].replace("$job", "a").replace("$instance", ".*")
+    case = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": f"{value}x5"} for name, value in series.items()],
+        "promql_expr_test": [
+            {"expr": f"sum({query})", "eval_time": "5m", "exp_samples": [{"labels": "{}", "value": total}]}
+        ],
+    }
+    (tmp_path / "cases.yml").write_text(json.dumps({"tests": [case]}))
+
+    code, output = promtool("test", "rules", tmp_path / "cases.yml")
+
+    assert code == 0, output

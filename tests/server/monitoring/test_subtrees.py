@@ -47,11 +47,25 @@ def test_metrics_add_up_the_queues_of_each_quota_and_name_no_deeper_path() -> No
     assert values['coord_quota_used{subtree="/shop",resource="data_bytes"}'] == 9
     assert values['coord_quota_limit{subtree="/shop",resource="overhead_bytes"}'] == 2**20 + 40 * 2048
     assert values['coord_quota_limit{subtree="/",resource="memory_bytes"}'] == world.machine.tree.max_bytes
-    for subtree, due, age in ("/shop", 2, 2), ("/", 3, 4):
+    for subtree, due, delayed, dead, age in ("/shop", 2, 1, 1, 2), ("/", 1, 0, 0, 4):
         assert values[f'coord_queue_waiting_items{{subtree="{subtree}",state="due"}}'] == due
-        assert values[f'coord_queue_waiting_items{{subtree="{subtree}",state="delayed"}}'] == 1
-        assert values[f'coord_queue_dead_letters{{subtree="{subtree}"}}'] == 1
+        assert values[f'coord_queue_waiting_items{{subtree="{subtree}",state="delayed"}}'] == delayed
+        assert values[f'coord_queue_dead_letters{{subtree="{subtree}"}}'] == dead
         assert values[f'coord_queue_oldest_due_seconds{{subtree="{subtree}"}}'] == age
+
+
+def test_dead_letter_counts_only_for_the_innermost_quota() -> None:
+    world = MachineWorld()
+    client = world.session()
+    client.multi(ensuring("/shop/jobs/dead"))
+    for subtree in "/shop", "/shop/jobs":
+        client.create(f"/zookeeper/quota{subtree}/zookeeper_limits", b"count=40")
+    client.create("/shop/jobs/dead/item-100-", b"job", mode=SEQUENTIAL)
+
+    values = metrics_of(world)
+
+    counts = [values[f'coord_queue_dead_letters{{subtree="{subtree}"}}'] for subtree in ("/", "/shop", "/shop/jobs")]
+    assert counts == [0, 0, 1]
 
 
 def test_path_of_a_quota_cannot_add_a_label() -> None:
