@@ -133,7 +133,7 @@ def test_guide_renews_certificates_after_and_before_they_expire(tmp_path: Path) 
         coord app add shop --timeout 60
         coord put --if-absent /config $shop
         cp -r coord-cluster/apps/shop earlier
-        reloads() {{ grep -c 'certificates for clients have changed' log; }}
+        reloads() {{ grep -c 'certificates for clients were loaded' log; }}
         until [ $(grep -c 'serves clients on' log) -ge 3 ]; do sleep 0.1; done
         {renew}
         until [ $(reloads) -ge 3 ]; do sleep 0.1; done

@@ -57,7 +57,7 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(HANGUPS)
     command = re.sub(r" /(etc/coord|var/lib)", f" {tmp_path}", command_of("ExecStart")).split()
     variables = {
-        "COORD_MEMBERS": f"1={host}:2888,2={host}:2889",
+        "COORD_MEMBERS": f"1={host}:2281,2={host}:2282",
         **peer_tls_variables(Authority(members)),
         "COORD_TLS_CERT": str(papers.cert),
         "COORD_TLS_KEY": str(papers.key),
@@ -69,8 +69,8 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
         systemd.settimeout(TEST_TIMEOUT)
         with started(command, variables, tmp_path / "log") as server:
             assert systemd.recv(100) == b"READY=1"
-            server.until_logged("certificates for clients have changed, and are in use")
-            server.until_logged("certificates for other members have changed, and are in use")
+            server.until_logged("certificates for clients were loaded, and are in use")
+            server.until_logged("certificates for other members were loaded, and are in use")
             before = serial_of(address, authority.client_context())
 
             # The same size and time, so that only the signal reveals the change.

@@ -39,6 +39,7 @@ class AcceptWatchdog:
         self._listeners = listeners
         self._checks = 0
         """Number of checks that have found waiting connections since the main loop last accepted any."""
+        self._has_started = False
         self._is_over = Event()
         self._thread = Thread(target=self._watch, name="watchdog", daemon=True)
 
@@ -49,6 +50,10 @@ class AcceptWatchdog:
     def __exit__(self, *exception: object) -> None:
         self._is_over.set()
         self._thread.join()
+
+    def on_started(self) -> None:
+        """Record that the server has loaded its data. Until then, it is normal that connections wait."""
+        self._has_started = True
 
     def on_accepting(self) -> None:
         """Record that the main loop accepts connections."""
@@ -64,7 +69,8 @@ class AcceptWatchdog:
             for listener in waiting:
                 _close_waiting(listener)
         if self._checks == MAX_STALLED_CHECKS + 1:
-            log.warning("closing new connections: this member is starting, or waits for its disk or for a quorum")
+            level = logging.WARNING if self._has_started else logging.INFO
+            log.log(level, "closing new connections: this member is starting, or waits for its disk or for a quorum")
 
     def _watch(self) -> None:
         while not self._is_over.wait(CHECK_INTERVAL):

@@ -147,6 +147,6 @@ async def _wait_for_name(what: str, address: Address) -> None:
         if trio.current_time() > deadline:
             raise CannotListen(what, address, socket.gaierror(answer.problem))
         if answer.problem != logged:
-            log.warning("waiting up to %g s to listen for %s on %s: %s", NAME_TIMEOUT, what, address, answer.problem)
+            log.info("waiting up to %g s to listen for %s on %s: %s", NAME_TIMEOUT, what, address, answer.problem)
             logged = answer.problem
         await trio.sleep(NAME_RETRY)

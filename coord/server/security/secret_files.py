@@ -60,7 +60,7 @@ class SecretFiles(Generic[T]):
             await trio.to_thread.run_sync(partial(self._renewable.renew, force=is_forced), abandon_on_cancel=True)
         if self.value is not self._logged_value:
             self._logged_value = self.value
-            log.info("%s have changed, and are in use for new connections", self._what)
+            log.info("%s were loaded, and are in use for new connections", self._what)
 
     def _read_with_validities(self) -> T:
         value, validities = self._read(), self._read_validities()

@@ -51,6 +51,15 @@ def test_connections_are_closed_until_the_main_loop_accepts_again(listener: sock
     assert checks_until_closed(watchdog, listener) == MAX_STALLED_CHECKS + 1
 
 
+def test_stall_after_the_start_is_a_warning(listener: socket.socket, caplog: pytest.LogCaptureFixture) -> None:
+    watchdog = AcceptWatchdog([listener])
+    watchdog.on_started()
+
+    checks_until_closed(watchdog, listener)
+
+    assert [record.levelname for record in caplog.records] == ["WARNING"]
+
+
 def test_closed_listener_is_ignored(listener: socket.socket) -> None:
     closed = socket.create_server((LOOPBACK, 0))
     closed.close()
@@ -62,6 +71,7 @@ def test_closed_listener_is_ignored(listener: socket.socket) -> None:
 def test_server_turns_clients_away_while_it_loads_its_data(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     address = Address(LOOPBACK, free_ports(1)[0])
     has_waited = Event()
+    caplog.set_level("INFO")
 
     class SlowFiles(RealFiles):
         def names(self) -> list[str]:
@@ -75,6 +85,7 @@ def test_server_turns_clients_away_while_it_loads_its_data(tmp_path: Path, caplo
         async with connect(str(server.address)) as client:
             assert await client.exists("/")
         assert caplog.text.count("closing new connections") == 1
+        assert {record.levelname for record in caplog.records} == {"INFO"}
 
     trio.run(serve, Settings(data=tmp_path, client=address), use, SlowFiles(str(tmp_path)))
 

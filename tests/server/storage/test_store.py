@@ -321,6 +321,15 @@ def test_failed_write_of_identity_stops_store() -> None:
         store.write([append(run(1))])
 
 
+def test_error_for_the_files_of_another_user_names_the_command_that_helps() -> None:
+    files = SimulatedFiles()
+    open_store(files).close()
+    files.errors["read"] = OSError(errno.EACCES, "Permission denied")
+
+    with pytest.raises(DiskFailed, match="chown"):
+        open_store(files)
+
+
 def test_unreadable_directory_is_a_failed_disk() -> None:
     files = SimulatedFiles()
     open_store(files).close()
