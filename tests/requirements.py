@@ -12,6 +12,7 @@ import pytest
 JARS: Final = Path("/usr/share/java")
 ZOOKEEPER_JAR: Final = str(JARS / "zookeeper.jar")  # its manifest names the other jars
 GO_PATH: Final = Path("/usr/share/gocode")
+IMAGES: Final = Path(__file__).parents[1] / ".ci/environments/images"
 HAPROXY: Final = Path("/usr/sbin/haproxy")
 POSTGRESQL: Final = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path("/usr/lib/postgresql"))
 
@@ -48,6 +49,10 @@ REQUIREMENTS: Final = {
     # The dependency group of that name in `pyproject.toml`: web frameworks, Celery, Jupyter, JPype.
     "ci group": Requirement(
         "uv sync --group ci", modules=("celery", "fastapi", "gevent", "jpype", "kubernetes_validate")
+    ),
+    # Tests with this requirement form a tier of their own, because the image must be built first.
+    "containers": Requirement(
+        ".ci/long containers", ("dnsmasq", "dockerd", "helm", "kubelet"), (IMAGES / "coord.tar",)
     ),
     "curator": Requirement("apt-get install libcurator-recipes-java", files=(JARS / "curator-recipes.jar",)),
     "curl": Requirement("apt-get install curl", ("curl",)),

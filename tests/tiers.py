@@ -1,12 +1,13 @@
 """A pytest plugin that divides the tests into tiers, and runs the tier that `--tier` names.
 
-    quick     tests of the packages without I/O
-    default   the quick tier, and all other tests without one of the marks below
-    ci        tests with the mark `needs` or `ci`; `.ci/run` runs them
-    slow      tests with the mark `slow`; `.ci/long` runs them
-    kerberos  tests with the mark `needs("kerberos")`; `.ci/long` runs them
-    site      tests with the mark `needs("site")`; `.ci/long` runs them
-    windows   tests with the mark `needs("wine")`; `.ci/long` runs them
+    quick       tests of the packages without I/O
+    default     the quick tier, and all other tests without one of the marks below
+    ci          tests with the mark `needs` or `ci`; `.ci/run` runs them
+    slow        tests with the mark `slow`; `.ci/long` runs them
+    kerberos    tests with the mark `needs("kerberos")`; `.ci/long` runs them
+    site        tests with the mark `needs("site")`; `.ci/long` runs them
+    windows     tests with the mark `needs("wine")`; `.ci/long` runs them
+    containers  tests with the mark `needs("containers")`; `.ci/long` runs them
 
 A test that is named on the command line (`file.py::test_name`) runs in any tier.
 
@@ -26,7 +27,7 @@ import pytest
 
 from tests.requirements import REQUIREMENTS, requirements_of
 
-Tier = Literal["quick", "default", "ci", "slow", "kerberos", "site", "windows"]
+Tier = Literal["quick", "default", "ci", "slow", "kerberos", "site", "windows", "containers"]
 
 SELECTIONS: Final[dict[str, set[Tier]]] = {
     "quick": {"quick"},
@@ -36,7 +37,8 @@ SELECTIONS: Final[dict[str, set[Tier]]] = {
     "kerberos": {"kerberos"},
     "site": {"site"},
     "windows": {"windows"},
-    "all": {"quick", "default", "ci", "slow", "kerberos", "site", "windows"},
+    "containers": {"containers"},
+    "all": {"quick", "default", "ci", "slow", "kerberos", "site", "windows", "containers"},
 }
 """The tests that each value of `--tier` runs."""
 
@@ -79,6 +81,8 @@ def tier_of(test: pytest.Item) -> Tier:
         return "site"
     if "wine" in needs:
         return "windows"
+    if "containers" in needs:
+        return "containers"
     if "slow" in marks:
         return "slow"
     if marks & {"needs", "ci"}:

@@ -33,7 +33,7 @@ USER 1000:1000
 # The default data directory, ./coord-data, is on the volume whatever the settings and the arguments are.
 WORKDIR /data
 VOLUME /data
-EXPOSE 2181 2888 8080
+EXPOSE 2181 2281 2381
 HEALTHCHECK --interval=15s --timeout=10s --start-period=120s \
     CMD ["python", "-P", "-m", "coord.packaging.healthcheck", "/etc/coord/coord.toml"]
 # tini forwards signals: process 1 would lose a SIGTERM during its start. The server handles SIGHUP once it has started.

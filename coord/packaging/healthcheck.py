@@ -3,13 +3,15 @@
 The check does not require a quorum. Docker Swarm publishes the name of a container only when the container is healthy.
 If health required a quorum, the members of a new cluster would never find each other.
 
-The check finds the server's addresses in the variables, and in the configuration file that its argument names. It first
-asks the client port, because a server may have no HTTP port. It then asks the HTTP port, because the client port does
-not answer if it requires TLS or is full.
+The check finds the server's addresses in the variables, and in the configuration file that its argument names. It asks
+the HTTP port, which also answers if the client port is full. Only a server without an HTTP port is asked at its client
+port. The check sends nothing that the server would refuse, because the server logs each refusal as a warning.
 """
 
 import os
+import ssl
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,36 +23,45 @@ from coord.server.configuration.settings import DEFAULT_CLIENT_ADDRESS
 from coord_protocol.address import Address
 from coord_protocol.dns import SHORT_LOOKUP_TIMEOUT, connect_blocking
 
-TIMEOUT: Final = 4.0  # seconds for each port; together less than the timeout in the Dockerfile
-REQUESTS: Final = {"client": b"srvr", "http": b"GET /health/live HTTP/1.0\r\n\r\n"}
-"""Request for the address in each setting. Only the server's main loop answers these requests."""
+TIMEOUT: Final = 4.0  # seconds to connect, and again to answer; together less than the timeout in the Dockerfile
+READ_BYTES: Final = 64 * 1024  # more than any answer, because unread data would reset the connection
+
+
+def make_tls_hello() -> bytes:
+    """Return the first message of a TLS handshake. A server answers it before it needs the client's certificate."""
+    output = ssl.MemoryBIO()
+    connection = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), output)
+    with suppress(ssl.SSLWantReadError):
+        connection.do_handshake()
+    return output.read()
 
 
 def ask(address: Address, request: bytes) -> None:
-    """Send a request, and read its answer. Raises `OSError` if no answer arrives."""
+    """Send a request, and wait for the start of its answer. Raises `OSError` if no answer arrives."""
     host = "127.0.0.1" if is_wildcard(address.host) else address.host
-    with (
-        connect_blocking(Address(host, address.port), TIMEOUT, SHORT_LOOKUP_TIMEOUT) as sock,
-        sock.makefile("rb") as answer,
-    ):
+    with connect_blocking(Address(host, address.port), TIMEOUT, SHORT_LOOKUP_TIMEOUT) as sock:
         sock.sendall(request)
-        if not answer.read():
+        if not sock.recv(READ_BYTES):
             raise ConnectionError("the connection was closed")
 
 
 def main(file: Path) -> None:
     in_file = tomli.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
     settings = {"client": str(DEFAULT_CLIENT_ADDRESS)} | in_file | settings_in(os.environ)
-    problems = []
-    for key, request in REQUESTS.items():
-        if key in settings:
-            try:
-                ask(Address.parse(settings[key]), request)
-            except OSError as error:
-                problems.append(f"no answer from {settings[key]}: {error}")
-            else:
-                return
-    sys.exit(f"{'; '.join(problems)}; if the server has other addresses, set them as COORD_CLIENT or COORD_HTTP")
+    requires_tls = settings.get("tls.required", in_file.get("tls", {}).get("required"))
+
+    # Only the server's main loop answers these requests.
+    if "http" in settings:
+        key = "http"
+        request = b"GET /health/live HTTP/1.0\r\n\r\n"
+    else:
+        key = "client"
+        request = make_tls_hello() if requires_tls else b"srvr"
+
+    try:
+        ask(Address.parse(settings[key]), request)
+    except OSError as error:
+        sys.exit(f"no answer from {settings[key]}: {error}; if the server has another address, set COORD_{key.upper()}")
 
 
 if __name__ == "__main__":

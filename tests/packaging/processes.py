@@ -1,8 +1,6 @@
-"""Run the commands of the image and of the chart as local processes."""
+"""Run servers and commands as local processes."""
 
-import json
 import os
-import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -16,25 +14,14 @@ from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import wait_while_running
 
 PACKAGING = ROOT / "coord" / "packaging"
+IMAGE_SETTINGS = str(PACKAGING / "container.toml")
+HEALTH_CHECK = ("python", "-m", "coord.packaging.healthcheck")
 PATH = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin"}
 
 
 def new_network() -> str:
     """Return the first three numbers of loopback addresses that no other test uses."""
     return "127.{}.{}".format(*divmod(free_ports(1)[0], 256))
-
-
-def image_command(instruction: str) -> list[str]:
-    """Return the command of an instruction in the Dockerfile, with the checkout's copy of the image's settings."""
-    dockerfile = (PACKAGING / "Dockerfile").read_text().replace("\\\n", "")
-    ((source, target),) = re.findall(r"^COPY (\S+\.toml) (\S+)$", dockerfile, re.MULTILINE)
-    (text,) = re.findall(rf"^{instruction} .*?(\[.*\])$", dockerfile, re.MULTILINE)
-    return without_init(json.loads(text.replace(target, str(ROOT / source))))
-
-
-def without_init(command: list[str]) -> list[str]:
-    """Remove tini, which only process 1 needs."""
-    return command[2:] if command[:2] == ["tini", "--"] else command
 
 
 @dataclass(frozen=True)

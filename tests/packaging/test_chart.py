@@ -1,13 +1,10 @@
-"""The Helm chart: rendered by helm, validated against the schemas of Kubernetes, and run as local processes."""
+"""The Helm chart, rendered by helm. `containers/test_kubernetes.py` installs and runs it."""
 
 import base64
 import re
-import shlex
-import shutil
 import subprocess
-from contextlib import ExitStack, closing
+import tomllib
 from dataclasses import asdict
-from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -16,25 +13,20 @@ import pytest
 from coord.core.config import Limits
 from coord.core.state.history.change_history import MAX_BACKLOG_BYTES
 from coord.core.state.sessions.leases import MAX_SESSIONS_BYTES
-from coord.core.state.znodes.acl import digest_of
+from coord.server.configuration.settings import Settings
 from coord.version import __version__
-from coord_client import ACL, Create, Set
-from coord_client.renewal import tls_files
+from coord_client import Create, Set
 from coord_client.sync import Client, connect
-from coord_protocol.errors import NoAuth, NoNode, OperationTimeout, QuotaExceeded
-from tests.certificates import Authority
-from tests.docs.reader import examples_in, run_script, shell_blocks, shell_environment
+from coord_protocol.errors import NoNode, QuotaExceeded
+from tests.docs.reader import examples_in
 from tests.e2e.clusters import TEST_TIMEOUT
-from tests.packaging.api_server import api_server
-from tests.packaging.processes import PACKAGING, Server, finished, new_network, started, without_init
+from tests.packaging.processes import PACKAGING, finished, new_network, started
 
 pytestmark = pytest.mark.needs("helm", "ci group")
 
 CHART = PACKAGING / "helm"
 TLS = "tlsSecret=clients,tlsClientAuth=true"
 INIT = "peerTlsSecret=,initSecret=files"
-PASSWORD = "of-the-superuser"
-SINGLE = "replicas=1,initialMembers=1"
 
 
 def helm(values: str, *command: str) -> subprocess.CompletedProcess[str]:
@@ -159,7 +151,7 @@ def test_values_of_the_guide_open_the_http_port_to_a_namespace(tmp_path: Path) -
     (tmp_path / "values.yaml").write_text(example.text)
     monitoring = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "monitoring"}}}
 
-    assert sources_by_port("", f"--values={tmp_path}/values.yaml")[8080] == [monitoring]
+    assert sources_by_port("", f"--values={tmp_path}/values.yaml")[2381] == [monitoring]
 
 
 def test_network_policy_opens_the_peer_port_only_to_members() -> None:
@@ -168,9 +160,9 @@ def test_network_policy_opens_the_peer_port_only_to_members() -> None:
     office = {"ipBlock": {"cidr": "10.0.0.0/8"}}
     custom = "networkPolicy.clientsFrom[0].ipBlock.cidr=10.0.0.0/8,networkPolicy.httpFrom=null"
 
-    assert sources_by_port("") == {2888: [members], 2181: [members, namespace], 8080: [namespace]}
-    assert sources_by_port(custom) == {2888: [members], 2181: [members, office]}
-    assert {port["containerPort"] for port in container_of("")["ports"]} == {2888, 2181, 8080}
+    assert sources_by_port("") == {2281: [members], 2181: [members, namespace], 2381: [namespace]}
+    assert sources_by_port(custom) == {2281: [members], 2181: [members, office]}
+    assert {port["containerPort"] for port in container_of("")["ports"]} == {2281, 2181, 2381}
     assert of_kind("NetworkPolicy", render("networkPolicy.enabled=false")) == []
 
 
@@ -188,16 +180,6 @@ def test_each_installation_gets_its_own_password_or_an_existing_secret() -> None
     assert of_kind("Secret", existing) == []
     volumes = existing[-1]["spec"]["template"]["spec"]["volumes"]
     assert [each["secret"]["secretName"] for each in volumes if each["name"] == "superuser"] == ["mine"]
-
-
-def test_upgrade_keeps_the_password(tmp_path: Path) -> None:
-    installed = render("")
-
-    with api_server(installed, "prod", tmp_path) as kubeconfig:
-        options = "--is-upgrade", "--dry-run=server", "--disable-openapi-validation", f"--kubeconfig={kubeconfig}"
-        upgraded = render("", *options)
-
-    assert password_in(upgraded) == password_in(installed)
 
 
 @pytest.mark.parametrize(
@@ -230,201 +212,25 @@ def test_memory_limit_covers_each_limit_of_memory() -> None:
     assert container["resources"]["limits"]["memory"] == f"{needed >> 20}Mi"
 
 
-class Pods(ExitStack):
-    """The pods of a StatefulSet as processes. Each has a loopback address for its name, and directories for volumes."""
-
-    def __init__(self, directory: Path, stateful: Any) -> None:
-        super().__init__()
-        self._directory = directory
-        self._network = new_network()
-        self._name = stateful["metadata"]["name"]
-        self._domain = f"{stateful['spec']['serviceName']}.prod.svc.cluster.local"
-        pod = stateful["spec"]["template"]["spec"]
-        (self._container,) = pod["containers"]
-        self._secrets = {each["name"]: each["secret"]["secretName"] for each in pod["volumes"] if "secret" in each}
-        self.servers: dict[int, Server] = {}
-
-    def start(self, *ordinals: int) -> None:
-        command = without_init(self._container["command"] + self._container["args"])
-        for ordinal in ordinals:
-            log = self._directory / f"{ordinal}.log"
-            self.servers[ordinal] = self.enter_context(started(*self._inside(ordinal, command), log))
-
-    def execute(self, command: str) -> str:
-        """Run a command as `kubectl exec` does in the first pod, and return its output."""
-        done = finished(*self._inside(0, shlex.split(command)))
-        assert done.returncode == 0, done.stderr
-        return done.stdout
-
-    def host(self, ordinal: int) -> str:
-        return f"{self._network}.{ordinal + 1}"
-
-    def passes(self, probe: str, ordinal: int) -> bool:
-        request = self._container[f"{probe}Probe"]["httpGet"]
-        (port,) = [each["containerPort"] for each in self._container["ports"] if each["name"] == request["port"]]
-        with closing(HTTPConnection(self.host(ordinal), port, timeout=TEST_TIMEOUT)) as connection:
-            try:
-                connection.request("GET", request["path"])
-            except ConnectionRefusedError:
-                return False
-            return connection.getresponse().status == 200
-
-    def until(self, probe: str, *ordinals: int) -> None:
-        self.servers[ordinals[0]].until(lambda: all(self.passes(probe, ordinal) for ordinal in ordinals))
-
-    def _inside(self, ordinal: int, command: list[str]) -> tuple[list[str], dict[str, str]]:
-        """Return the command and the variables of a pod, with local addresses and paths."""
-        name = f"{self._name}-{ordinal}"
-        mounts = {
-            mount["mountPath"]: self._directory / self._secrets.get(mount["name"], f"{mount['name']}-{ordinal}")
-            for mount in self._container["volumeMounts"]
-        }
-
-        def local(text: str) -> str:
-            text = text.replace("$(POD_NAME)", name).replace("0.0.0.0", self.host(ordinal))
-            text = re.sub(rf"{self._name}-(\d+)\.{self._domain}", lambda found: self.host(int(found[1])), text)
-            return re.sub(r"(?:^|(?<=[=<]))/\S+(?=/)", lambda found: str(mounts[found[0]]), text)
-
-        variables = {each["name"]: local(each.get("value", name)) for each in self._container["env"]}
-        return [local(word) for word in command], variables
-
-
-def write_secrets(directory: Path) -> None:
-    for secret in "members", "clients", "zk-coord-superuser":
-        (directory / secret).mkdir()
-    (directory / "zk-coord-superuser" / "password").write_text(PASSWORD)
-    for secret in "members", "clients":
-        authority = Authority(directory / secret)
-        papers = authority.issue("zk-coord")
-        for key, file in {"ca.crt": authority.pem, "tls.crt": papers.cert, "tls.key": papers.key}.items():
-            file.rename(file.with_name(key))
-
-
 @pytest.mark.e2e
-@pytest.mark.slow
-@pytest.mark.parametrize("values", ["", TLS], ids=["plain clients", "tls clients"])
-def test_pods_form_a_cluster_and_restart_one_by_one(tmp_path: Path, values: str) -> None:
-    write_secrets(tmp_path)
-    tls = (
-        tls_files(*(tmp_path / "clients" / name for name in ("ca.crt", "tls.crt", "tls.key"))).value if values else None
-    )
-    if tls is not None:
-        tls.check_hostname = False
-    with Pods(tmp_path, render(values)[-1]) as pods:
-        pods.start(0)
-        pods.until("startup", 0)
-        assert pods.passes("liveness", 0)
-        assert not pods.passes("readiness", 0)
-        stranger = {"COORD_ID": "2", "COORD_CLIENT": f"{pods.host(1)}:0", "COORD_PEER": f"{pods.host(1)}:0"}
-        with started(["coord", "serve", f"--join={pods.host(0)}:2888"], stranger, tmp_path / "log") as server:
-            server.until_logged("only one of the two members uses TLS")
-        pods.start(1, 2)
-        pods.until("readiness", 0, 1, 2)
+def test_chart_and_image_have_the_addresses_of_init_and_the_same_data_directory(tmp_path: Path) -> None:
+    """`coord restore --folder` stores the peer addresses of `coord init`, and pods at other ports elect no leader."""
+    pods = [f"zk-coord-{ordinal}.zk-coord-headless.prod.svc.cluster.local" for ordinal in range(3)]
+    finished(["coord", "init", *pods], {}, tmp_path).check_returncode()
+    init = tomllib.loads((tmp_path / "coord-cluster/member-1/coord.toml").read_text())
+    ports = {name: int(init[name].rpartition(":")[2]) for name in ("client", "peer", "http")}
+    members = ",".join(f"{member}={address}" for member, address in init["members"].items())
 
-        for ordinal in 2, 1, 0:
-            pods.servers[ordinal].stop()
-            with connect(f"{pods.host((ordinal + 1) % 3)}:2181", connect_timeout=TEST_TIMEOUT, tls=tls) as client:
-                client.create(f"/without-{ordinal}")
-            if ordinal == 1:
-                shutil.rmtree(tmp_path / "data-1")
-            pods.start(ordinal)
-            pods.until("readiness", ordinal)
+    container = container_of(INIT)
+    _, headless = of_kind("Service", render(INIT))
 
-        for ordinal in range(3):
-            with connect(f"{pods.host(ordinal)}:2181", connect_timeout=TEST_TIMEOUT, tls=tls) as client:
-                assert all(client.exists(f"/without-{other}") for other in range(3))
-
-
-@pytest.mark.e2e
-@pytest.mark.slow
-def test_more_replicas_join_and_do_not_split_the_cluster(tmp_path: Path) -> None:
-    """The four new pods would be a majority of seven."""
-    write_secrets(tmp_path)
-    with Pods(tmp_path, render("replicas=7")[-1]) as pods:
-        pods.start(3, 4, 5, 6)
-        for ordinal, server in pods.servers.items():
-            server.until_logged("not a member yet")
-            assert not pods.passes("readiness", ordinal)
-        pods.start(0, 1, 2)
-        pods.until("readiness", 0, 1, 2)
-        pods.execute("coord put --if-absent /before")
-
-        for command in re.findall(r" -- (coord member .*)", helm("replicas=7", "install", "--dry-run=client").stdout):
-            pods.execute(command)
-        pods.servers[6].stop()
-        pods.start(6)
-        pods.until("readiness", 3, 4, 5, 6)
-        pods.execute(f"coord get /before --servers {pods.host(6)}:2181")
-
-        for ordinal in 6, 5, 4, 3:
-            pods.execute(f"coord member remove {ordinal + 1}")
-            pods.servers[ordinal].stop()
-        pods.execute("coord put --if-absent /after")
-
-
-@pytest.mark.e2e
-def test_closed_root_is_left_to_the_superuser_and_stays_as_the_superuser_sets_it(tmp_path: Path) -> None:
-    write_secrets(tmp_path)
-    chosen = [ACL(5, "world", "anyone")]
-    with Pods(tmp_path, render(f"{SINGLE},closedRoot=true")[-1]) as pods:
-        address = f"{pods.host(0)}:2181"
-        pods.start(0)
-        pods.until("startup", 0)
-        with connect(address, connect_timeout=TEST_TIMEOUT) as first_client, pytest.raises(NoAuth):
-            first_client.set_acl("/", chosen)
-        notes = helm(f"{SINGLE},closedRoot=true", "install", "--dry-run=client").stdout
-        (create,) = re.findall(r" -- (sh -c .*)", notes)
-        assert pods.execute(create.replace("USER:DIGEST", digest_of(b"app:password"))) == "0\n"
-        with connect(address, auth=[("digest", f"super:{PASSWORD}")]) as superuser:
-            superuser.set_acl("/", chosen)
-
-        pods.servers[0].stop()
-        pods.start(0)
-
-        with connect(address, connect_timeout=TEST_TIMEOUT) as client:
-            assert list(client.get_acl("/")[0]) == chosen
-
-
-@pytest.mark.e2e
-def test_required_tls_refuses_plain_text_and_needs_no_client_certificate(tmp_path: Path) -> None:
-    write_secrets(tmp_path)
-    tls = tls_files(tmp_path / "clients/ca.crt").value
-    tls.check_hostname = False
-    with Pods(tmp_path, render(f"{SINGLE},tlsSecret=clients,tlsRequired=true")[-1]) as pods:
-        pods.start(0)
-        pods.until("readiness", 0)
-
-        with connect(f"{pods.host(0)}:2181", connect_timeout=TEST_TIMEOUT, tls=tls) as client:
-            client.create("/encrypted")
-        with pytest.raises(OperationTimeout), connect(f"{pods.host(0)}:2181", connect_timeout=1):
-            pass
-
-
-@pytest.mark.e2e
-def test_guide_runs_pods_from_the_files_of_init(tmp_path: Path) -> None:
-    """The pods have addresses instead of names, so the certificate also gets these addresses."""
-    install, add = shell_blocks("coord/docs/guides/deployment.md")
-    *init, _, helm_install = install.splitlines()
-    values = f"{INIT},replicas=4"
-    assert "initSecret=" in helm_install
-    assert of_kind("Secret", render(values)) == []
-    with Pods(tmp_path, render(values)[-1]) as pods:
-        aliases = "".join(f" --alias {pods.host(ordinal)}" for ordinal in range(4))
-        run_script("\n".join(init) + f"{aliases}\ncp -r coord-cluster/member-1 files", shell_environment(), tmp_path)
-        pods.start(0, 1, 2, 3)
-        pods.until("readiness", 0, 1, 2)
-        assert all(pods.passes(probe, 0) for probe in ("startup", "liveness"))
-
-        for command in re.findall(r" -- (coord .*)", helm(values, "install", "--dry-run=client").stdout):
-            pods.execute(command)
-        pods.until("readiness", 3)
-        run_script(add.splitlines()[1].replace("localhost", pods.host(3)), shell_environment(), tmp_path)
-
-        with connect(f"{pods.host(1)}:2181", profile=tmp_path / "coord-cluster/apps/shop/profile.toml") as client:
-            client.sync()
-            client.create("/shop/mine")
-            with pytest.raises(NoAuth):
-                client.create("/outside")
+    assert {f"--{name}={init[name]}" for name in ports} <= set(container["args"])
+    assert f"--members={members}\n" in "".join(container["command"])
+    assert f"--data=/data/{Settings().data}" in container["args"]
+    assert {port["name"]: port["containerPort"] for port in container["ports"]} == ports
+    assert {port["name"]: port["port"] for port in headless["spec"]["ports"]} == ports
+    assert tomllib.loads((PACKAGING / "container.toml").read_text()).items() <= init.items()
+    assert "EXPOSE {client} {peer} {http}\n".format(**ports) in (PACKAGING / "Dockerfile").read_text()
 
 
 def write_all(client: Client, batches: list[list[str]], data: bytes, *, are_new: bool) -> None:
@@ -438,16 +244,15 @@ def write_all(client: Client, batches: list[list[str]], data: bytes, *, are_new:
 def test_full_state_with_snapshots_fits_into_its_share_of_the_memory(tmp_path: Path) -> None:
     """A client fills the state, and then overwrites all data twice, which causes snapshots."""
     state_mib, others_mib = 128, 128  # `others_mib` is a quarter of the chart's fixed amount
-    write_secrets(tmp_path)
-    with Pods(tmp_path, render(f"{SINGLE},limits.stateMiB={state_mib}")[-1]) as pods:
-        pods.start(0)
-        pods.until("readiness", 0)
-        with connect(f"{pods.host(0)}:2181", session_timeout=TEST_TIMEOUT) as client:
+    limits = [option for option in container_of(f"limits.stateMiB={state_mib}")["args"] if "-bytes=" in option]
+    address = f"{new_network()}.1:2181"
+    with started(["coord", "serve", f"--client={address}", *limits], {}, tmp_path / "log") as server:
+        server.until_logged("became leader")
+        with connect(address, session_timeout=TEST_TIMEOUT) as client:
             batches = [[f"/{batch}-{each}" for each in range(10)] for batch in range(4 * state_mib)]
             for version in range(3):
                 with pytest.raises(NoNode if version else QuotaExceeded):
                     write_all(client, batches, bytes(50_000), are_new=not version)
-        server = pods.servers[0]
         server.until(lambda: server.log.read_text().count("snapshot saved") >= 2)
         status = Path(f"/proc/{server.process.pid}/status").read_text()
 

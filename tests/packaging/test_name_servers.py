@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.packaging.namespaces import machine
-from tests.packaging.processes import Server, finished, image_command, started
+from tests.packaging.processes import HEALTH_CHECK, Server, finished, started
 
 pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.e2e]
 
@@ -64,6 +64,7 @@ def test_server_waits_for_its_name_and_reports_a_loopback_address(tmp_path: Path
         started([*inside, *serve(tmp_path, 1, "--config", str(config))], {}, tmp_path / "log") as server,
     ):
         server.until_logged("to listen for members on node1:2281: cannot resolve node1")
+        assert "WARNING" not in server.log.read_text().splitlines()[-1]
         (tmp_path / "hosts").write_text("127.0.1.1 node1\n")
 
         server.until_logged("became leader")
@@ -122,7 +123,7 @@ def test_join_and_health_check_work_while_the_first_name_server_is_down(tmp_path
         start("2", *serve(tmp_path, 2, "--peer=127.0.0.1:2282", "--client=127.0.0.1:2182", "--join=one.test:2281"))
         adding = start("add", *COORD, "member", "add", "2", "two.test:2282")
 
-        health = finished([*inside, *image_command("HEALTHCHECK")], {"COORD_CLIENT": "one.test:2181"})
+        health = finished([*inside, *HEALTH_CHECK, "/dev/null"], {"COORD_CLIENT": "one.test:2181"})
 
         assert health.returncode == 0, health.stderr
         assert adding.process.wait(60) == 0, adding.log.read_text()

@@ -1,4 +1,4 @@
-"""The image in different networks. Linux's namespaces take the place of a container engine."""
+"""A server with the image's settings, in networks with and without IPv6."""
 
 import sys
 from contextlib import ExitStack
@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.packaging.namespaces import machine
-from tests.packaging.processes import finished, image_command, started
+from tests.packaging.processes import HEALTH_CHECK, IMAGE_SETTINGS, finished, started
 
 pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.e2e]
 
-SERVE = [*image_command("ENTRYPOINT"), *image_command("CMD")]
+SERVE = ["coord", "serve", "--config", IMAGE_SETTINGS]
 
 ASK = """
 import socket, sys
@@ -39,8 +39,8 @@ def test_image_listens_on_all_addresses(tmp_path: Path) -> None:
 
         for host in ("127.0.0.1", "::1"):
             assert ask(inside, host, 2181, "ruok") == "imok\n"
-            assert "200" in ask(inside, host, 8080, "GET /health/live HTTP/1.0\r\n\r\n")
-        assert finished([*inside, *image_command("HEALTHCHECK")], {}).returncode == 0
+            assert "200" in ask(inside, host, 2381, "GET /health/live HTTP/1.0\r\n\r\n")
+        assert finished([*inside, *HEALTH_CHECK, IMAGE_SETTINGS], {}).returncode == 0
         # The ACL matches only if the server sees the client's IPv4 address without the prefix of IPv6.
         client = finished([*inside, sys.executable, "-c", USE_IP_ACL], {})
         assert client.returncode == 0, client.stderr
@@ -55,10 +55,7 @@ def test_server_starts_where_ipv6_is_disabled(tmp_path: Path, host: str) -> None
     with machine(setup) as inside, started([*inside, *SERVE], variables, tmp_path / "log") as server:
         server.until_logged("became leader")
 
-        assert (
-            finished([*inside, *image_command("HEALTHCHECK")], variables | {"COORD_HTTP": "127.0.0.1:1"}).returncode
-            == 0
-        )
+        assert finished([*inside, *HEALTH_CHECK, "/dev/null"], variables).returncode == 0
 
 
 @pytest.mark.slow
@@ -72,10 +69,10 @@ def test_members_meet_by_ipv6_in_the_network_of_one_host(tmp_path: Path) -> None
         for n in (1, 2, 3):
             variables = {
                 "COORD_ID": str(n),
-                "COORD_MEMBERS": "1=zk1:12888,2=zk2:22888,3=zk3:32888",
+                "COORD_MEMBERS": "1=zk1:12281,2=zk2:22281,3=zk3:32281",
                 "COORD_CLIENT": f"0.0.0.0:{n}2181",
-                "COORD_PEER": f"0.0.0.0:{n}2888",
-                "COORD_HTTP": f"0.0.0.0:{n}8080",
+                "COORD_PEER": f"0.0.0.0:{n}2281",
+                "COORD_HTTP": f"0.0.0.0:{n}2381",
                 "COORD_DATA": str(tmp_path / str(n)),
             }
             servers.append(stack.enter_context(started([*inside, *SERVE], variables, tmp_path / f"{n}.log")))

@@ -44,7 +44,7 @@ networkPolicy:
 # Memory that clients may fill, in MiB. The chart derives the pod's memory limit from these values.
 # See coord/docs/guides/deployment.md.
 limits:
-  # Znodes and leases. Keep storage.size at ten times this value or more.
+  # Znodes and leases. Each volume needs at least ten times this size.
   stateMiB: 256
   watchesMiB: 128
   # The newest changes of the history. The older changes take up to 1 GiB of the volume.
@@ -56,6 +56,7 @@ limits:
 env: []
 
 storage:
+  # It cannot be changed later. Resize the claims instead: see coord/docs/guides/deployment.md.
   size: 8Gi
   className: ""
 

@@ -45,7 +45,7 @@ The fixed amount is 2 * 256 for sessions, 256 for changes that wait for the disk
 {{- fail "the release name is not valid for pods: use at most 46 letters, digits and hyphens, with a letter first" }}
 {{- end }}
 {{- if not (or .Values.initSecret .Values.peerTlsSecret) }}
-{{- fail "initSecret is missing: store a member's folder from `coord init` in a Secret, as coord/docs/guides/deployment.md shows; or set peerTlsSecret" }}
+{{- fail "initSecret is missing: store a member's folder from `coord init` in a Secret, as coord/docs/guides/deployment.md shows; or set peerTlsSecret; for an upgrade, add --reuse-values" }}
 {{- end }}
 {{- range list "peerTlsSecret" "tlsSecret" "superuserSecret" }}
 {{- if and $.Values.initSecret (get $.Values .) }}

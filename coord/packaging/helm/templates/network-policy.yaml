@@ -10,7 +10,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     # Members also reach the client port: `coord status` in a pod asks all members.
-    - ports: [{port: 2888}, {port: 2181}]
+    - ports: [{port: 2281}, {port: 2181}]
       from:
         - podSelector:
             matchLabels: {{- include "coord.labels" . | nindent 14 }}
@@ -20,7 +20,7 @@ spec:
       from: {{ toJson . }}
     {{- end }}
     {{- with .Values.networkPolicy.httpFrom }}
-    - ports: [{port: 8080}]
+    - ports: [{port: 2381}]
       from: {{ toJson . }}
     {{- end }}
 {{- end }}

@@ -20,5 +20,5 @@ spec:
   selector: {{- include "coord.labels" . | nindent 4 }}
   ports:
     - {name: client, port: 2181}
-    - {name: peer, port: 2888}
-    - {name: http, port: 8080}
+    - {name: peer, port: 2281}
+    - {name: http, port: 2381}

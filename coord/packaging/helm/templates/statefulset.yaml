@@ -3,7 +3,7 @@
 {{- $domain := include "coord.domain" . }}
 {{- $members := list }}
 {{- range until (int .Values.initialMembers) }}
-{{- $members = append $members (printf "%d=%s-%d.%s:2888" (add1 .) $name . $domain) }}
+{{- $members = append $members (printf "%d=%s-%d.%s:2281" (add1 .) $name . $domain) }}
 {{- end }}
 {{- $secrets := dict "peer-tls" .Values.peerTlsSecret "tls" .Values.tlsSecret }}
 {{- if .Values.initSecret }}
@@ -70,7 +70,7 @@ spec:
               trap '' HUP
               id=$((${POD_NAME##*-} + 1))
               cluster=--members={{ join "," $members }}
-              [ "$id" -le {{ .Values.initialMembers }} ] || cluster=--join={{ $name }}-0.{{ $domain }}:2888
+              [ "$id" -le {{ .Values.initialMembers }} ] || cluster=--join={{ $name }}-0.{{ $domain }}:2281
               {{- if not .Values.initSecret }}
               COORD_SUPER_DIGEST=$(coord acl digest super </etc/coord/superuser/password)
               export COORD_SUPER_DIGEST
@@ -79,10 +79,10 @@ spec:
             - coord
           # Options, not variables: commands in `kubectl exec` would take COORD_TLS_CERT as their own certificate.
           args:
-            - --data=/data/coord
+            - --data=/data/coord-data
             - --client=0.0.0.0:2181
-            - --peer=0.0.0.0:2888
-            - --http=0.0.0.0:8080
+            - --peer=0.0.0.0:2281
+            - --http=0.0.0.0:2381
             {{- if .Values.publishClientAddresses }}
             - --advertise-client=$(POD_NAME).{{ $domain }}:2181
             {{- end }}
@@ -135,8 +135,8 @@ spec:
             {{- end }}
           ports:
             - {name: client, containerPort: 2181}
-            - {name: peer, containerPort: 2888}
-            - {name: http, containerPort: 8080}
+            - {name: peer, containerPort: 2281}
+            - {name: http, containerPort: 2381}
           # Ten minutes to load the tree.
           startupProbe:
             httpGet: {path: /health/live, port: http}
