@@ -258,6 +258,7 @@ def test_sigterm_hands_over_the_leadership_at_once_and_finishes_the_job(
 
 
 USES_COORD_BEFORE_THE_FORK = """
+import time
 from contextlib import ExitStack
 from coord_client.sync import connect
 
@@ -265,6 +266,7 @@ of_master = connect()
 stack = ExitStack()
 stack.enter_context(of_master.lock("/master"))
 of_master.close()  # the block of the lock stays open, and its writes are refused
+time.sleep(0.5)  # uWSGI deadlocks the worker if it forks while the client's thread still holds the GIL
 
 def application(environment, start_response):
     start_response("200 OK", [])
