@@ -39,8 +39,8 @@ class Survivor:
         try:
             identity = read_identity(self._files)
             if identity is None:
-                if any(SEGMENT_NAME.fullmatch(name) for name in files.names()):
-                    raise CorruptIdentity(directory, IDENTITY_NAME, "is missing, though there is a log")
+                if _has_log_or_snapshot(files):
+                    raise CorruptIdentity(directory, IDENTITY_NAME, "is missing, though there is data")
                 raise BootstrapError(f"{directory} is not a member's data directory: it has no identity.json")
             self.identity: Identity = identity
             self.cluster = identity.cluster
@@ -69,6 +69,12 @@ class Survivor:
 
     def close(self) -> None:
         self._files.close()
+
+
+def _has_log_or_snapshot(files: ReadableFiles) -> bool:
+    if any(SEGMENT_NAME.fullmatch(name) for name in files.names()):
+        return True
+    return any(SNAPSHOT_NAME.fullmatch(name) for name in files.subdirectory(SNAPSHOTS_NAME).names())
 
 
 def salvage(directory: str) -> Survivor:
@@ -103,13 +109,15 @@ class Losses:
 
 def most_up_to_date(survivors: Sequence[Survivor]) -> Survivor:
     """Return the survivor with the most up-to-date log. Raises `BootstrapError` if the directories belong to different
-    clusters, or if two directories belong to one member."""
+    clusters, or if two intact directories belong to one member."""
     clusters = {one.cluster for one in survivors if one.cluster}
     if len(clusters) > 1:
         listed = ", ".join(f"{one.directory} of {one.cluster:016x}" for one in survivors)
         raise BootstrapError(f"the directories belong to different clusters: {listed}")
-    members = [one.member for one in survivors]
-    for one in survivors:
+    # A damaged directory may no longer know its member.
+    intact = [one for one in survivors if one.identity.integrity == Integrity.INTACT]
+    members = [one.member for one in intact]
+    for one in intact:
         if members.count(one.member) > 1:
             raise BootstrapError(
                 f"{one.directory} is not the only directory of member {one.member}: name only its latest directory"

@@ -26,6 +26,7 @@ from coord.core.config import MAX_FRAME_BYTES
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.types import MemberId
 from coord.core.state.machine import Machine
+from coord.core.state.restore import index_at
 from coord.core.state.znodes.znode import APPS_PATH, MAX_INT32
 from coord.server.configuration.loading import parse_members
 from coord.server.configuration.settings import ConfigError
@@ -91,6 +92,9 @@ class BootstrapPlan:
         command without the options of `bootstrap_options`. It is printed for the other members. With
         `verifies`, the written directory is loaded again and compared.
         """
+        self._require_new_time(saved)
+        self._wait_for_bootstrap_time()
+
         dropped: list[DroppedItem] = []
 
         def confirm(invalid: Sequence[DroppedItem]) -> None:
@@ -134,6 +138,25 @@ class BootstrapPlan:
             f"{restored.log_id.index}"
         )
         self._print_other_commands([*command_line, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
+
+    def _require_new_time(self, saved: LogEnd) -> None:
+        """Raise `BootstrapError` if the saved data comes from a restore with the same or a slightly later time.
+
+        The new fencing tokens would have to start ahead of the clock, and the next restore could fall below them.
+        """
+        latest_ms = self.new.bootstrap_ms + MAX_BOOTSTRAP_AGE_MS + MAX_CLOCK_SKEW_MS
+        if index_at(self.new.bootstrap_ms) <= saved.end.index < index_at(latest_ms):
+            raise BootstrapError(
+                "the data is newer than the bootstrap time: check this machine's clock, and do not reuse the"
+                " --bootstrap-time of an earlier restore"
+            )
+
+    def _wait_for_bootstrap_time(self) -> None:
+        """Wait out the tolerated clock skew, so that each later restore gets higher fencing tokens."""
+        seconds = (self.new.bootstrap_ms - _now_ms()) / 1000
+        if seconds > 0:
+            click.echo(f"waiting {seconds:.1f} s, because --bootstrap-time is ahead of this machine's clock", err=True)
+            time.sleep(seconds)
 
     def _check_losses(self, losses: Sequence[DroppedItem]) -> None:
         """Raise `BootstrapError` if data of applications would be lost without the operator's consent."""

@@ -38,7 +38,11 @@ def report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machin
     if lost.is_complete and len(lost.members) == 1:
         click.echo("This is a single server. Never start it again: it would serve beside the new cluster.", err=True)
     elif len(lost.members) == 1:
-        click.echo("This single server has lost data. Every later write is lost, even if acknowledged.", err=True)
+        click.echo(
+            "This single server is damaged. Any write after that entry is lost, even if it was acknowledged."
+            " Never start the old directory again.",
+            err=True,
+        )
     elif lost.is_complete and warnings:
         click.echo(
             "These directories are a majority, so the old cluster could also continue, with their unmerged writes. "

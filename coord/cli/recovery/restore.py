@@ -74,8 +74,12 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
         if isinstance(saved, Survivor):
             if machine.cluster is None:
                 raise BootstrapError(
-                    f"{saved.directory} has no intact data: restore a backup, or start with an empty directory"
+                    f"{saved.directory} has no intact data: restore a backup. To start over without data, start and"
+                    " stop a server on an empty directory, then restore it so that fencing tokens keep growing"
                 )
+            # `most_up_to_date` cannot compare a directory whose identity file is damaged.
+            if any(other.cluster not in (0, machine.cluster.id) for other in survivors):
+                raise BootstrapError(f"{saved.directory} belongs to another cluster than the rest: leave it out")
             report_losses(survivors, saved, machine)
             if not yes:
                 click.confirm("Create a new cluster from it?", abort=True, err=True)

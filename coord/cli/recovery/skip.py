@@ -34,7 +34,8 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
     its client, so no acknowledged write is lost. If only one member ends with this error, its machine or its data is at
     fault: replace that member with `coord member replace` instead.
 
-    The command first replays the log, and skips only an entry that fails. Any other entry may have granted a lock.
+    The command replays the log, and refuses an entry that can be applied, because skipping it could undo an
+    acknowledged write or a lock grant.
 
     Exits with 1 if a directory is in use or damaged, or its log has no failing command at INDEX; in that case no
     directory is changed.

@@ -44,7 +44,7 @@ INDEX_JUMP = 1 << 40
 ENTRIES_PER_SECOND_BITS = 20
 """No cluster writes 2^20 entries a second for long. So an index is always below the seconds since 1970 times 2^20. A
 log that starts at this value has higher indexes than the logs of all clusters bootstrapped before, whatever backup they
-were restored from."""
+were restored from, provided that the clock was right at each restore."""
 
 SEQUENCE_JUMP = 1_000_000
 """Minimum number of skipped sequence numbers for the children of each znode."""
@@ -124,18 +124,23 @@ def restored_at(machine: Machine) -> int:
     return machine.znodes[CONFIG_PATH].czxid
 
 
+def index_at(time_ms: int) -> int:
+    """Return the log index that corresponds to a time in milliseconds since 1970: see `ENTRIES_PER_SECOND_BITS`."""
+    return (time_ms << ENTRIES_PER_SECOND_BITS) // 1000
+
+
 def first_index(saved: int, bootstrap_ms: int) -> Index:
     """Return the first log index of the new cluster.
 
-    The index depends only on the time, unless the clock is behind the saved log. A cluster that starts ahead of the
-    clock would have higher fencing tokens than a cluster that is restored after it.
+    The index is derived from the time, so a later restore starts higher, whatever its source. If the clock is unset
+    (near 1970) or behind the saved log, the index is `saved + INDEX_JUMP` instead.
 
     >>> first_index(4711, 0) - 4711 == INDEX_JUMP
     True
     >>> first_index(4711, 1_800_000_000_000) == 1_800_000_000 << 20
     True
     """
-    index = (bootstrap_ms << ENTRIES_PER_SECOND_BITS) // 1000
+    index = index_at(bootstrap_ms)
     if index <= max(saved, INDEX_JUMP):
         index = saved + INDEX_JUMP
     assert index > saved, "no zxid of the old cluster is used again"

@@ -1,7 +1,10 @@
 """`coord restore` on damaged data directories, without a server."""
 
 import json
+import subprocess
+import sys
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -11,7 +14,7 @@ from coord.backup.bootstrap import load
 from coord.backup.survivors import losses, salvage
 from coord.cli import main
 from tests.backup.building import OldCluster
-from tests.cli.commands import Shell
+from tests.cli.commands import Shell, obeying_permissions
 
 
 def restore(*directories: Path) -> Result:
@@ -57,9 +60,10 @@ def test_read_only_directory_is_restored_up_to_the_damage(
     for file in before:
         file.chmod(0o400)
 
-    result = restore(directory)
+    arguments = ["restore", str(directory), "--data", str(tmp_path / "new"), "--yes", "--json"]
+    command = [*obeying_permissions(), sys.executable, "-m", "coord", *arguments]
+    result = subprocess.run(command, stdout=subprocess.PIPE, check=True)
 
-    assert result.exit_code == 0, result.output
     restored = json.loads(result.stdout)
     assert restored["znodes"] == len(old_cluster.machine(kept_index).znodes)
     assert restored["zxid"] > old_cluster.last
@@ -75,6 +79,51 @@ def test_directory_without_intact_data_is_refused(damaged: Path) -> None:
     assert result.exit_code == 1
     assert f"Error: {damaged}" in result.stderr
     assert not damaged.with_name("new").exists()
+
+
+@pytest.mark.ci
+def test_snapshot_alone_is_restored(old_cluster: OldCluster, tmp_path: Path) -> None:
+    directory = old_cluster.member(tmp_path / "2", member=2, until=20, snapshots=[10])
+    for file in [directory / "identity.json", *directory.glob("*.wal")]:
+        file.unlink()
+
+    result = restore(directory)
+
+    assert json.loads(result.stdout)["znodes"] == len(old_cluster.machine(10).znodes)
+
+
+@pytest.mark.ci
+def test_directory_that_forgot_its_member_is_not_a_duplicate(old_cluster: OldCluster, tmp_path: Path) -> None:
+    first = old_cluster.member(tmp_path / "1", member=1, until=20)
+    second = old_cluster.member(tmp_path / "2", member=2, until=20)
+    for file in [second / "identity.json", *second.glob("*.wal")]:
+        file.write_bytes(b"x" * 4096)
+
+    assert restore(first, second).exit_code == 0
+
+
+@pytest.mark.ci
+def test_directory_that_forgot_its_cluster_is_still_compared(old_cluster: OldCluster, tmp_path: Path) -> None:
+    restore(old_cluster.member(tmp_path / "1", member=1, until=20))
+    foreign = (tmp_path / "new").rename(tmp_path / "foreign")
+    (foreign / "identity.json").unlink()
+
+    assert "another cluster" in restore(tmp_path / "1", foreign).stderr
+
+
+@pytest.mark.ci
+def test_future_or_reused_bootstrap_time_cannot_lower_later_tokens(damaged: Path) -> None:
+    shell = Shell("127.0.0.1:1")
+    soon = datetime.now(UTC) + timedelta(seconds=2)
+    options = "--yes", "--json", "--bootstrap-time", soon.isoformat()
+
+    first = shell.ask("restore", str(damaged), "--data", f"{damaged}-first", *options)
+    reused = shell.ask("restore", f"{damaged}-first", "--data", f"{damaged}-reused", *options)
+    later = restore(damaged)
+
+    assert reused.code == 1
+    assert "--bootstrap-time" in reused.stderr
+    assert json.loads(later.stdout)["zxid"] > first.document["zxid"]
 
 
 @pytest.mark.ci

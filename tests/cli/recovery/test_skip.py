@@ -67,8 +67,8 @@ def test_only_the_failing_entry_is_skipped(tmp_path: Path) -> None:
     unknown = shell.ask("admin", "skip", str(index + 1), data, "--yes")
     assert unknown.code == 1
     assert f"its log has no command at index {index + 1}" in unknown.stderr
-    assert shell.ask("admin", "skip", str(index), data, "--yes").code == 1, "this release can apply the entry"
-    assert skip_with_defect(acknowledged, data).returncode == 1
+    assert "can be applied" in shell.ask("admin", "skip", str(index), data, "--yes").stderr
+    assert f"entry {index} fails" in skip_with_defect(acknowledged, data).stderr
     assert read_skipped(StoppedFiles(data)) == []
 
     skipped = skip_with_defect(index, data)

@@ -110,7 +110,8 @@ def create(
             return Code.BAD_ARGUMENTS
         path = numbered
         tree.indexes.note_access(path)
-    # A sequence number turns /shop into /shop0000000007, and a new holder may follow an adoption in the log.
+    # The frontend's check misses two cases: a sequence number turns /shop into /shop0000000007, and the subtree can be
+    # adopted after the frontend has accepted the request.
     if (mode & SEQUENTIAL or holder) and APPS_PATH in znodes and not session_may_write(znodes, session, path):
         return Code.NO_AUTH
     # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.6 µs less
