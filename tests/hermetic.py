@@ -30,7 +30,12 @@ import pytest
 
 from tests.requirements import DOWNLOAD_CACHE, requirements_of
 
-FIXED: Final = {"LANG": "C.UTF-8", "TERM": "xterm", "TZ": "UTC0"}
+FIXED: Final = {
+    "LANG": "C.UTF-8",
+    "TERM": "xterm",
+    "TZ": "UTC0",
+    "JAVA_ARGS": "-XX:-UsePerfData",  # keeps Debian's Java programs, such as ecj, from writing to /tmp
+}
 
 ALLOWED: Final = (
     "TESTS_*",  # options of the tests themselves

@@ -8,7 +8,7 @@ def main() -> None:
     """Answer until standard input ends. The texts are printed in hex, because they may contain line breaks."""
     import jpype
 
-    jpype.startJVM("-Xmx64m")
+    jpype.startJVM("-Xmx64m", "-XX:-UsePerfData")
     principal = jpype.JClass("javax.security.auth.x500.X500Principal")
     to_bytes = jpype.JArray(jpype.JByte)
     for line in sys.stdin:
