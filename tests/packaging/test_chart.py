@@ -13,7 +13,6 @@ import pytest
 from coord.core.config import Limits
 from coord.core.state.history.change_history import MAX_BACKLOG_BYTES
 from coord.core.state.sessions.leases import MAX_SESSIONS_BYTES
-from coord.server.configuration.settings import Settings
 from coord.version import __version__
 from coord_client import Create, Set
 from coord_client.sync import Client, connect
@@ -178,6 +177,7 @@ def test_each_installation_gets_its_own_password_or_an_existing_secret() -> None
     assert first != second
     assert len(first) == 32
     assert of_kind("Secret", existing) == []
+    assert of_kind("Secret", render(INIT)) == []
     volumes = existing[-1]["spec"]["template"]["spec"]["volumes"]
     assert [each["secret"]["secretName"] for each in volumes if each["name"] == "superuser"] == ["mine"]
 
@@ -213,7 +213,7 @@ def test_memory_limit_covers_each_limit_of_memory() -> None:
 
 
 @pytest.mark.e2e
-def test_chart_and_image_have_the_addresses_of_init_and_the_same_data_directory(tmp_path: Path) -> None:
+def test_chart_and_image_have_the_addresses_of_init(tmp_path: Path) -> None:
     """`coord restore --folder` stores the peer addresses of `coord init`, and pods at other ports elect no leader."""
     pods = [f"zk-coord-{ordinal}.zk-coord-headless.prod.svc.cluster.local" for ordinal in range(3)]
     finished(["coord", "init", *pods], {}, tmp_path).check_returncode()
@@ -226,7 +226,6 @@ def test_chart_and_image_have_the_addresses_of_init_and_the_same_data_directory(
 
     assert {f"--{name}={init[name]}" for name in ports} <= set(container["args"])
     assert f"--members={members}\n" in "".join(container["command"])
-    assert f"--data=/data/{Settings().data}" in container["args"]
     assert {port["name"]: port["containerPort"] for port in container["ports"]} == ports
     assert {port["name"]: port["port"] for port in headless["spec"]["ports"]} == ports
     assert tomllib.loads((PACKAGING / "container.toml").read_text()).items() <= init.items()

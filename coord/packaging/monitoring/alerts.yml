@@ -27,7 +27,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No server of the cluster {{ $labels.job }} can be scraped"
+          summary: "No server of a coord cluster can be scraped"
           description: No other alert can report on this cluster. Check the servers, and the targets of Prometheus.
           runbook_url: coord/docs/guides/troubleshooting.md#no-server-can-be-scraped
 

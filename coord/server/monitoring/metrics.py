@@ -87,14 +87,16 @@ TOPICS: Final = {
         "coord_quota_limit": Metric("gauge", "Hard limit of coord_quota_used, if one is set.", ("subtree", "resource")),
         "coord_queue_waiting_items": Metric(
             "gauge",
-            "Number of items in a subtree that are due or delayed, and not held, without nested quotas.",
+            "Number of items in a subtree that are due or delayed, and not held. Excludes nested quota subtrees.",
             ("subtree", "state"),
         ),
         "coord_queue_dead_letters": Metric(
-            "gauge", "Number of dead letters in a subtree, without nested quotas.", ("subtree",)
+            "gauge", "Number of dead letters in a subtree. Excludes nested quota subtrees.", ("subtree",)
         ),
         "coord_queue_oldest_due_seconds": Metric(
-            "gauge", "Time for which the oldest due item of a subtree has been due; 0 without one.", ("subtree",)
+            "gauge",
+            "Time for which the oldest due item of a subtree has been due, or 0. Excludes nested quota subtrees.",
+            ("subtree",),
         ),
     },
     "Clients, sessions and leases": {

@@ -43,7 +43,7 @@ def test_members_from_init_log_no_warning_and_come_back_after_a_crash(host: Host
     _, init, start, status = guide_blocks("Container image")
     members = ["member-1", "member-2", "member-3"]
     host.run(re.sub(r"zk\d\.example\.com", "10.0.0.1", init))
-    # An ordinary user owns the folders, who is not the image's user.
+    # The folders belong to an ordinary user other than the image's user.
     host.run("cp -r coord-cluster/member-? .; chown -R 1234 member-?")
     for member in members:
         host.run(start.replace("member-1", member).replace("$(id -u)", "1234"))

@@ -79,7 +79,7 @@ spec:
             - coord
           # Options, not variables: commands in `kubectl exec` would take COORD_TLS_CERT as their own certificate.
           args:
-            - --data=/data/coord-data
+            - --data=/data/coord
             - --client=0.0.0.0:2181
             - --peer=0.0.0.0:2281
             - --http=0.0.0.0:2381
