@@ -93,7 +93,6 @@ class BootstrapPlan:
         `verifies`, the written directory is loaded again and compared.
         """
         self._require_new_time(saved)
-        self._wait_for_bootstrap_time()
 
         dropped: list[DroppedItem] = []
 
@@ -150,13 +149,6 @@ class BootstrapPlan:
                 "the data is newer than the bootstrap time: check this machine's clock, and do not reuse the"
                 " --bootstrap-time of an earlier restore"
             )
-
-    def _wait_for_bootstrap_time(self) -> None:
-        """Wait out the tolerated clock skew, so that each later restore gets higher fencing tokens."""
-        seconds = (self.new.bootstrap_ms - _now_ms()) / 1000
-        if seconds > 0:
-            click.echo(f"waiting {seconds:.1f} s, because --bootstrap-time is ahead of this machine's clock", err=True)
-            time.sleep(seconds)
 
     def _check_losses(self, losses: Sequence[DroppedItem]) -> None:
         """Raise `BootstrapError` if data of applications would be lost without the operator's consent."""
@@ -269,11 +261,20 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         if members is not None and member not in members:
             raise click.UsageError(f"--id {member} is not among {folder / HOSTS if folder else '--members'}")
         moment = _now_ms() if bootstrap_time is None else bootstrap_time
+        _wait_for_bootstrap_time(moment)
         all_members = {MemberId(member): ""} if members is None else members
         new = NewMember(MemberId(member), all_members, moment, secrets.randbits(63))
         return command(BootstrapPlan(new, data, as_json, drop_invalid, folder), *args, **kwargs)
 
     return with_plan
+
+
+def _wait_for_bootstrap_time(bootstrap_ms: int) -> None:
+    """Wait out the tolerated clock skew, so that each later restore gets higher fencing tokens."""
+    seconds = (bootstrap_ms - _now_ms()) / 1000
+    if seconds > 0:
+        click.echo(f"waiting {seconds:.1f} s, because --bootstrap-time is ahead of this machine's clock", err=True)
+        time.sleep(seconds)
 
 
 def _number(text: str) -> int:
