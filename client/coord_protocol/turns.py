@@ -66,6 +66,10 @@ class ContendRequest(Record):
     Missing ancestors are created too, and get the same ACL. They are automatic parents, except that `root` and its
     ancestors are persistent. `root` is the client's chroot, or "".
 
+    With `gives_up`, the request is a try-lock, or a waiter's last try at its timeout. If the contender does not hold
+    the lock, the same command deletes it, or does not create it. With a separate deletion, a busy lock would only ever
+    be granted to callers that have already given up.
+
     After a refusal, the session may still have the contender: from an earlier request, or because the server had no
     room for the watch. A `TurnRequest` without `watch` finds the contender.
     """
@@ -74,6 +78,7 @@ class ContendRequest(Record):
     data: buffer
     acl: RequestAclsField
     root: pathname
+    gives_up: boolean
 
 
 class TurnRequest(Record):
@@ -91,12 +96,18 @@ class TurnRequest(Record):
 
 
 class TurnResponse(Record):
-    """The contender's sequence `number`, its `czxid` and `version`, and whether it `is_holder`."""
+    """The contender's sequence `number`, its `czxid` and `version`, and whether it `is_holder`.
+
+    If a `ContendRequest` `has_given_up`, there is no contender, and these fields are 0. `holder_name` is then the start
+    of the oldest holder's data, or "" if the client may not read it.
+    """
 
     number: int64
     czxid: int64
     version: int32
     is_holder: boolean
+    has_given_up: boolean
+    holder_name: ustring
 
     def path(self, prefix: str) -> str:
         """Return the contender's path."""

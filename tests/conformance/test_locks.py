@@ -15,7 +15,7 @@ def test_waiting_contender_gets_its_turn_at_another_member(kind: Kind, stage: St
     prefixes = [f"{stage.root}/{name}__lock__" for name in "ab"]
     holder.create(prefixes[0], mode=CreateMode.EPHEMERAL_SEQUENTIAL)
 
-    code, body = waiting.ask(OpCode.CONTEND, ContendRequest(prefixes[1], b"", OPEN, ""))
+    code, body = waiting.ask(OpCode.CONTEND, ContendRequest(prefixes[1], b"", OPEN, "", gives_up=False))
 
     if Exemption.MODES.covers(kind):
         assert code in (Code.BAD_ARGUMENTS, Code.EXTENSION_ERROR)

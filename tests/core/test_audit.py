@@ -181,10 +181,20 @@ def test_raised_counters_are_recorded_with_their_values() -> None:
 def test_contender_is_recorded_with_its_sequence_number() -> None:
     world = World(audit=True)
 
-    joined(world, 1).ask(OpCode.CONTEND, ContendRequest("/lock/a__lock__", b"worker 7", OPEN, ""))
+    joined(world, 1).ask(OpCode.CONTEND, ContendRequest("/lock/a__lock__", b"worker 7", OPEN, "", gives_up=False))
 
     (record,) = take_records(world)
     assert (record["operation"], record["path"], record["bytes"]) == ("contend", "/lock/a__lock__0000000000", 8)
+
+
+def test_failed_try_lock_is_recorded_as_given_up() -> None:
+    world = World(audit=True)
+    client = joined(world, 1)
+
+    for prefix in "/lock/a__lock__", "/lock/b__lock__":
+        client.ask(OpCode.CONTEND, ContendRequest(prefix, b"", OPEN, "", gives_up=True))
+
+    assert [record.get("gave_up") for record in take_records(world)] == [None, True]
 
 
 def test_check_of_a_lease_is_recorded_without_its_secret() -> None:

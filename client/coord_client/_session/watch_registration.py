@@ -47,8 +47,9 @@ class WatchRegistration:
                 self._on_claimed(request, request.watch)
             elif request.err == Code.OK and request.opcode in (OpCode.CONTEND, OpCode.TURN):
                 with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
-                    path = TurnResponse.decode(request.frame, ANSWER_OFFSET).path(request.path)
-                    self._watches.arm(WatchKind.DATA, path, request.watch)
+                    response = TurnResponse.decode(request.frame, ANSWER_OFFSET)
+                    if not response.has_given_up:
+                        self._watches.arm(WatchKind.DATA, response.path(request.path), request.watch)
             elif request.err == Code.OK:
                 self._watches.arm(_KINDS[request.opcode], request.path, request.watch)
             elif request.err == Code.NO_NODE and request.opcode == OpCode.EXISTS:

@@ -51,7 +51,7 @@ from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import asking
-from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender, first_contender
+from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender
 from coord_client.recipes._common.marks import CLOCK_DATA, JOB_MARK
 from coord_client.recipes.holding import Held, require_free_permit
 from coord_protocol.arguments import require_seconds
@@ -151,8 +151,7 @@ class _Worker:
 
     async def _try_now(self) -> bool:
         schedule = await self._read()
-        # Only workers that can win join the queue. Otherwise frequent calls could keep the queue occupied for ever.
-        if schedule.now_ms < schedule.due_ms or await first_contender(self._client, self.contender.lock):
+        if schedule.now_ms < schedule.due_ms:
             return False
         # The schedule is not read again, which would take a write: the claim fails if the job's znode has changed.
         return await self.contender.wait_for_turn(until=-inf) and await self._claim(schedule)

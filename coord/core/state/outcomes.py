@@ -4,6 +4,7 @@
     None            success without a result: delete, close_session, keep_alive, add_auth …
     Znode           set_data, set_acl: the new znode
     Created         create, contend
+    GaveUp          a contend with `gives_up` that did not get the lock
     Lease           create_session, attach_session, lease_grant
     list[int]       lease_keep_alive: remaining milliseconds of each requested lease, -1 if it does not exist
     Claimed         claim; None if no item was free
@@ -43,6 +44,12 @@ class Created(msgspec.Struct, frozen=True, gc=False):
 
     path: str
     znode: Znode
+
+
+class GaveUp(msgspec.Struct, frozen=True, gc=False):
+    """Result of a try-lock that has found another holder: see `TurnResponse`."""
+
+    holder_name: str
 
 
 class Claimed(msgspec.Struct, frozen=True, gc=False):
@@ -91,6 +98,7 @@ Outcome = (
     | None
     | Znode
     | Created
+    | GaveUp
     | Lease
     | list[int]
     | str

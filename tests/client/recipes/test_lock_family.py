@@ -166,6 +166,31 @@ async def test_timeout_names_the_holder_and_leaves_no_znode(server: InlineServer
         assert left_behind(server) == [held.znode]
 
 
+@for_every_lock
+async def test_failed_try_lock_is_one_request_and_changes_nothing(server: InlineServer, case: Case) -> None:
+    async with client_of(server, name="a") as a, client_of(server) as b, case.other(a):
+        before = await b.exists(PATH)
+        server.seen.clear()
+
+        with pytest.raises(WaitTimeout, match="held by 'a'"):
+            await case.lock(b).acquire(timeout=0)
+
+        assert [opcode for opcode, _ in server.seen] == [OpCode.CONTEND]
+        assert await b.exists(PATH) == before
+
+
+@for_every_lock
+async def test_waiter_gives_up_in_one_request(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as a, client_of(server) as b, case.other(a) as held:
+        server.seen.clear()
+
+        with pytest.raises(WaitTimeout):
+            await case.lock(b).acquire(timeout=0.5)
+
+        assert [opcode for opcode, _ in server.seen] == [OpCode.CONTEND, OpCode.CONTEND]
+        assert left_behind(server) == [held.znode]
+
+
 @pytest.mark.ci
 @for_every_lock
 async def test_timeout_is_kept_when_the_server_is_silent(server: InlineServer, case: Case) -> None:
@@ -388,7 +413,7 @@ async def test_shared_object_stays_taken_until_its_lost_holder_releases_it(serve
             tasks.start_soon(shared.acquire)
         await client.delete(*left_behind(server))  # type: ignore[arg-type]
 
-        with pytest.raises(WaitTimeout, match="has not called release"):
+        with pytest.raises(WaitTimeout, match="the same lock object"):
             await shared.acquire(timeout=1)
 
 

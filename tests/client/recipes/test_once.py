@@ -239,7 +239,7 @@ async def test_slow_worker_gets_no_run_in_a_period_that_was_claimed_since_its_re
         world.delay(slow, 0.2)
 
         async def run_in_between() -> None:
-            await trio.sleep(1.1)  # the slow worker has seen an empty queue at 1.0 s, and joins it at 1.4 s
+            await trio.sleep(0.7)  # the slow worker has read the time at 0.6 s, and tries the lock at 1.0 s
             assert await gets_run(fast)
 
         async with trio.open_nursery() as nursery:

@@ -238,7 +238,7 @@ def prepare_to_acquire(client: Client, opcode: OpCode) -> Record:
     requests = {
         OpCode.CREATE: CreateRequest("/shop/held", b"", OPEN, CreateMode.EPHEMERAL),
         OpCode.CREATE_WITH_LEASE: CreateWithLeaseRequest("/shop/held", b"", OPEN, 0, lease.lease_id, lease.secret),
-        OpCode.CONTEND: ContendRequest("/shop/lock/a__lock__", b"", OPEN, ""),
+        OpCode.CONTEND: ContendRequest("/shop/lock/a__lock__", b"", OPEN, "", gives_up=False),
         OpCode.CLAIM: ClaimRequest("/shop/items", "consumer", retry_delay_ms=0, waits=False),
     }
     return requests[opcode]

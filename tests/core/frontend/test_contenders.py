@@ -10,6 +10,7 @@ from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY
 from coord_protocol.errors import Code
+from coord_protocol.frames import REPLY_HEADER
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, EventType, WatcherEvent
@@ -38,7 +39,7 @@ FAILS: Final = OpCode.DELETE, DeleteRequest("/missing", -1)
 def join(client: Client, name: str, lock: str = LOCK) -> tuple[str, bool]:
     """Create a contender whose name is `name` and a number. Return its path, and whether it holds."""
     prefix = f"{lock}/{name}"
-    client.request(OpCode.CONTEND, ContendRequest(prefix, b"", OPEN, ""))
+    client.request(OpCode.CONTEND, ContendRequest(prefix, b"", OPEN, "", gives_up=False))
     client.world.settle()
     _, _, code, body = client.take()
     assert code == Code.OK
@@ -169,7 +170,7 @@ def test_repeated_contend_creates_nothing() -> None:
 def test_contend_creates_a_persistent_root_and_automatic_parents() -> None:
     (client,) = start(1)
 
-    client.call(OpCode.CONTEND, ContendRequest("/apps/shop/locks/7/a__lock__", b"", OPEN, "/apps/shop"), TurnResponse)
+    client.call(OpCode.CONTEND, ContendRequest("/apps/shop/locks/7/a__lock__", b"", OPEN, "/apps/shop", gives_up=False), TurnResponse)
 
     znodes = client.world.leader.machine.znodes
     expiries = [znodes[path].expiry for path in ("/apps", "/apps/shop", "/apps/shop/locks", "/apps/shop/locks/7")]
@@ -189,7 +190,7 @@ def test_contend_creates_a_persistent_root_and_automatic_parents() -> None:
 def test_refused_contend_creates_no_znode(prefix: str, acl: tuple[ACL, ...], code: Code) -> None:
     (client,) = start(1)
 
-    assert client.ask(OpCode.CONTEND, ContendRequest(prefix, b"", acl, ""))[0] == code
+    assert client.ask(OpCode.CONTEND, ContendRequest(prefix, b"", acl, "", gives_up=False))[0] == code
     assert "/new" not in client.world.leader.machine.znodes
 
 
@@ -197,27 +198,27 @@ def test_contend_cannot_take_the_first_place_with_a_negative_number() -> None:
     (client,) = start(1)
     join(client, "a__lock__")
 
-    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/b__lock__-", b"", OPEN, ""))[0] == Code.BAD_ARGUMENTS
+    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/b__lock__-", b"", OPEN, "", gives_up=False))[0] == Code.BAD_ARGUMENTS
 
 
 def test_contend_creates_no_root_beside_its_lock() -> None:
     (client,) = start(1)
 
-    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "/other"))[0] == Code.BAD_ARGUMENTS
+    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "/other", gives_up=False))[0] == Code.BAD_ARGUMENTS
 
 
 def test_contend_is_refused_at_the_limit_of_watches(monkeypatch: pytest.MonkeyPatch) -> None:
     (client,) = start(1)
     monkeypatch.setattr(client.world.leader.machine.watches, "_max_bytes", 0)
 
-    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, ""))[0] == Code.BAD_ARGUMENTS
+    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "", gives_up=False))[0] == Code.BAD_ARGUMENTS
     assert client.call(OpCode.TURN, TurnRequest(f"{LOCK}/a__lock__", watch=False), TurnResponse).is_holder
 
 
 def test_contend_of_a_closed_connection_leaves_no_watch() -> None:
     (client,) = start(1)
 
-    client.request(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, ""))
+    client.request(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "", gives_up=False))
     client.leave()
     client.world.settle()
 
@@ -251,7 +252,7 @@ def test_request_needs_the_permission_to_read_the_lock_and_the_contender(*, clos
     ("opcode", "record"),
     [
         (OpCode.TURN, TurnRequest("/c/b__lock__", watch=False)),
-        (OpCode.CONTEND, ContendRequest("/c/b__lock__", b"", OPEN, "")),
+        (OpCode.CONTEND, ContendRequest("/c/b__lock__", b"", OPEN, "", gives_up=False)),
     ],
 )
 def test_grant_and_reply_wait_for_the_tail_of_a_chain(opcode: OpCode, record: Record) -> None:
@@ -272,3 +273,46 @@ def test_grant_and_reply_wait_for_the_tail_of_a_chain(opcode: OpCode, record: Re
     world.pass_time(0.5)
 
     assert grants(middle) == ["/c/b__lock__"]
+
+
+def try_lock(client: Client, name: str) -> TurnResponse:
+    """Return the reply to a contend with `gives_up`. The events stay with the client."""
+    client.request(OpCode.CONTEND, ContendRequest(f"{LOCK}/{name}", b"", OPEN, "", gives_up=True))
+    client.world.settle()
+    (reply,) = [frame for frame in client.frames if REPLY_HEADER.unpack_from(frame)[0] != -1]
+    client.frames.remove(reply)
+    return TurnResponse.decode(reply, REPLY_HEADER.size)
+
+
+def test_last_try_keeps_a_lock_that_was_granted_meanwhile() -> None:
+    client = connected(World())
+    first, _ = join(client, "a__lock__")
+    second, _ = join(client, "b__lock__")
+    client.request(OpCode.DELETE, DeleteRequest(first, -1))
+    assert grants(client) == [f"{LOCK}/b__lock__"]
+
+    answer = try_lock(client, "b__lock__")
+
+    assert answer.is_holder
+    assert answer.path(f"{LOCK}/b__lock__") == second
+
+
+def test_writer_that_gives_up_admits_the_reader_behind_it() -> None:
+    client = connected(World())
+    for name in "a__rlock__", "b__lock__", "c__rlock__":
+        join(client, name)
+
+    assert try_lock(client, "b__lock__").has_given_up
+
+    assert grants(client) == [f"{LOCK}/c__rlock__"]
+
+
+def test_try_lock_names_only_a_holder_that_the_client_may_read() -> None:
+    client = connected(World())
+    request = ContendRequest(f"{LOCK}/a__lock__", b"secret", OPEN, "", gives_up=True)
+    holder = client.call(OpCode.CONTEND, request, TurnResponse).path(request.path)
+    assert try_lock(client, "b__lock__").holder_name == "secret"
+
+    client.ask(OpCode.SET_ACL, SetACLRequest(holder, (ACL(31, "ip", "192.0.2.1"),), -1))
+
+    assert try_lock(client, "b__lock__").holder_name == ""

@@ -68,7 +68,7 @@ def set_acl(session: int, epoch: int, path: str, acl: _AclList, version: int) ->
 
 
 def contend(session: int, epoch: int, prefix: str, data: bytes | None = b"", root: str = "") -> bytes:
-    return encode(bodies.Contend(prefix, data, None, root), session, epoch)
+    return encode(bodies.Contend(prefix, data, None, root, gives_up=False), session, epoch)
 
 
 def claim(

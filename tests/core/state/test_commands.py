@@ -51,7 +51,7 @@ FIELDS: list[tuple[bodies.Body, list[object]]] = [
     (bodies.CreateDelayed(path="/", data=b"d", acl=None, delay_ms=1), [22, "/", b"d", None, 1]),
     (bodies.CheckChildren(path="/", pzxid=1, mzxids={"a": 2}), [23, "/", 1, {"a": 2}]),
     (bodies.CheckLease(lease=1), [24, 1]),
-    (bodies.Contend(path="/a", data=b"d", acl=None, root="/"), [25, "/a", b"d", None, "/"]),
+    (bodies.Contend(path="/a", data=b"d", acl=None, root="/", gives_up=True), [25, "/a", b"d", None, "/", True]),
     (bodies.CreateSession(timeout_ms=1, address="a", name="n", scheme="s", subject="i"), [32, 1, "a", "n", "s", "i"]),
     (bodies.AttachSession(session=1, timeout_ms=2, address="a", scheme="s", subject="i"), [33, 1, 2, "a", "s", "i"]),
     (bodies.KeepAlive(touches=[(1, 2)]), [34, [[1, 2]]]),
@@ -89,7 +89,7 @@ def test_each_body_has_its_own_tag_and_a_recorded_encoding() -> None:
         (commands.encode(bodies.EraseHistory(), 3, 5, WriteNumber(9, 8, 7, False)), "94 c402 910f 03 05 920908"),
         (commands.encode_operation(13, bodies.Check("/", 7)), "92 0d 9304a12f07"),
         (commands.block(1, 2, 3, [b"ab", b"c"]), "94 01 02 03 92 6162 63"),
-        (commands.batch_data(2, 3, [b"x", b"y"]), "95 05 02 03 c2 92 78 79"),
+        (commands.batch_data(2, 3, [b"x", b"y"]), "95 06 02 03 c2 92 78 79"),
     ],
 )
 def test_encoding_on_disk_does_not_change(encoded: bytes, expected: str) -> None:

@@ -183,8 +183,8 @@ def test_entry_batch_with_wrong_count_is_refused() -> None:
 def test_unknown_log_version_stops_server() -> None:
     machine = Machine(Watches(lambda *event: None))
 
-    with pytest.raises(UnreadableLog, match=r"entry 1 is not in version 5 .*Invalid value 6"):
-        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\x95\6\0\0\xc2\x90"), ONE, lambda zxid, outcome: None)
+    with pytest.raises(UnreadableLog, match=r"entry 1 is not in version 6 .*Invalid value 7"):
+        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\x95\7\0\0\xc2\x90"), ONE, lambda zxid, outcome: None)
 
 
 def test_only_first_cluster_identity_counts() -> None:

@@ -2,7 +2,8 @@
 
 The server decides whose turn it is (`coord_protocol.turns`). The client creates its znode and asks for its turn in one
 request. If the client must wait, it gets one event, with its grant. That watch ends with its connection, so the
-client asks again after a reconnect.
+client asks again after a reconnect. At its timeout, the client makes a last try, which atomically either gets the lock
+or leaves the queue.
 
 The caller may be cancelled before the reply to that request arrives. So the znode's name begins with a unique prefix,
 by which the server finds the znode.
@@ -11,6 +12,7 @@ by which the server finds the znode.
 import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 from math import inf
 from typing import Final, Literal, NamedTuple
@@ -82,6 +84,16 @@ class Contender(NamedTuple):
         return permits_of(self.znode) == UNLIMITED
 
 
+class _Status(Enum):
+    """The state of this client's contender, as far as the client knows it."""
+
+    HOLDING = auto()
+    WAITING = auto()
+    GAVE_UP = auto()
+    UNKNOWN = auto()
+    """The client must ask the server again."""
+
+
 class OwnContender:
     """This client's znode in the queue of the lock `lock`. `wait_for_turn` creates it.
 
@@ -104,6 +116,8 @@ class OwnContender:
         """Fencing token: the zxid of the znode's creation."""
         self.version = 0
         """Version of the znode at the grant."""
+        self.holder_name = ""
+        """Name of the client that held the lock when this contender gave up."""
         self.changed = Watch()
         """Fires when another client changes or deletes the znode. `wait_for_turn` replaces this object."""
         self._may_exist = False
@@ -112,53 +126,51 @@ class OwnContender:
         self._full = client.session.chroot.to_server(self.prefix)
 
     async def wait_for_turn(self, *, until: float = inf) -> bool:
-        """Wait until this znode holds the lock. Return False if the server shows another holder at the time `until`.
+        """Wait until this znode holds the lock. If it does not at the time `until`, delete it and return False.
 
         Before the call returns True, the client's copies in memory catch up (`coord_client._session.copies`).
 
         The znode is created again if its session expires, or if another client deletes it. Once a server has answered,
         the wait continues through outages. Raises `ClusterReset`, and `ExtensionUnavailable` on ZooKeeper's servers.
         """
-        session, has_waited = self._client.session, False
+        session = self._client.session
+        has_answer = False
         while True:
             turn = Watch()  # set before the request, because its event may arrive together with the reply
             session.watches.arm_for_connection(EventType.TURN, self._full, turn)
             try:
-                is_holder = await self._ask()
-                if is_holder is False:
-                    if anyio.current_time() >= until:
-                        if has_waited:  # a server that is cut off from the others still answers reads for a moment
-                            await session.require_answer(self.lock)
-                        return False
-                    has_waited = True
-                    is_holder = await self._wait(turn, until)
-                if is_holder:
-                    has_waited = True
+                status = await self._ask(gives_up=anyio.current_time() >= until)
+                if status is _Status.GAVE_UP:
+                    return False
+                has_answer = True
+                if status is _Status.WAITING:
+                    status = await self._wait(turn, until)
+                if status is _Status.HOLDING:
                     await session.update_copies(self.lock)
-                if is_holder and not self.changed.has_fired and self.session_id == session.session_id:
-                    return True
+                    if not self.changed.has_fired and self.session_id == session.session_id:
+                        return True
             except ClusterReset:
                 raise
             except SessionExpired:
                 continue
             except TEMPORARY:
-                if not has_waited:
+                if not has_answer:
                     raise
                 await anyio.sleep(RETRY_PAUSE)
             finally:
                 turn.cancel()
 
-    async def _ask(self) -> bool | None:
-        """Create the znode if it is absent, and watch it. Return whether it holds, or None to ask again."""
+    async def _ask(self, *, gives_up: bool) -> _Status:
+        """Create the znode if it is absent, and watch it. With `gives_up`, keep it only if it holds the lock."""
         session = self._client.session
         await session.wait_connected()
         await session.require_extensions(f"{self.lock}: this recipe needs coord's servers")
         self.changed.cancel()
         self.changed = Watch()
-        if self.path and self.session_id == session.session_id:
+        if self.path and self.session_id == session.session_id and not gives_up:
             return await self._send(OpCode.TURN, TurnRequest(self._full, watch=True), self.changed)
         self._may_exist, self.path = True, ""
-        record = ContendRequest(self._full, self.name.encode(), self._client.default_acl, session.chroot.path)
+        record = ContendRequest(self._full, self.name.encode(), self._client.default_acl, session.chroot.path, gives_up)
         try:
             return await self._send(OpCode.CONTEND, record, self.changed)
         except RequestTooLarge:
@@ -171,8 +183,8 @@ class OwnContender:
                     raise not_creatable(path, session.chroot) from None
             raise
 
-    async def _send(self, opcode: OpCode, record: Record, watch: Watch | None) -> bool | None:
-        """Send a request whose reply is a `TurnResponse`. Return the same as `_ask`."""
+    async def _send(self, opcode: OpCode, record: Record, watch: Watch | None) -> _Status:
+        """Send a request whose reply is a `TurnResponse`, and record that reply."""
         session = self._client.session
         request = Request(opcode, record.encode(), self._full, is_repeatable=True, watch=watch)
         session_id = session.session_id
@@ -180,24 +192,30 @@ class OwnContender:
             answer = TurnResponse.decode((await session.call(request)).frame, ANSWER_OFFSET)
         except NoNode:
             self._forget()
-            return None
+            return _Status.UNKNOWN
+        if answer.has_given_up:
+            self._forget()
+            self.holder_name = answer.holder_name
+            return _Status.GAVE_UP
         if session.session_id != session_id:  # the answer may be about either session
             self.path = ""
-            return None
+            return _Status.UNKNOWN
         self.session_id = session_id
         self.path, self.token, self.version = answer.path(self.prefix), answer.czxid, answer.version
-        return answer.is_holder
+        return _Status.HOLDING if answer.is_holder else _Status.WAITING
 
-    async def _wait(self, turn: Watch, until: float) -> bool:
-        """Return True at the grant. Return False at `until`, at the connection's end, or at a change of the znode."""
+    async def _wait(self, turn: Watch, until: float) -> _Status:
+        """Wait for the grant, the time `until`, the connection's end, or a change of the znode."""
 
         def stop_waiting(event: WatchEvent) -> None:
             end_early(turn, event.zxid)
 
         self.changed.add_callback(stop_waiting)
         with anyio.CancelScope(deadline=until):
-            return (await turn.wait()).type is EventType.TURN
-        return False
+            event = await turn.wait()
+            if event.type is EventType.TURN:
+                return _Status.HOLDING
+        return _Status.UNKNOWN
 
     async def leave(self, delete: Deletion | None = None) -> None:
         """Delete the znode: now if possible, otherwise in the background as soon as possible. Never raises.

@@ -115,7 +115,11 @@ def _with_arguments(fields: Fields, request: AuditedRequest, success: bytes | No
     if success and fields["operation"] == "create":
         fields["path"] = CreateResponse.decode_from(success, _REPLY_BODY)[0].path  # with its sequence number
     elif success and request.opcode == OpCode.CONTEND:
-        fields["path"] = TurnResponse.decode(success, _REPLY_BODY).path(str(fields["path"]))
+        response = TurnResponse.decode(success, _REPLY_BODY)
+        if response.has_given_up:
+            fields["gave_up"] = True
+        else:
+            fields["path"] = response.path(str(fields["path"]))
     elif success and request.opcode == OpCode.CLAIM:
         fields["claim"] = ClaimResponse.decode(success, _REPLY_BODY).path
     elif success and request.opcode == OpCode.LEASE_GRANT:

@@ -12,10 +12,10 @@ from coord.core.frontend.handlers.reads import ReadHandler
 from coord.core.frontend.handlers.writes import MultiRules, Proposal, WriteHandler, count_operations, weight_of
 from coord.core.frontend.request import BODY, Caller, LimitExceeded
 from coord.core.state.log.command_bodies import Contend, logged_acl
-from coord.core.state.outcomes import Created, Outcome
+from coord.core.state.outcomes import Created, GaveUp, Outcome
 from coord.core.state.znodes.watches import TooManyWatches
 from coord_protocol.paths import SEQUENCE_DIGITS
-from coord_protocol.turns import ContendRequest
+from coord_protocol.turns import ContendRequest, TurnResponse
 
 
 class Contending:
@@ -37,10 +37,13 @@ class Contending:
         if count > most:
             raise LimitExceeded("a lock whose path or ACL is too long", f"limits.max_multi_operations = {most}")
         self._rules.check_path(caller, request.path)
-        return Contend(request.path, request.data, logged_acl(request.acl), request.root), count
+        return Contend(request.path, request.data, logged_acl(request.acl), request.root, request.gives_up), count
 
     def _watch_and_reply(self, caller: Caller, xid: int, zxid: int, outcome: Outcome) -> bytes:
         """Set the watches at the moment when the command is applied, so that they miss no change."""
+        if isinstance(outcome, GaveUp):
+            response = TurnResponse(0, 0, 0, is_holder=False, has_given_up=True, holder_name=outcome.holder_name)
+            return reply_encoding.ok(xid, zxid, response.encode())
         if not isinstance(outcome, Created):
             return reply_encoding.done(xid, zxid, outcome)
         is_open = caller.connection in self._connections.table

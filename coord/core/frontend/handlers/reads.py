@@ -356,7 +356,8 @@ class ReadHandler:
             self._watches.add_data(caller.connection, place.path)
             if not is_holder:
                 contenders.wait(place, caller.connection)
-        return self._ok(xid, TurnResponse(place.number, znode.czxid, znode.version, is_holder))
+        response = TurnResponse(place.number, znode.czxid, znode.version, is_holder, has_given_up=False, holder_name="")
+        return self._ok(xid, response)
 
     def _first_contender(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         path = FirstContenderRequest.decode(frame, BODY).path or "/"

@@ -123,6 +123,7 @@ class Contend(NewZnode, frozen=True, tag=25):
     """A contender for a lock, whose path is `path` and a sequence number: see `ContendRequest`."""
 
     root: str
+    gives_up: bool
 
 
 class Claim(OnPath, frozen=True, tag=20):

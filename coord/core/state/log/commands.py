@@ -31,7 +31,7 @@ from coord.core.state.subtrees.chain import LeaseRequest
 from coord_protocol.errors import CoordError, MarshallingError
 from coord_protocol.numbering import WriteNumber
 
-VERSION: Final = 5
+VERSION: Final = 6
 """Version of the format of entry batches, blocks and commands."""
 
 PERSISTENT: Final = 0

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.log.command_bodies import requested_acl
+from coord.core.state.log.command_bodies import MAX_NAME_LENGTH, requested_acl
 from coord.core.state.log.commands import (
     AUTOMATIC,
     EPHEMERAL,
@@ -17,10 +17,11 @@ from coord.core.state.log.commands import (
     UNDECODABLE,
     BodyDecoders,
 )
-from coord.core.state.outcomes import STEP, STEP_BYTES, UNKNOWN_COMMAND, Created, MultiDone, MultiFailed, Outcome, Steps
+from coord.core.state.outcomes import STEP, STEP_BYTES, UNKNOWN_COMMAND, Created, GaveUp, MultiDone, MultiFailed, Outcome, Steps
 from coord.core.state.queues import queue_operations
 from coord.core.state.znodes import znode_operations
 from coord.core.state.znodes.acl import LongAcl, fix_up
+from coord.core.state.znodes.contenders import Place
 from coord.core.state.znodes.transaction import Transaction
 from coord_protocol.errors import Code
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
@@ -54,13 +55,30 @@ def apply_multi(transaction: Transaction, multi: bodies.Multi, decode: BodyDecod
 
 
 def apply_contend(transaction: Transaction, body: bodies.Contend) -> Steps:
-    """Apply contend, with pauses: see `ContendRequest`. The outcome is the session's contender, also an earlier one."""
-    outcome = _contend(transaction, body)
-    yield from transaction.revert() if type(outcome) is Code else transaction.commit()
+    """Apply contend, with pauses: see `ContendRequest`."""
+    tree = transaction.tree
+    place = _join_queue(transaction, body)
+    if isinstance(place, Code):
+        yield from transaction.revert()
+        return place
+
+    znode = tree.znodes[place.path]
+    if not body.gives_up or tree.indexes.contenders.is_holder(place):
+        yield from transaction.commit()
+        return Created(place.path, znode)
+
+    outcome = GaveUp(_read_holder_name(transaction, place.lock))
+    if znode.czxid == transaction.zxid:  # a failed try-lock leaves no trace
+        yield from transaction.revert()
+        return outcome
+    if refusal := transaction.delete(place.path):
+        return refusal
+    yield from transaction.commit()
     return outcome
 
 
-def _contend(transaction: Transaction, body: bodies.Contend) -> Outcome:
+def _join_queue(transaction: Transaction, body: bodies.Contend) -> Place | Code:
+    """Return the session's contender. Create it and its parents if they are missing."""
     tree, session, lock = transaction.tree, transaction.session, parent_of(body.path)
     if body.root and not is_within(lock, body.root):
         return Code.BAD_ARGUMENTS
@@ -76,7 +94,18 @@ def _contend(transaction: Transaction, body: bodies.Contend) -> Outcome:
     for path in lock, place.path:
         if refusal := znode_operations.check(tree, session, path, ANY_VERSION):
             return refusal
-    return Created(place.path, tree.znodes[place.path])
+    return place
+
+
+def _read_holder_name(transaction: Transaction, lock: str) -> str:
+    """Return the name of the oldest holder of a lock, or "" if the session may not read it."""
+    tree = transaction.tree
+    holder = tree.indexes.contenders.first(lock)
+    assert holder is not None, "a contender waits behind a holder"
+    if znode_operations.check(tree, transaction.session, holder.path, ANY_VERSION):
+        return ""
+    data = tree.znodes[holder.path].data or b""
+    return data[:MAX_NAME_LENGTH].decode(errors="replace")
 
 
 def _create(transaction: Transaction, body: bodies.Create) -> Outcome:
@@ -107,7 +136,7 @@ def _raise_sequence(transaction: Transaction, body: bodies.RaiseSequence) -> Out
     return transaction.raise_sequence(body.path, body.creates)
 
 
-def _ensure_path(transaction: Transaction, body: bodies.EnsurePath) -> Outcome:
+def _ensure_path(transaction: Transaction, body: bodies.EnsurePath) -> Code | None:
     """Apply ensurePath: see `EnsurePathRequest`."""
     path, mode, znodes = body.path, body.mode, transaction.tree.znodes
     transaction.tree.indexes.note_access(path)

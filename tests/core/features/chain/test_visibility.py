@@ -116,7 +116,7 @@ def test_committed_write_is_answered_only_when_the_tail_has_it(write: Request) -
             EventType.ITEM_FREE,
         ),
         (
-            (OpCode.CONTEND, ContendRequest("/c/a/next__lock__", b"", OPEN, "")),
+            (OpCode.CONTEND, ContendRequest("/c/a/next__lock__", b"", OPEN, "", gives_up=False)),
             (OpCode.DELETE, DeleteRequest("/c/a/first__lock__0000000000", -1)),
             EventType.TURN,
         ),
