@@ -27,6 +27,7 @@ from coord_client import Client, Create, Item, Leadership, Set, connect, stop_on
 
 JOBS, RESULTS, REPORT, LEADER = "/pool/jobs", "/pool/results", "/pool/report", "/pool/leader"
 SERVER_TIMEOUT = 120  # seconds for which the worker waits for a server; the default is only the session timeout
+MAX_HOLD = 30  # seconds without a report after which a hung leader is replaced
 
 
 async def do_job(client: Client, job: Item[bytes]) -> None:
@@ -43,6 +44,7 @@ async def report_progress(client: Client, leadership: Leadership) -> None:
     while not leadership.should_stop():
         done, left = await client.count_descendants(RESULTS), await client.queue(JOBS).size()
         await client.transaction(leadership.fence(), Set(REPORT, f"{done} done, {left} left".encode()))
+        leadership.renew()
         await leadership.sleep(1)
 
 
@@ -64,7 +66,7 @@ async def main(servers: str, name: str, new_jobs: int, session_timeout: float) -
         await jobs.put_all(f"image-{number}.jpg".encode() for number in range(new_jobs))
 
         # Both calls continue by themselves after a lost connection or an expired session.
-        async with client.election(LEADER).running(partial(report_progress, client)):
+        async with client.election(LEADER, max_hold=MAX_HOLD).running(partial(report_progress, client)):
             await jobs.run(partial(do_job, client))
 
 

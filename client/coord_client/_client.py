@@ -78,6 +78,7 @@ class Client(BaseClient):
         permits: int = 1,
         name: str | None = None,
         timeout: float | None = None,
+        max_hold: float | None = None,
         margin: float = 0.0,
         grace_period: float = 0.0,
         layout: LockLayout = "kazoo",
@@ -90,6 +91,8 @@ class Client(BaseClient):
         - `name`: shown to other clients; by default the client's name.
         - `timeout`: seconds to wait before `WaitTimeout` is raised; 0: take the lock only if it is free; None: no
           limit.
+        - `max_hold`: seconds after which the lock is lost and freed, even if its holder hangs. `Held.renew` restarts
+          this timer. None: no limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
         - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
@@ -111,6 +114,7 @@ class Client(BaseClient):
             make_held=Held,
             name=name,
             timeout=timeout,
+            max_hold=max_hold,
             margin=margin,
             grace_period=grace_period,
         )
@@ -121,13 +125,14 @@ class Client(BaseClient):
         *,
         name: str | None = None,
         timeout: float | None = None,
+        max_hold: float | None = None,
         margin: float = 0.0,
         grace_period: float = 0.0,
         layout: Layout = "kazoo",
     ) -> Election:
         """Return an election: `async with client.election(path) as …`; see `coord_client.recipes.election`.
 
-        `path` is the election's znode. `lock` explains `name`, `timeout`, `margin` and `grace_period`.
+        `path` is the election's znode. `lock` explains `name`, `timeout`, `max_hold`, `margin` and `grace_period`.
 
         With the `layout` "kazoo", kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can
         take part.
@@ -139,6 +144,7 @@ class Client(BaseClient):
             make_held=Leadership,
             name=name,
             timeout=timeout,
+            max_hold=max_hold,
             margin=margin,
             grace_period=grace_period,
         )

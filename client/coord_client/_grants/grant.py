@@ -147,7 +147,7 @@ class Grant:
 
         Each answered ping or keep-alive extends the deadline. The grant ends earlier if another client revokes it.
         """
-        return self._life.confirmed_until + self._margin
+        return min(self._life.confirmed_until, self._life.hold_ends_at) + self._margin
 
     def remaining(self) -> float:
         """Return the seconds until the deadline, or until the end of a clean-up; 0 if the grant has ended."""
@@ -277,7 +277,8 @@ class Grant:
         if isinstance(self._scope, AsyncioScope):
             self._scope.call_at(self._due_at, self._on_transition)
         elif self._scope is not None:
-            self._scope.deadline = self._life.lost_at
+            # `_watch` handles `hold_ends_at`, which another thread can postpone without touching this scope.
+            self._scope.deadline = min(self._life.confirmed_until, self._life.clean_up_ends_at)
 
     # The work.
 

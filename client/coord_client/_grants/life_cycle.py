@@ -25,6 +25,7 @@ _CLEAN_UP_IS_OVER: Final = (
     f"the work has not ended within {CLEAN_UP_TIME:g} s after its cancellation, and may be repeated; "
     "let cancellations pass, or end the work when should_stop() is true, and give it a longer grace_period"
 )
+_HELD_TOO_LONG: Final = "it was held for longer than max_hold; call renew() after each step, or raise max_hold"
 
 
 class Phase(Enum):
@@ -55,13 +56,15 @@ class LifeCycle:
     """Time from which a planned stop may cancel the work; inf without a planned stop."""
     clean_up_ends_at: float = inf
     """Time at which a planned stop becomes a loss; inf until that stop has cancelled the work."""
+    hold_ends_at: float = inf
+    """Time at which the grant is lost, unless its holder renews it before; inf without `max_hold`."""
     _end: tuple[Phase, str] | None = None
     """Final phase and its reason, if they are recorded."""
 
     @property
     def lost_at(self) -> float:
         """Time at which the grant is lost if nothing else happens."""
-        return min(self.confirmed_until, self.clean_up_ends_at)
+        return min(self.confirmed_until, self.clean_up_ends_at, self.hold_ends_at)
 
     @property
     def is_cancelled(self) -> bool:
@@ -83,6 +86,11 @@ class LifeCycle:
         self._end = self._end_at(now)
         if self._end is None:
             self.confirmed_until = until
+
+    def limit_hold(self, until: float, now: float) -> None:
+        """Set `hold_ends_at`. A late call does not undo a loss."""
+        if self._end_at(now) is None:
+            self.hold_ends_at = until
 
     def stop(self, grace_ends_at: float) -> None:
         """Begin a planned stop. A further call can only shorten the grace period."""
@@ -107,6 +115,10 @@ class LifeCycle:
         self._end = self._end_at(now)
 
     def _end_at(self, now: float) -> tuple[Phase, str] | None:
-        if self._end is None and now >= self.lost_at:
-            return Phase.LOST, _CLEAN_UP_IS_OVER if self.clean_up_ends_at < self.confirmed_until else self.unconfirmed
-        return self._end
+        if self._end is not None or now < (lost_at := self.lost_at):
+            return self._end
+        if lost_at == self.confirmed_until:
+            return Phase.LOST, self.unconfirmed
+        if lost_at == self.clean_up_ends_at:
+            return Phase.LOST, _CLEAN_UP_IS_OVER
+        return Phase.LOST, _HELD_TOO_LONG

@@ -52,8 +52,8 @@ class Grants:
         """The grants, each with the blocks in which it was taken."""
         self.runners: dict[Stoppable, None] = {}
         """Runners whose loops have begun and not ended."""
-        self.holders: dict[tuple[str, object], list[str]] = {}
-        """Znodes of the held locks, by the lock's path and by the task or thread that has taken them."""
+        self.holders: dict[tuple[str, object], dict[str, Grant]] = {}
+        """The locks by their path and the task or thread that has taken them, and then by their znode."""
         self.starting_release: Event | None = None
         """Event of the latest release in the background, until that release has queued its request."""
         self.has_had_signal = False

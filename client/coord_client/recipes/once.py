@@ -82,7 +82,7 @@ async def once_per(
             f"{path}: the interval must be from {SHORTEST_INTERVAL:g} to {LONGEST_INTERVAL:g} seconds, not {interval}"
         )
     require_grace_period(grace_period)
-    require_free_permit(client, path)
+    require_free_permit(client, join(path, "lock"))
     worker, run = _Worker(client, path, round(interval * 1000), waits=wait), None
     try:
         with asking(timeout, path, definite=False) as until:

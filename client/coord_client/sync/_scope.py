@@ -4,7 +4,7 @@ A thread cannot be cancelled, but its blocking calls can. When a thread enters t
 is added to the thread's context variables (`coord_client._grants.blocks`). After the end of the grant, all blocking
 calls from that context raise `ScopeEnded` at once, until the scope is left. The exit swallows `ScopeEnded`, as it would
 swallow a cancellation. Until the exit, the context manager stays open: a lock's znode is not deleted while its block
-still runs.
+still runs, unless the lock has a `max_hold`.
 """
 
 from __future__ import annotations

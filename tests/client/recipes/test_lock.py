@@ -8,6 +8,8 @@ import pytest
 
 from coord_client import Client, Contender, Create, Delete
 from coord_protocol.errors import (
+    Code,
+    NoAuth,
     ExtensionUnavailable,
     LockLost,
     WaitTimeout,
@@ -17,7 +19,7 @@ from coord_protocol.requests import OpCode
 from coord_protocol.turns import ContendRequest
 from tests.client.backends import on_both_backends
 from tests.client.every_recipe import USES
-from tests.client.inline_server import Action, InlineServer, Once
+from tests.client.inline_server import Action, InlineServer, Once, Reply
 from tests.client.opening import client_of, cut
 
 PATH = "/locks/x"
@@ -409,6 +411,51 @@ async def test_release_while_disconnected_takes_effect_after_reconnect() -> None
         await anyio.sleep(5.0)
 
         assert contenders(server) == []
+
+
+def refuse(server: InlineServer, code: Code, *opcodes: OpCode) -> None:
+    server.on_request = lambda opcode, _: Reply(code, b"") if opcode in opcodes else Action.SERVE
+
+
+async def test_refused_release_is_logged_once_and_repeated(
+    autojump_clock: object, caplog: pytest.LogCaptureFixture
+) -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        async with client.lock(PATH):
+            refuse(server, Code.NO_AUTH, OpCode.DELETE)
+        await anyio.sleep(60)
+        assert caplog.text.count(PATH) == 1
+
+        server.on_request = lambda *_: Action.SERVE
+        await anyio.sleep(5)
+
+        assert contenders(server) == []
+
+
+@on_both_backends
+async def test_lost_lock_is_freed_while_the_disks_are_full() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        await client.lock(PATH, max_hold=1).acquire()
+        refuse(server, Code.QUOTA_EXCEEDED, OpCode.MULTI)
+
+        await anyio.sleep(5)
+
+        assert contenders(server) == []
+
+
+@on_both_backends
+async def test_forbidden_path_leaves_no_clean_up_running() -> None:
+    server = InlineServer()
+    refuse(server, Code.NO_AUTH, OpCode.CONTEND, OpCode.TURN)
+    async with client_of(server) as client:
+        with pytest.raises(NoAuth):
+            await client.lock(PATH).acquire()
+
+        await anyio.sleep(60)
+
+        assert [opcode for opcode, _ in server.seen].count(OpCode.TURN) == 1
 
 
 # ZooKeeper.

@@ -387,6 +387,73 @@ async def test_result_of_acquire_can_release_the_lock(server: InlineServer, case
         assert left_behind(server) == []
 
 
+@for_every_lock
+async def test_lost_lock_is_freed_without_a_release(server: InlineServer, case: Case) -> None:
+    """The session survives the outage, and with it the znode."""
+    async with client_of(server) as a, client_of(server) as b:
+        session_id = a.session_id
+        held = await case.lock(a).acquire()
+        server.is_silent = True
+        await held.wait_lost()
+        server.heal()
+
+        async with case.other(b, timeout=30):
+            assert anyio.current_time() >= held.deadline
+            assert a.session_id == session_id
+
+
+@for_every_lock
+async def test_caller_may_acquire_a_lock_again_that_it_has_lost(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as client:
+        lock = case.lock(client, timeout=5)
+        await client.delete((await lock.acquire()).znode)
+
+        await lock.acquire()
+        await lock.release()
+
+        assert left_behind(server) == []
+
+
+# Hung holders.
+
+
+@for_every_lock
+async def test_block_is_cancelled_at_max_hold_after_the_last_renewal(server: InlineServer, case: Case) -> None:
+    async def work_and_hang() -> None:
+        async with case.lock(client, max_hold=3) as held:
+            for _ in range(10):
+                await anyio.sleep(2)
+                held.renew()
+            await anyio.sleep_forever()
+
+    async with client_of(server) as client:
+        started = anyio.current_time()
+        with pytest.raises(LockLost, match="max_hold"):
+            await work_and_hang()
+
+        assert anyio.current_time() - started == pytest.approx(23)
+        assert left_behind(server) == []
+
+
+@for_every_lock
+async def test_expired_hold_is_freed_after_the_margin(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as a, client_of(server) as b:
+        started = anyio.current_time()
+        held = await case.lock(a, max_hold=3, margin=1).acquire()
+
+        async with case.other(b):
+            assert anyio.current_time() - started == pytest.approx(4)
+        with pytest.raises(LockLost, match="max_hold"):
+            held.renew()
+
+
+@pytest.mark.parametrize("max_hold", [0, -1, float("nan")])
+async def test_max_hold_must_be_positive(max_hold: float) -> None:
+    async with client_of(InlineServer()) as client:
+        with pytest.raises(ValueError, match="max_hold"):
+            client.lock(PATH, max_hold=max_hold)
+
+
 # Sharing and re-entry.
 
 
@@ -405,16 +472,17 @@ async def test_tasks_that_share_an_object_wait_for_each_other(server: InlineServ
 
 
 @for_every_exclusive_lock
-async def test_shared_object_stays_taken_until_its_lost_holder_releases_it(server: InlineServer, case: Case) -> None:
-    """Otherwise the late `release` of the first task would release the lock of the second task."""
+async def test_late_release_of_a_lost_lock_spares_the_objects_next_holder(server: InlineServer, case: Case) -> None:
     async with client_of(server) as client:
-        shared = case.lock(client)
+        shared = case.lock(client, timeout=5)
+        await client.delete((await shared.acquire()).znode)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(shared.acquire)
-        await client.delete(*left_behind(server))  # type: ignore[arg-type]
 
-        with pytest.raises(WaitTimeout, match="the same lock object"):
-            await shared.acquire(timeout=1)
+        with pytest.raises(LockLost):
+            await shared.release()
+
+        assert len(left_behind(server)) == 1
 
 
 @on_both_backends

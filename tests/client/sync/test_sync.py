@@ -226,6 +226,21 @@ def test_closed_generator_releases_its_lock(client: Client) -> None:
     assert client.get_children("/lock") == []
 
 
+def test_max_hold_frees_the_lock_of_a_stuck_thread(client: Client) -> None:
+    lock = client.lock("/lock", max_hold=0.5, timeout=WAIT_TIMEOUT)
+    holders = threading.Barrier(2, timeout=WAIT_TIMEOUT)
+
+    def hang_until_the_next_holder() -> None:
+        with lock:
+            holders.wait()
+
+    with ThreadPoolExecutor(2) as threads:
+        calls = [threads.submit(hang_until_the_next_holder) for _ in range(2)]
+
+    assert not holders.broken
+    assert any(isinstance(call.exception(), LockLost) for call in calls)
+
+
 def test_lock_is_not_reentrant_in_threads(client: Client) -> None:
     lock = client.lock("/lock", timeout=WAIT_TIMEOUT)
     with lock:

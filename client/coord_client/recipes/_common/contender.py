@@ -28,7 +28,7 @@ from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.watches import Watch, WatchEvent, end_early
 from coord_client.recipes._common.recovery import clean_up
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import ApiError, BadArguments, ClusterReset, NoAuth, NoNode, RequestTooLarge, SessionExpired
+from coord_protocol.errors import ApiError, BadArguments, ClusterReset, NoAuth, NoNode, QuotaExceeded, RequestTooLarge, SessionExpired
 from coord_protocol.jute import Record
 from coord_protocol.paths import join
 from coord_protocol.records import EventType
@@ -230,14 +230,27 @@ class OwnContender:
         """Make one attempt to delete the znode, if it exists. Raises the error of any request that fails."""
         self.changed.cancel()
         while self._may_exist and not self.path:
-            await self._send(OpCode.TURN, TurnRequest(self._full, watch=False), None)
+            await self._look_up()
         if self.path and self.session_id == self._client.session_id:
             with suppress(NoNode):
                 await (delete or self._client.delete)(self.path)
         self._forget()
 
+    async def _look_up(self) -> None:
+        """Ask for the znode's path, after a request that was refused or whose reply is missing."""
+        try:
+            await self._send(OpCode.TURN, TurnRequest(self._full, watch=False), None)
+        except ApiError as error:
+            if self.token or isinstance(error, TEMPORARY):
+                raise
+            self._forget()  # the client may not use this path at all, and has never had a znode there
+
     def _forget(self) -> None:
         self._may_exist, self.path = False, ""
+
+
+LOSS_MARK_REFUSALS: Final = (NoAuth, QuotaExceeded)
+"""Errors after which a znode is deleted without its `loss_mark`: an ACL or full disks may allow only the deletion."""
 
 
 def loss_mark(znode: str) -> Set:

@@ -3,42 +3,62 @@
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import anyio
 
 from coord_client._grants.blocks import cleaning_up
 from coord_client._operations.base_client import BaseClient
-from coord_client._runtime.retry import TEMPORARY, retry_forever
+from coord_client._runtime.logs import log
+from coord_client._runtime.retry import retry_forever
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Watch
-from coord_protocol.errors import CoordError, NoNode
+from coord_protocol.errors import ClientClosed, ClusterReset, CoordError, LockLost, NoLease, NoNode
 
 T = TypeVar("T")
+
+REFUSAL_PAUSE: Final = 2.0
+"""Seconds before a refused deletion is repeated. Its cause, such as an ACL or a full disk, needs an operator."""
+
+_ALREADY_GONE: Final = (NoNode, NoLease, LockLost, ClientClosed, ClusterReset)
+"""Errors which show that there is nothing left to delete."""
 
 
 async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]], *, until: float = inf) -> None:
     """Run `delete` now if there is a connection, otherwise in the background as soon as possible. Never raises.
 
-    A permanent error ends the attempts: the znode is deleted already, or this client may not delete it.
+    If the servers refuse the deletion, a warning is logged, and the attempts continue while the session lasts.
     `until`: time at which the attempts in the background end.
     """
-
-    async def later() -> None:
-        with anyio.CancelScope(deadline=until), suppress(CoordError):
-            await retry_forever(delete)
-
-    is_over = False
+    is_done = False
     try:
         if client.state is SessionState.CONNECTED:
-            with cleaning_up(), suppress(*TEMPORARY):
-                await delete()
-                is_over = True
-    except CoordError:
-        is_over = True
+            with cleaning_up(), suppress(CoordError):
+                with suppress(*_ALREADY_GONE):
+                    await delete()
+                is_done = True
     finally:
-        if not is_over:
-            client.session.start_soon(later)
+        if not is_done:
+            client.session.start_soon(_keep_deleting, client, delete, until)
+
+
+async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None]], until: float) -> None:
+    session_id = client.session_id
+    has_warned = False
+    with anyio.CancelScope(deadline=until):
+        while True:
+            try:
+                await retry_forever(delete)
+                return
+            except _ALREADY_GONE:
+                return
+            except CoordError as error:
+                if not has_warned:
+                    log.warning("a release was refused, and is repeated while the session lasts: %s", error)
+                    has_warned = True
+            await anyio.sleep(REFUSAL_PAUSE)
+            if client.session_id != session_id:
+                return
 
 
 async def read_or_watch(

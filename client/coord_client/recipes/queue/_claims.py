@@ -12,7 +12,7 @@ from coord_client._operations.transaction import Extension, commit
 from coord_client._runtime.retry import RETRY_PAUSE
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.watches import Watch
-from coord_client.recipes._common.contender import loss_mark
+from coord_client.recipes._common.contender import LOSS_MARK_REFUSALS, loss_mark
 from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.queue._retries import ConsumerHealth, Verdict
 from coord_protocol.errors import NoAuth, NodeExists, NoNode, NotEmpty, SessionExpired
@@ -74,7 +74,7 @@ class Claims:
         if not verdict.is_attempt:
             end = [settlement(claim, Verdict(Settlement.UNDO)), settlement(parent_of(claim), verdict)]
         if verdict.is_lost:
-            with suppress(NoAuth):  # a consumer need not have the permission to write
+            with suppress(*LOSS_MARK_REFUSALS):
                 await send(first=[loss_mark(claim), *end])
                 return
         await send(first=end)
