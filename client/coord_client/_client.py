@@ -29,7 +29,7 @@ from coord_client.recipes.counter import Counter
 from coord_client.recipes.election import Election, Leadership, election_kind
 from coord_client.recipes.holding import Held
 from coord_client.recipes.lease import DEFAULT_TTL, Lease, LeaseKeeper, Leases
-from coord_client.recipes.lock import Lock, LockLayout, lock_kind
+from coord_client.recipes.lock import Lock, LockLayout, lock_all, lock_kind
 from coord_client.recipes.once import once_per
 from coord_client.recipes.partitioner import Id, Partitioner
 from coord_client.recipes.queue._queue import DEFAULT_MAX_ATTEMPTS, Queue
@@ -118,6 +118,30 @@ class Client(BaseClient):
             margin=margin,
             grace_period=grace_period,
         )
+
+    def lock_all(
+        self,
+        *paths: str,
+        name: str | None = None,
+        timeout: float | None = None,
+        max_hold: float | None = None,
+        margin: float = 0.0,
+        grace_period: float = 0.0,
+        layout: LockLayout = "kazoo",
+    ) -> AbstractAsyncContextManager[list[Held]]:
+        """Hold several exclusive locks without a deadlock: `async with client.lock_all(a, b) as (held_a, held_b): …`.
+
+        The locks are taken one by one, in the sorted order of their `paths`, and a repeated path is locked once. The
+        block gets one `Held` for each argument, in the order of the arguments. See `coord_client.recipes.lock`.
+
+        `timeout` limits the whole wait, in seconds. Each lock has its own `max_hold` timer, which starts with the
+        block. `lock` explains `name`, `margin`, `grace_period` and `layout`.
+
+        Raises `WaitTimeout`, and `LockLost` if any lock is lost, even during the wait for a later lock. After any
+        error, all locks are released.
+        """
+        locks = [self.lock(path, name=name, margin=margin, grace_period=grace_period, layout=layout) for path in paths]
+        return lock_all(locks, timeout, max_hold)
 
     def election(
         self,

@@ -55,6 +55,7 @@ USES: Final[dict[str, Use]] = {
     "counter": counted,
     "election": lambda client, path: client.election(path),
     "lock": lambda client, path: client.lock(path),
+    "lock_all": lambda client, path: client.lock_all(f"{path}/a", f"{path}/b"),
     "once_per": lambda client, path: client.once_per(path, 60),
     "partitions": partitioned,
     "queue": taken,

@@ -161,7 +161,9 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
 
     def contend() -> bytes:
         prefix = path() + pick(["", "/a__lock__", "/a__rlock__", "-permits=2__lock__"])
-        return make.command(bodies.Contend(prefix, data(), bodies.logged_acl(acl()), pick(["", path()]), pick([False, True])), *issuer)
+        return make.command(
+            bodies.Contend(prefix, data(), bodies.logged_acl(acl()), pick(["", path()]), pick([False, True])), *issuer
+        )
 
     def set_acl() -> bytes:
         return make.set_acl(*issuer, path(), acl(), version())

@@ -9,6 +9,9 @@
     async with client.lock("/locks/downloads", permits=4):  # a semaphore: one of at most four holders
         ...
 
+    async with client.lock_all("/locks/a", "/locks/b"):     # several locks, taken in sorted order
+        ...
+
 `acquire()` and `release()` hold the lock without a block, across tasks and threads.
 
 Fairness: all clients wait in one queue, in the order in which they asked (`coord_protocol.turns`). A
@@ -24,11 +27,17 @@ Permits: the first clients in the queue hold the permits. A client waits for all
 number of permits. So the number can change while the lock is in use, and the lock never has too many holders.
 """
 
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack
+from math import inf
 from typing import Final, Literal
 
-from coord_client._runtime.misuse import made_by
+import anyio
+
+from coord_client._runtime.misuse import made_by, scope_function
+from coord_client._runtime.timeouts import seconds_of
 from coord_client.recipes._common.contender import EXCLUSIVE, READER, Contender, Kind, contenders_of, holders_of
-from coord_client.recipes.holding import Held, Lockable
+from coord_client.recipes.holding import Held, Lockable, require_max_hold
 from coord_protocol.arguments import require_type
 from coord_protocol.turns import MAX_PERMITS, UNLIMITED
 
@@ -60,6 +69,31 @@ class Lock(Lockable[Held]):
     async def contenders(self) -> list[Contender]:
         """Return the holders, and then the waiting clients in the order of the queue."""
         return await contenders_of(self._client, self.path)
+
+
+@scope_function
+async def lock_all(locks: Sequence[Lock], timeout: float | None, max_hold: float | None) -> AsyncIterator[list[Held]]:
+    """Hold all `locks` for one block: see `Client.lock_all`.
+
+    The locks are taken one by one. Joining all queues at once would deadlock with correctly ordered nested locks.
+    """
+    seconds_of(timeout)  # validates it
+    require_max_hold(max_hold)
+    deadline = inf if timeout is None else anyio.current_time() + timeout
+    by_path = {lock.path: lock for lock in locks}
+
+    async with AsyncExitStack() as stack:
+        grants: dict[str, Held] = {}
+        for path in sorted(by_path):
+            remaining = max(deadline - anyio.current_time(), 0)
+            grants[path] = await by_path[path].acquire(timeout=remaining)
+            stack.push_async_callback(grants[path]._leave)
+
+        for path, held in grants.items():
+            held._limit_hold(max_hold)
+            await held._enter_block()
+            stack.push_async_exit(by_path[path])
+        yield [grants[lock.path] for lock in locks]
 
 
 def lock_kind(path: str, layout: LockLayout, *, shared: bool, permits: int) -> Kind:

@@ -276,6 +276,7 @@ class Client(_BaseClient):
         permits: int = 1,
         name: str | None = None,
         timeout: float | None = None,
+        max_hold: float | None = None,
         margin: float = 0.0,
         grace_period: float = 0.0,
         layout: LockLayout = "kazoo",
@@ -288,6 +289,8 @@ class Client(_BaseClient):
         - `name`: shown to other clients; by default the client's name.
         - `timeout`: seconds to wait before `WaitTimeout` is raised; 0: take the lock only if it is free; None: no
           limit.
+        - `max_hold`: seconds after which the lock is lost and freed, even if its holder hangs. `Held.renew` restarts
+          this timer. None: no limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
         - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
@@ -302,19 +305,41 @@ class Client(_BaseClient):
 
         Raises `ValueError` for arguments that contradict each other, such as `shared` with several permits."""
 
+    def lock_all(
+        self,
+        *paths: str,
+        name: str | None = None,
+        timeout: float | None = None,
+        max_hold: float | None = None,
+        margin: float = 0.0,
+        grace_period: float = 0.0,
+        layout: LockLayout = "kazoo",
+    ) -> AbstractContextManager[list[Held]]:
+        """Hold several exclusive locks without a deadlock: `with client.lock_all(a, b) as (held_a, held_b): …`.
+
+        The locks are taken one by one, in the sorted order of their `paths`, and a repeated path is locked once. The
+        block gets one `Held` for each argument, in the order of the arguments. See `coord_client.recipes.lock`.
+
+        `timeout` limits the whole wait, in seconds. Each lock has its own `max_hold` timer, which starts with the
+        block. `lock` explains `name`, `margin`, `grace_period` and `layout`.
+
+        Raises `WaitTimeout`, and `LockLost` if any lock is lost, even during the wait for a later lock. After any
+        error, all locks are released."""
+
     def election(
         self,
         path: str,
         *,
         name: str | None = None,
         timeout: float | None = None,
+        max_hold: float | None = None,
         margin: float = 0.0,
         grace_period: float = 0.0,
         layout: Layout = "kazoo",
     ) -> Election:
         """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`.
 
-        `path` is the election's znode. `lock` explains `name`, `timeout`, `margin` and `grace_period`.
+        `path` is the election's znode. `lock` explains `name`, `timeout`, `max_hold`, `margin` and `grace_period`.
 
         With the `layout` "kazoo", kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can
         take part."""
@@ -567,6 +592,11 @@ class Held(Grant):
 
     def release(self) -> None:
         """Begin a planned stop of the `with` block, without waiting. After `acquire`, the grant ends at once."""
+
+    def renew(self) -> None:
+        """Restart the `max_hold` timer, to show that the work is making progress. This sends no request.
+
+        Any thread may call it. Raises `LockLost` if the lock is already lost or released."""
 
 class Item(Grant, Generic[V]):
     """An item that this client holds. A job that returns counts as finished, and its item is consumed.
@@ -1182,11 +1212,13 @@ class _Lockable(Generic[H]):
     timeout: float | None
     margin: float
     grace_period: float
+    max_hold: float | None
 
     def acquire(self, *, timeout: float | None = None) -> H:
         """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
 
         Returns a `Held`. A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
+        The client frees a lost grant by itself, after the time for the clean-up.
 
         `timeout`: seconds to wait. None uses the object's timeout, and `math.inf` waits without a limit. With 0, the
         call waits for no other holder. After the timeout, it waits at most 1 s for the server's last answer.
@@ -1197,9 +1229,9 @@ class _Lockable(Generic[H]):
     def release(self, held: H | None = None) -> None:
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
 
-        `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
-        object. Raises `RuntimeError` if there is nothing to release. But with `held`, the call does nothing if
-        the grant was released before, for example by `held.release()`."""
+        `held`: the result of `acquire`. Always pass it if another task or thread has called `acquire`. Without it, the
+        call releases the caller's own latest grant, or else the object's only grant. It raises `RuntimeError` if there
+        is no such grant. With `held`, the call does nothing if the grant was released before."""
 
     def run(self, work: Callable[[H], R]) -> R:
         """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.

@@ -9,7 +9,7 @@ still runs, unless the lock has a `max_hold`.
 
 from __future__ import annotations
 
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, ExitStack, nullcontext
 from functools import partial
 from typing import Any
 
@@ -43,8 +43,8 @@ class Scope:
         self._portal = portal
         self._cancel_scope: anyio.CancelScope | None = None
         self._manager = manager
-        self._grant: Grant | None = None
-        """Grant whose block the thread enters; None if the manager holds no grant."""
+        self._blocks: list[Grant] = []
+        """Grants that the manager holds. The thread enters their blocks."""
         self._error: BaseException | None = None
         """Exception of the body with which the thread leaves the context, if any."""
         self._leaving: Call | None = None
@@ -56,8 +56,8 @@ class Scope:
     def enter(self) -> Any:
         """Enter the context and return its value. After an exception, the caller must call `abandon`."""
         value = self._portal.submit(Call(self._portal, self._start))
-        if self._grant is not None:
-            enter_block(self._grant, self)
+        for grant in self._blocks:
+            enter_block(grant, self)
         return value
 
     def abandon(self) -> None:
@@ -65,8 +65,8 @@ class Scope:
 
         The context sees an error, so that it does not consume an item whose body has not run.
         """
-        if self._grant is not None:
-            leave_block(self._grant, self)
+        for grant in self._blocks:
+            leave_block(grant, self)
         self._portal.post(self._on_abandoned)
 
     def leave(self, error: BaseException | None) -> bool:
@@ -85,15 +85,15 @@ class Scope:
             self.guard = None
 
     def _request_exit(self, error: BaseException | None) -> bool:
-        if self._grant is not None:
-            leave_block(self._grant, self)
+        for grant in self._blocks:
+            leave_block(grant, self)
         if not self._portal.is_usable and self._portal.death is None:
             return False
         if self._portal.loop.is_current():
             self._error = error
             self._portal.loop.post(self.left.set)
             return False
-        is_ours = isinstance(error, ScopeEnded) and error.grant is self._grant
+        is_ours = isinstance(error, ScopeEnded) and error.grant in self._blocks
         leaving = Call(self._portal, lambda call: self._leave(call, None if is_ours else error), leaves=self)
         is_swallowed: bool = self._portal.submit(leaving)
         return is_ours or is_swallowed
@@ -136,10 +136,12 @@ class Scope:
             except BaseException as error:
                 entering.fail(error)
             else:
-                self._grant = next((grant for grant in current_blocks() if grant not in entering.blocks), None)
+                self._blocks = [grant for grant in current_blocks() if grant not in entering.blocks]
                 if self.is_client:
                     self.grants = value.session.grants
-                with nullcontext() if self._grant is None else self._portal.following(self._grant):
+                with ExitStack() as stack:
+                    for grant in self._blocks:
+                        stack.enter_context(self._portal.following(grant))
                     entering.finish(value)
                     await self._wait_until_left()
                 if self.is_client and self._leaving is not None:

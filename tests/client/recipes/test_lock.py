@@ -9,9 +9,9 @@ import pytest
 from coord_client import Client, Contender, Create, Delete
 from coord_protocol.errors import (
     Code,
-    NoAuth,
     ExtensionUnavailable,
     LockLost,
+    NoAuth,
     WaitTimeout,
 )
 from coord_protocol.jute import Record

@@ -241,6 +241,20 @@ def test_max_hold_frees_the_lock_of_a_stuck_thread(client: Client) -> None:
     assert any(isinstance(call.exception(), LockLost) for call in calls)
 
 
+@pytest.mark.parametrize("lost", [0, 1])
+def test_loss_of_any_of_several_locks_stops_the_thread(client: Client, lost: int) -> None:
+    def transfer() -> None:
+        with client.lock_all("/a", "/b") as grants:
+            client.delete(grants[lost].znode)
+            client.create("/late")
+
+    with pytest.raises(LockLost):
+        transfer()
+
+    assert client.exists("/late") is None
+    assert client.lock("/a").holders() == client.lock("/b").holders() == []
+
+
 def test_lock_is_not_reentrant_in_threads(client: Client) -> None:
     lock = client.lock("/lock", timeout=WAIT_TIMEOUT)
     with lock:

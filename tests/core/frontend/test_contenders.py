@@ -170,7 +170,11 @@ def test_repeated_contend_creates_nothing() -> None:
 def test_contend_creates_a_persistent_root_and_automatic_parents() -> None:
     (client,) = start(1)
 
-    client.call(OpCode.CONTEND, ContendRequest("/apps/shop/locks/7/a__lock__", b"", OPEN, "/apps/shop", gives_up=False), TurnResponse)
+    client.call(
+        OpCode.CONTEND,
+        ContendRequest("/apps/shop/locks/7/a__lock__", b"", OPEN, "/apps/shop", gives_up=False),
+        TurnResponse,
+    )
 
     znodes = client.world.leader.machine.znodes
     expiries = [znodes[path].expiry for path in ("/apps", "/apps/shop", "/apps/shop/locks", "/apps/shop/locks/7")]
@@ -198,20 +202,29 @@ def test_contend_cannot_take_the_first_place_with_a_negative_number() -> None:
     (client,) = start(1)
     join(client, "a__lock__")
 
-    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/b__lock__-", b"", OPEN, "", gives_up=False))[0] == Code.BAD_ARGUMENTS
+    assert (
+        client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/b__lock__-", b"", OPEN, "", gives_up=False))[0]
+        == Code.BAD_ARGUMENTS
+    )
 
 
 def test_contend_creates_no_root_beside_its_lock() -> None:
     (client,) = start(1)
 
-    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "/other", gives_up=False))[0] == Code.BAD_ARGUMENTS
+    assert (
+        client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "/other", gives_up=False))[0]
+        == Code.BAD_ARGUMENTS
+    )
 
 
 def test_contend_is_refused_at_the_limit_of_watches(monkeypatch: pytest.MonkeyPatch) -> None:
     (client,) = start(1)
     monkeypatch.setattr(client.world.leader.machine.watches, "_max_bytes", 0)
 
-    assert client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "", gives_up=False))[0] == Code.BAD_ARGUMENTS
+    assert (
+        client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "", gives_up=False))[0]
+        == Code.BAD_ARGUMENTS
+    )
     assert client.call(OpCode.TURN, TurnRequest(f"{LOCK}/a__lock__", watch=False), TurnResponse).is_holder
 
 

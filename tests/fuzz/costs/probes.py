@@ -117,7 +117,9 @@ def _life_of_contenders(scene: Scene) -> None:
     """Join each queue twice, and leave it in the same order, so that the second contender may get its turn."""
     for lock, marker in {**LOCKS, PARENT: "lock-"}.items():
         prefixes = [f"{lock}/{name}-{marker}" for name in "ab"]
-        replies = scene.ask([(OpCode.CONTEND, turns.ContendRequest(each, b"", OPEN, "", gives_up=False)) for each in prefixes], times=1)
+        replies = scene.ask(
+            [(OpCode.CONTEND, turns.ContendRequest(each, b"", OPEN, "", gives_up=False)) for each in prefixes], times=1
+        )
         paths = [turns.TurnResponse.decode(reply).path(each) for reply, each in zip(replies, prefixes, strict=True)]
         scene.ask([(OpCode.TURN, turns.TurnRequest(each, True)) for each in prefixes])
         scene.ask([(OpCode.FIRST_CONTENDER, turns.FirstContenderRequest(lock))])

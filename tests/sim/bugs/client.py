@@ -67,7 +67,9 @@ def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
 def parents_are_persistent(patch: pytest.MonkeyPatch) -> None:
     """Each lock that was ever used leaves a znode."""
     patch.setattr(
-        contender, "ContendRequest", lambda path, data, acl, _, gives_up: ContendRequest(path, data, acl, parent_of(path), gives_up)
+        contender,
+        "ContendRequest",
+        lambda path, data, acl, _, gives_up: ContendRequest(path, data, acl, parent_of(path), gives_up),
     )
 
 

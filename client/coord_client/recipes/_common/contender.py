@@ -28,7 +28,16 @@ from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.watches import Watch, WatchEvent, end_early
 from coord_client.recipes._common.recovery import clean_up
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import ApiError, BadArguments, ClusterReset, NoAuth, NoNode, QuotaExceeded, RequestTooLarge, SessionExpired
+from coord_protocol.errors import (
+    ApiError,
+    BadArguments,
+    ClusterReset,
+    NoAuth,
+    NoNode,
+    QuotaExceeded,
+    RequestTooLarge,
+    SessionExpired,
+)
 from coord_protocol.jute import Record
 from coord_protocol.paths import join
 from coord_protocol.records import EventType

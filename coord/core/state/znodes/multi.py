@@ -17,7 +17,17 @@ from coord.core.state.log.commands import (
     UNDECODABLE,
     BodyDecoders,
 )
-from coord.core.state.outcomes import STEP, STEP_BYTES, UNKNOWN_COMMAND, Created, GaveUp, MultiDone, MultiFailed, Outcome, Steps
+from coord.core.state.outcomes import (
+    STEP,
+    STEP_BYTES,
+    UNKNOWN_COMMAND,
+    Created,
+    GaveUp,
+    MultiDone,
+    MultiFailed,
+    Outcome,
+    Steps,
+)
 from coord.core.state.queues import queue_operations
 from coord.core.state.znodes import znode_operations
 from coord.core.state.znodes.acl import LongAcl, fix_up

@@ -245,7 +245,12 @@ def refusal(client: Client, opcode: OpCode, request: Record | bytes) -> str:
             Code.BAD_ARGUMENTS,
             "write to them separately",
         ),
-        (OpCode.CONTEND, ContendRequest("/m/lock/a__lock__", b"", OPEN, "", gives_up=False), Code.BAD_ARGUMENTS, "choose another path"),
+        (
+            OpCode.CONTEND,
+            ContendRequest("/m/lock/a__lock__", b"", OPEN, "", gives_up=False),
+            Code.BAD_ARGUMENTS,
+            "choose another path",
+        ),
     ],
     ids=["absolute", "version", "delete", "ephemeral", "multi", "lock"],
 )

@@ -1,0 +1,73 @@
+"""`Client.lock_all` takes its locks in sorted order, under one timeout, and keeps all of them or none."""
+
+import anyio
+import pytest
+
+from coord_client import Client, LockLost, WaitTimeout
+from tests.client.backends import on_both_backends
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+
+async def hold(client: Client, *paths: str, seconds: float, max_hold: float | None = None) -> None:
+    async with client.lock_all(*paths, timeout=10, max_hold=max_hold):
+        await anyio.sleep(seconds)
+
+
+@on_both_backends
+async def test_opposite_transfers_take_turns() -> None:
+    async with client_of(InlineServer()) as client:
+        started = anyio.current_time()
+
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(lambda: hold(client, "/a", "/b", seconds=1))
+            tasks.start_soon(lambda: hold(client, "/b", "/a", seconds=1))
+
+        assert anyio.current_time() - started == pytest.approx(2)
+
+
+@on_both_backends
+async def test_grants_follow_the_arguments_and_a_repeated_path_is_locked_once() -> None:
+    async with client_of(InlineServer()) as client, client.lock_all("/b", "/a", "/b") as grants:
+        assert [held.path for held in grants] == ["/b", "/a", "/b"]
+        assert grants[1].token < grants[0].token == grants[2].token
+
+
+@on_both_backends
+async def test_one_timeout_covers_all_locks_and_releases_them() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other, other.lock("/b"):
+        await other.lock("/a", max_hold=6).acquire()
+        started = anyio.current_time()
+
+        with pytest.raises(WaitTimeout, match="/b"):
+            await hold(client, "/a", "/b", seconds=0)
+
+        assert anyio.current_time() - started == pytest.approx(10)
+        assert await other.lock("/a").holders() == []
+
+
+@on_both_backends
+async def test_max_hold_starts_with_the_block() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
+        earlier = await other.lock("/b", max_hold=6).acquire()
+
+        with pytest.raises(LockLost, match="max_hold"):
+            await hold(client, "/a", "/b", seconds=60, max_hold=2)
+
+        assert anyio.current_time() == pytest.approx(earlier.deadline + 2)
+
+
+@on_both_backends
+async def test_block_does_not_run_if_a_lock_was_lost_during_the_wait() -> None:
+    async def transfer() -> None:
+        with pytest.raises(LockLost, match="/a"):
+            async with client.lock_all("/a", "/b"):
+                pytest.fail("the block runs without its first lock")
+        assert await client.lock("/b").holders() == []
+
+    async with client_of(InlineServer()) as client, anyio.create_task_group() as tasks, client.lock("/b"):
+        tasks.start_soon(transfer)
+        await anyio.sleep(1)
+        await client.delete("/a", recursive=True)
