@@ -48,7 +48,7 @@ REQUIREMENTS: Final = {
     "bash": Requirement("apt-get install bash coreutils grep", ("bash", "grep", "timeout")),  # runs the guides
     # The dependency group of that name in `pyproject.toml`: web frameworks, Celery, Jupyter, JPype.
     "ci group": Requirement(
-        "uv sync --group ci", modules=("celery", "fastapi", "gevent", "jpype", "kubernetes_validate")
+        "uv sync --group ci", modules=("celery", "fastapi", "gevent", "jpype", "kubernetes_validate", "sqlalchemy")
     ),
     # Tests with this requirement form a tier of their own, because the image must be built first.
     "containers": Requirement(

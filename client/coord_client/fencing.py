@@ -23,20 +23,27 @@ needs no connection to coord.
 
 import inspect
 import os
+import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
 from coord_client._runtime.platform import lock_file, sync_file
+from coord_protocol.arguments import require_type
 from coord_protocol.errors import StaleToken
 
-__all__ = ["FENCES_TABLE", "FileFence", "admit_in_sql", "token_of"]
+__all__ = ["FENCES_TABLE", "FileFence", "admit_in_sql", "open_fenced_cursor", "token_of"]
 
 HEADER: Final = "Fencing-Token"
 FENCES_TABLE: Final = "CREATE TABLE IF NOT EXISTS fences (resource VARCHAR(255) PRIMARY KEY, token BIGINT NOT NULL)"
 """Statement that creates the table for `admit_in_sql`. Run it once in each database."""
 
 _TOKEN_BYTES: Final = 20  # maximum number of digits of a token
+_PQTRANS_INTRANS: Final = 2  # libpq's status of a connection that is idle inside a transaction
+_ADMIT: Final = (
+    "INSERT INTO fences (resource, token) VALUES (%s, %s) ON CONFLICT (resource)"
+    " DO UPDATE SET token = excluded.token WHERE fences.token <= excluded.token"
+)
 
 
 class FileFence:
@@ -73,30 +80,92 @@ class FileFence:
             os.close(file)
 
 
-class Cursor(Protocol):
-    """Cursor of any database module that follows PEP 249."""
+def admit_in_sql(cursor: Any, resource: str, token: int) -> None:
+    """Fence the current transaction: raise `StaleToken` if `resource` has seen a newer token than `token`.
 
-    @property
-    def rowcount(self) -> int: ...
+    `cursor` is a sqlite3, psycopg or Django cursor, or a SQLAlchemy `Connection`. The database must be SQLite or
+    PostgreSQL, and needs `FENCES_TABLE`.
 
-    def execute(self, operation: str, parameters: Any, /) -> object: ...
-
-
-def admit_in_sql(cursor: Cursor, resource: str, token: int, *, placeholder: str = "?") -> None:
-    """Raise `StaleToken` if `resource` has seen a newer token than `token`. `cursor` is a cursor of PEP 249.
-
-    Call this function first in the transaction that writes, and roll back if it raises. The row stays locked until the
-    commit: a newer holder waits for the commit, and an older holder is refused after it. Requires `FENCES_TABLE` and a
-    database with `ON CONFLICT` (SQLite 3.24, PostgreSQL 9.5). `placeholder`: "%s" for psycopg.
+    Call this function before the transaction's first read. The resource's row stays locked until the commit, so a newer
+    holder waits for the commit, and an older holder is refused after it. Raises `RuntimeError` outside a transaction,
+    because autocommit would unlock the row at once.
     """
-    result = cursor.execute(
-        f"INSERT INTO fences (resource, token) VALUES ({placeholder}, {placeholder}) ON CONFLICT (resource)"
-        " DO UPDATE SET token = excluded.token WHERE fences.token <= excluded.token",
-        (resource, token),
-    )
-    if inspect.isawaitable(result):  # the statement has not run, and `rowcount` belongs to an earlier statement
-        raise TypeError("admit_in_sql needs a cursor that blocks; with an async driver, call it in a worker thread")
-    if cursor.rowcount != 1:
+    require_type("token", token, int)
+
+    if hasattr(cursor, "exec_driver_sql"):  # SQLAlchemy
+        statement = _admit_statement(uses_qmark=cursor.dialect.paramstyle == "qmark")
+        result = cursor.exec_driver_sql(statement, (resource, token))
+        _reject_awaitable(result, resource)
+        _check_admitted(cursor.connection.driver_connection, result.rowcount, resource, token)
+    elif hasattr(cursor, "rowcount") and hasattr(cursor, "connection"):
+        statement = _admit_statement(uses_qmark=_is_sqlite_cursor(cursor))
+        result = cursor.execute(statement, (resource, token))
+        _reject_awaitable(result, resource)
+        _check_admitted(cursor.connection, cursor.rowcount, resource, token)
+    else:
+        raise TypeError(
+            f"{resource}: admit_in_sql cannot use {type(cursor).__name__}; pass `connection.cursor()` with sqlite3,"
+            " psycopg or Django, or `session.connection()` with SQLAlchemy"
+        )
+
+
+async def open_fenced_cursor(connection: Any, resource: str, token: int) -> Any:
+    """Fence the current transaction of `connection`, a psycopg `AsyncConnection`, and return a cursor.
+
+    `resource`, `token` and the errors are the same as for `admit_in_sql`. Run the transaction's statements on the
+    returned cursor, so that a forgotten `await` fails instead of skipping the check.
+    """
+    require_type("token", token, int)
+    if not hasattr(connection, "pgconn") or not hasattr(connection, "__aenter__"):
+        raise TypeError(
+            f"{resource}: open_fenced_cursor needs a psycopg AsyncConnection; use `admit_in_sql` with other libraries"
+        )
+
+    cursor = await connection.execute(_ADMIT, (resource, token))
+    _check_admitted(connection, cursor.rowcount, resource, token)
+    return cursor
+
+
+def _is_sqlite_cursor(cursor: object) -> bool:
+    sqlite3 = sys.modules.get("sqlite3")  # not imported here, because some builds of Python lack it
+    return sqlite3 is not None and isinstance(cursor, sqlite3.Cursor)
+
+
+def _admit_statement(*, uses_qmark: bool) -> str:
+    if uses_qmark:
+        return _ADMIT.replace("%s", "?")
+    return _ADMIT
+
+
+def _reject_awaitable(result: object, resource: str) -> None:
+    """Raise `TypeError` if the driver is async, in which case the statement has not run."""
+    if inspect.iscoroutine(result):
+        result.close()
+    if inspect.isawaitable(result):
+        raise TypeError(
+            f"{resource}: admit_in_sql cannot await an async driver; use `open_fenced_cursor` with psycopg,"
+            " or `run_sync` with SQLAlchemy"
+        )
+
+
+def _check_admitted(connection: Any, rowcount: int, resource: str, token: int) -> None:
+    """Raise unless `_ADMIT` has stored the token, and the driver's `connection` still holds the row lock.
+
+    The transaction cannot be checked earlier, because drivers begin it implicitly with the first statement.
+    """
+    if hasattr(connection, "in_transaction"):  # sqlite3
+        in_transaction = connection.in_transaction is True
+    elif hasattr(connection, "info"):  # psycopg
+        in_transaction = connection.info.transaction_status == _PQTRANS_INTRANS
+    else:
+        raise TypeError(f"{resource}: cannot fence a transaction of {type(connection)}; use sqlite3 or psycopg")
+
+    if not in_transaction:
+        raise RuntimeError(
+            f"{resource}: a fence protects nothing outside a transaction; turn off autocommit, or use"
+            " `transaction.atomic()` with Django, `connection.transaction()` with psycopg, or `BEGIN` with sqlite3"
+        )
+    if rowcount != 1:
         raise StaleToken(resource, token)
 
 

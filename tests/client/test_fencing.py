@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from coord_client.fencing import FENCES_TABLE, HEADER, FileFence, admit_in_sql, token_of
+from coord_client.fencing import FENCES_TABLE, HEADER, FileFence, admit_in_sql, open_fenced_cursor, token_of
 from coord_protocol.errors import StaleToken
 
 
@@ -94,20 +94,25 @@ def test_sql_fence_refuses_older_holder(database: Path) -> None:
     assert balance(database) == 130
 
 
-def test_sql_fence_refuses_a_cursor_of_an_async_driver() -> None:
-    """The statement would never run, and the count of an earlier statement would admit the token."""
+def test_sql_fence_needs_an_explicit_transaction_in_autocommit_mode(database: Path) -> None:
+    """`tests/docs/test_sql.py` tests the other libraries."""
+    with closing(sqlite3.connect(database, isolation_level=None)) as connection, connection:
+        with pytest.raises(RuntimeError, match="accounts"):
+            admit_in_sql(connection.cursor(), "accounts", 5)
 
-    class AsyncCursor:
-        rowcount = 1
+        connection.execute("BEGIN")
+        admit_in_sql(connection.cursor(), "accounts", 5)
 
-        def execute(self, operation: str, parameters: object) -> object:
-            return self
 
-        def __await__(self) -> object:
-            raise AssertionError("not awaited")
+def test_sql_fence_rejects_swapped_arguments(database: Path) -> None:
+    """SQLite would store each token as a new resource, and admit them all."""
+    with closing(sqlite3.connect(database)) as connection, pytest.raises(TypeError, match="token"):
+        admit_in_sql(connection.cursor(), 5, "accounts")  # type: ignore[arg-type]
 
-    with pytest.raises(TypeError, match="worker thread"):
-        admit_in_sql(AsyncCursor(), "accounts", 5)
+
+async def test_async_sql_fence_rejects_a_blocking_connection(database: Path) -> None:
+    with closing(sqlite3.connect(database)) as connection, pytest.raises(TypeError, match="admit_in_sql"):
+        await open_fenced_cursor(connection, "accounts", 5)
 
 
 def test_sql_fence_separates_resources(database: Path) -> None:

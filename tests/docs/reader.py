@@ -14,6 +14,7 @@ ROOT = Path(__file__).parents[2]
 SITE = ROOT / "coord" / "docs"
 CLIENT_GUIDE = "coord/docs/guides/connecting.md"
 """Its first `pip install` command installs only the client."""
+SQL_GUIDE = "coord/docs/guides/sql.md"
 TESTING_GUIDE = "coord/docs/guides/testing.md"
 ENDLESS_ELECTIONS = ("README.md", "coord/docs/index.md")
 """Pages whose example of an election runs until it is killed."""

@@ -131,13 +131,6 @@ SCENES: dict[str, dict[str, Scene]] = {
             prints="the export is incomplete",
         ),
         "/monthly-report": Scene('await client.ensure_path("/monthly-report")'),
-        "admit_in_sql": Scene("""
-            import sqlite3
-            from coord_client.fencing import FENCES_TABLE
-            database = sqlite3.connect(":memory:")
-            database.execute(FENCES_TABLE)
-            database.execute("CREATE TABLE payments (amount INTEGER)")
-            """),
     },
     "coord/docs/guides/other-recipes.md": {
         "EventType": endless("2 apples"),

@@ -24,6 +24,7 @@ from tests.docs.reader import (
     CLIENT_GUIDE,
     MARKDOWN,
     ROOT,
+    SQL_GUIDE,
     TESTING_GUIDE,
     Environment,
     examples_in,
@@ -49,6 +50,7 @@ PAGES = {  # and the pages that say what to install for them
         and page != ROOT / "coord/docs/guides/applications.md"  # see `tests/compatibility/apps`
         and page != ROOT / "coord/docs/index.md"  # see `test_first_examples.py`
         and page != ROOT / "coord/docs/guides/security.md"  # see `test_security.py`
+        and page != ROOT / SQL_GUIDE  # see `test_sql.py`
         and page != ROOT / "coord/docs/tutorial.md"  # see `test_tutorial.py`
     },
     **{

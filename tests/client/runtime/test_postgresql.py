@@ -1,18 +1,13 @@
 """A leader that works on a real PostgreSQL stops, although the error of its rollback replaces the cancellation."""
 
 import asyncio
-import os
-import shutil
-import signal
-import subprocess
 from collections.abc import Iterator
-from tempfile import TemporaryDirectory
 
 import pytest
 
 from coord_client import LockLost, connect
-from tests.requirements import POSTGRESQL
-from tests.waiting import WAIT_TIMEOUT, wait_until
+from tests.postgresql import running_postgresql
+from tests.waiting import WAIT_TIMEOUT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("postgresql")]
 
@@ -20,18 +15,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.needs("postgresql")]
 @pytest.fixture
 def database() -> Iterator[str]:
     """Connection string of a new PostgreSQL server, which listens only on a Unix socket."""
-    user = "postgres" if os.geteuid() == 0 else None  # PostgreSQL refuses to run as root
-    with TemporaryDirectory() as home:  # another user cannot enter `tmp_path`
-        if user is not None:
-            shutil.chown(home, user)
-        subprocess.run([POSTGRESQL / "initdb", "-N", "-U", "postgres", home], user=user, cwd=home, check=True)
-        command = [str(POSTGRESQL / "postgres"), "-F", "-D", home, "-k", home, "-h", ""]
-        with subprocess.Popen(command, user=user, cwd=home) as server:
-            try:
-                wait_until(lambda: subprocess.call([POSTGRESQL / "pg_isready", "-h", home]) == 0, "PostgreSQL is ready")
-                yield f"host={home} user=postgres"
-            finally:
-                server.send_signal(signal.SIGINT)
+    with running_postgresql() as host:
+        yield f"host={host} user=postgres"
 
 
 def test_leader_stops_although_its_rollback_fails(coord_address: str, database: str) -> None:
