@@ -27,8 +27,10 @@ from coord_client.fencing import FENCES_TABLE, admit_in_sql
 SESSION_TIMEOUT = 4.0
 
 
-def balance(database: str) -> int:
-    with closing(sqlite3.connect(database)) as connection:
+def balance(database: str, token: int | None = None) -> int:
+    with closing(sqlite3.connect(database)) as connection, connection:
+        if token is not None:  # otherwise the previous leader could still write after this read
+            admit_in_sql(connection.cursor(), "accounts", token)
         (amount,) = connection.execute("SELECT balance FROM accounts").fetchone()
         return int(amount)
 
@@ -49,11 +51,12 @@ async def pay_in(name: str, servers: str, database: str, path: str, *, is_fenced
                 connect(servers, name=name, session_timeout=SESSION_TIMEOUT) as client,
                 client.election(path) as leadership,
             ):
-                amount = balance(database) + 10
+                token = leadership.token if is_fenced else None
+                amount = balance(database, token) + 10
                 if is_stopped:
                     is_stopped = False
                     os.kill(os.getpid(), signal.SIGSTOP)
-                write(database, amount, leadership.token if is_fenced else None)
+                write(database, amount, token)
                 print(f"  {name} wrote {amount}, with token {leadership.token}", flush=True)
                 return
         except StaleToken as error:
