@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 
+import anyio
 import pytest
 
 from coord.admin import Admin, DataType, Policy
@@ -74,3 +75,17 @@ async def test_recalled_refusal_names_no_limit() -> None:
             await client.transaction(Create("/other"), Create("/shop/a"))
 
     assert raised.value.op_index == 1
+
+
+async def test_released_lock_counts_for_up_to_ten_seconds() -> None:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client:
+        await limit(client, "/shop", max_znodes=3)
+        async with client.lock("/shop/released"):
+            pass
+
+        with pytest.raises(QuotaExceeded, match="released"):
+            await take_lock(client)
+
+        await anyio.sleep(10.1)
+        await take_lock(client)

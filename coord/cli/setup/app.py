@@ -52,7 +52,7 @@ from coord_protocol.paths import is_within
 from coord_protocol.printable import printable
 
 # The defaults leave room for several applications in the Helm chart's default limit of the state.
-DEFAULT_MAX_ZNODES: Final = 10_000
+DEFAULT_MAX_ZNODES: Final = 30_000  # released locks count for 10 s, so 2,000 locks/s need 20,000 znodes
 DEFAULT_MAX_BYTES: Final = "16MiB"
 PENDING: Final = ".pending"  # ends the name of the folder of an unfinished `add`
 START_TIMEOUT: Final = 30.0  # seconds; the members may have been started just before the command

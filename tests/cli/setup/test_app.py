@@ -12,10 +12,14 @@ import trio
 
 import coord_client
 from coord.admin.quotas import QuotaListing, read_quotas
+from coord.cli.setup.app import DEFAULT_MAX_ZNODES
 from coord.cli.setup.folder import locked
+from coord.core.state.znodes.quotas import NEARLY_FULL
 from coord_client import ACL, AuthFailed, NoAuth, QuotaExceeded
 from coord_client._profiles.file import read_profile
 from coord_client.sync import connect
+from tests.bench import free_locks
+from tests.bench.recorded.__main__ import recorded
 from tests.cli.commands import Ended, Shell
 from tests.cli.setup.clusters import contents, coord, local_hosts, serving
 
@@ -62,6 +66,13 @@ def test_quota_applies_and_the_application_cannot_remove_it(folder: Path) -> Non
             client.create("/second")
     with connect(address, profile=profile) as client, pytest.raises(NoAuth):
         client.delete("/zookeeper/quota/small/zookeeper_limits")
+
+
+def test_default_quota_fits_ten_seconds_of_released_locks() -> None:
+    rows = dict(zip(free_locks.FIGURES, recorded("free_locks").rows, strict=True))
+    locks_per_second = rows["rate"].medians[free_locks.COORD]
+
+    assert 10 * locks_per_second < NEARLY_FULL * DEFAULT_MAX_ZNODES
 
 
 def test_doctor_names_a_full_quota_and_its_first_remedy_raises_it(folder: Path) -> None:

@@ -170,10 +170,13 @@ class QuotaUse(NamedTuple):
     def refusal(self, resource: Resource) -> str:
         """Return the error message for a write that needs `used`, and so exceeds the limit of `resource`."""
         (limit,) = (each for each in self.limits if each.resource is resource)
-        return (
+        message = (
             f"the quota of {self.path} allows {limit.limit:,} {resource.unit}, and this write needs at least"
             f" {limit.used:,}; let an operator run `{self.raising_command()}`, or delete unneeded znodes"
         )
+        if resource is Resource.ZNODES:
+            message += "; released locks count until the next cleanup, by default for up to 10 s"
+        return message
 
     def raising_command(self) -> str:
         """Return the command after which at most half of each hard limit is used. It repeats the other limits, because
