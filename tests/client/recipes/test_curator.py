@@ -142,3 +142,13 @@ async def test_skipped_curator_candidate_joins_election_again(world: ClientWorld
             await leadership.hand_over("two")
 
     assert log == ["two leads", "curator leads"]
+
+
+@in_every_way(extensions=True, ways=["trio"])
+async def test_leader_latch_does_not_exclude_our_leader(world: ClientWorld) -> None:
+    """The guide to elections warns about this."""
+    async with world.connect() as client, curators(world, "latch") as latch:
+        await latch.acquire()
+
+        async with client.election(PATH, layout="curator", timeout=0):
+            assert len(await client.get_children(PATH)) == 2

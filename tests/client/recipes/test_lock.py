@@ -6,7 +6,7 @@
 import anyio
 import pytest
 
-from coord_client import Client, Contender, Create, Delete
+from coord_client import Client, Contender, Create, Delete, Lock
 from coord_protocol.errors import (
     Code,
     ExtensionUnavailable,
@@ -73,6 +73,27 @@ async def test_contenders_get_the_lock_in_order_of_arrival() -> None:
         assert [each.name for each in await a.lock(PATH).contenders()] == ["b", "c", "a"]
 
     assert log == ["b begins", "b ends", "c begins", "c ends", "a begins", "a ends"]
+
+
+@pytest.mark.usefixtures("autojump_clock")
+@pytest.mark.parametrize(("shares_object", "expected"), [(True, [1, 3, 2]), (False, [1, 2, 3])])
+async def test_caller_is_overtaken_only_if_it_shares_a_lock_object(shares_object: bool, expected: list[int]) -> None:
+    order: list[int] = []
+
+    async def take(lock: Lock, number: int) -> None:
+        async with lock:
+            order.append(number)
+            await anyio.sleep(1)
+
+    async with client_of(InlineServer()) as client, anyio.create_task_group() as tasks:
+        locks = [client.lock(PATH) for _ in range(3)]
+        if shares_object:
+            locks[1] = locks[0]
+        for number, lock in enumerate(locks, start=1):
+            tasks.start_soon(take, lock, number)
+            await anyio.sleep(0.1)
+
+    assert order == expected
 
 
 @on_both_backends
