@@ -106,13 +106,19 @@ class AddWatchMode(IntEnum):
 
 
 class WatcherType(IntEnum):
-    """`type` of checkWatches and removeWatches. DATA includes the watches of exists."""
+    """`type` of checkWatches and removeWatches. DATA includes the watches of exists.
+
+    `HISTORY_GREW` and `ITEM_FREE` are coord's own types, for the watches whose events have these names. `ANY` covers
+    only ZooKeeper's types.
+    """
 
     CHILDREN = 1
     DATA = 2
     ANY = 3
     PERSISTENT = 4
     PERSISTENT_RECURSIVE = 5
+    HISTORY_GREW = 1000
+    ITEM_FREE = 1001
 
 
 ANY_VERSION: Final = -1

@@ -65,6 +65,8 @@ _TABLES_OF: Final = {
     WatcherType.PERSISTENT: (_PERSISTENT,),
     WatcherType.PERSISTENT_RECURSIVE: (_RECURSIVE,),
     WatcherType.ANY: (_DATA, _CHILD, _PERSISTENT, _RECURSIVE),
+    WatcherType.HISTORY_GREW: (_RESUMING, _RESUMING_RECURSIVE),
+    WatcherType.ITEM_FREE: (_CONSUMERS,),
 }
 
 _NO_WATCHERS: dict[int, None] = {}
@@ -167,8 +169,18 @@ class Watches:
         self._add(_RECURSIVE, connection, path)
 
     def add_resuming(self, connection: int, path: str, *, is_recursive: bool) -> None:
-        """Add a watch for readChanges."""
-        self._add(_RESUMING_RECURSIVE if is_recursive else _RESUMING, connection, path)
+        """Add a watch for readChanges. A connection has one such watch per path, and a recursive watch wins.
+
+        An event does not say which kind of watch has fired, so the client could not know that a second watch remains.
+        """
+        keys = self._keys_of(connection)
+        if is_recursive:
+            self._add(_RESUMING_RECURSIVE, connection, path)  # first, so that a refusal keeps the other watch
+            if (_RESUMING, path) in keys:
+                self._forget(_RESUMING, connection, path)
+                self._remove(_RESUMING, connection, path)
+        elif (_RESUMING_RECURSIVE, path) not in keys:
+            self._add(_RESUMING, connection, path)
 
     def add_consumer(self, connection: int, directory: str) -> None:
         """Add a watch for a claim that has found no free item."""
