@@ -228,6 +228,11 @@ class InlineServer:
         """All plain leases, by id."""
         return {id_: lease for id_, lease in self._world.leader.machine.leases.table.items() if not lease.is_session}
 
+    @property
+    def watch_count(self) -> int:
+        """Number of watches of all clients."""
+        return self._world.leader.machine.watches.count().watches
+
     def replace(self, path: str, znode: Znode) -> None:
         """Replace a znode without a request, to reach a state that would take too many requests."""
         self._world.leader.machine.znodes[path] = znode

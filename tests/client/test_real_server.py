@@ -1,6 +1,7 @@
 """Tests of the client with real coord and ZooKeeper servers, for behaviour that an in-memory server cannot prove."""
 
 import socket
+from contextlib import suppress
 
 import anyio
 import anyio.to_thread
@@ -9,15 +10,19 @@ from anyio.abc import SocketAttribute
 
 from coord_client import CREATOR_ALL_ACL, Check, Client, Create, Delete, EventType, Set
 from coord_client._session.dialing import ByteStream
+from coord_client._session.request import Request
 from coord_protocol.address import Address
 from coord_protocol.errors import (
+    ApiError,
     BadVersion,
+    Code,
     ExtensionUnavailable,
     NoAuth,
     NodeExists,
     NoNode,
     NotEmpty,
 )
+from coord_protocol.requests import CheckWatchesRequest, OpCode, WatcherType
 from tests.client.ways import ClientWorld, in_every_way
 
 
@@ -110,6 +115,52 @@ async def test_one_shot_watches(world: ClientWorld) -> None:
         with anyio.fail_after(5):
             assert (await created.wait()).type is EventType.CREATED
             assert (await child.wait()).type is EventType.CHILDREN_CHANGED
+
+
+async def is_watched(client: Client, path: str, watcher_type: WatcherType) -> bool:
+    """Ask the server whether the client's connection has this watch."""
+    await client.sync()  # pending removals are sent with this request
+    body = CheckWatchesRequest(client.session.chroot.to_server(path), watcher_type).encode()
+    request = Request(OpCode.CHECK_WATCHES, body)
+    with suppress(ApiError):
+        await client.session.call(request)
+    assert request.err in (Code.OK, Code.NO_WATCHER)
+    return request.err == Code.OK
+
+
+@in_every_way(ways=("trio", "asyncio"))
+async def test_server_keeps_a_watch_until_its_last_user_cancels_it(world: ClientWorld) -> None:
+    async with world.connect() as client:
+        _, first = await client.get_and_watch("/")
+        _, second = await client.exists_and_watch("/")
+        _, children = await client.get_children_and_watch("/")
+        _, missing = await client.exists_and_watch("/missing")
+
+        for watch in (first, children, missing):
+            watch.cancel()
+        assert await is_watched(client, "/", WatcherType.DATA)
+        assert not await is_watched(client, "/", WatcherType.CHILDREN)
+        assert not await is_watched(client, "/missing", WatcherType.DATA)
+
+        second.cancel()
+        assert not await is_watched(client, "/", WatcherType.DATA)
+        assert client.session.connections == 1
+
+
+@in_every_way
+async def test_watches_fire_while_another_task_cancels_watches_on_the_same_path(world: ClientWorld) -> None:
+    async with world.connect() as client, anyio.create_task_group() as tasks:
+
+        async def watch_and_cancel() -> None:
+            for _ in range(60):
+                _, watch = await client.get_and_watch("/")
+                watch.cancel()
+
+        tasks.start_soon(watch_and_cancel)
+        for _ in range(20):
+            _, watch = await client.get_and_watch("/")
+            await client.set("/", b"")
+            await watch.wait(timeout=5)
 
 
 @in_every_way

@@ -111,6 +111,9 @@ class TransactionReader:
         """Changes that were fetched. The next page may continue the transaction of the last change."""
         self.next_change: Watch | None = None
         """The server's watch; None until the last page is fetched. No later change has a lower zxid than its event."""
+        self._unfetched_watch: Watch | None = None
+        """Watch of the latest `new_request` until `fetch` takes over. A request that is sent ahead sets its watch even
+        if the caller fails before `fetch`."""
 
     @property
     def is_watching(self) -> bool:
@@ -129,18 +132,23 @@ class TransactionReader:
 
     def stop_watching(self) -> None:
         """Cancel the server's watch, and wake the task that waits for it."""
+        if self._unfetched_watch is not None:
+            self._unfetched_watch.cancel()
         if self.next_change is not None and self.is_watching:
             end_early(self.next_change, self._session.last_zxid + 1)
 
     def new_request(self) -> Request:
         """Return the request for the next page, which replaces the server's watch."""
         self.stop_watching()
-        return self.cursor.new_request(Watch())
+        self._unfetched_watch = Watch()
+        return self.cursor.new_request(self._unfetched_watch)
 
     async def fetch(self, request: Request | None = None) -> ChangesPage:
         """Fetch the next page. `request`: the latest result of `new_request`, which may have been sent ahead."""
         request = request or self.new_request()
-        watch, self.next_change = request.watch, None
+        self._unfetched_watch = None
+        self.next_change = None
+        watch = request.watch
         assert watch is not None, "each request of this reader has a watch"
         try:
             page = await self.cursor.read(request)

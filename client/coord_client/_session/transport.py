@@ -28,6 +28,7 @@ class Transport:
     """Runs one `Connection` over one byte stream: first `do_handshake`, then `serve`.
 
     `on_events` is called with the events of each piece of received data, in the task that reads the stream.
+    `before_send` is called in the writer's task each time before it takes the queued requests, and may queue more.
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class Transport:
         stream: ByteStream,
         connection: Connection,
         on_events: Callable[[Transport, list[ConnectionEvent]], None],
+        before_send: Callable[[], None],
     ) -> None:
         self.address = address
         """Address of the server as the host provider has it, before name resolution."""
@@ -44,6 +46,7 @@ class Transport:
         self.is_left_by_plan = False
         """Whether the client has closed this connection only to move to a nearer server."""
         self._on_events = on_events
+        self._before_send = before_send
         self._has_output = new_event()
         self._serving = anyio.CancelScope()
         self._reads = 0
@@ -52,6 +55,10 @@ class Transport:
     def submit(self, request: Request) -> None:
         """Queue a request, and wake the task that sends it."""
         self.connection.submit(request)
+        self._has_output.set()
+
+    def wake_writer(self) -> None:
+        """Make the writer call `before_send` soon, even if no request is queued."""
         self._has_output.set()
 
     def abort(self, reason: str) -> None:
@@ -135,6 +142,7 @@ class Transport:
         clock = current_clock()
         try:
             while True:
+                self._before_send()
                 if data := self.connection.take_bytes(clock()):
                     await self.stream.send(data)
                 else:

@@ -1,6 +1,7 @@
 """Watches of a client: which task waits for which event, and which watches to set again after a reconnect.
 
-A watch is set by a read, and fires once. Several tasks may share one watch on the server.
+A watch is set by a read, and fires once. Several tasks may share one watch on the server. When the last
+of them cancels its watch, the client removes the server's watch (`coord_client._session.watch_registration`).
 
 A server forgets the watches of a connection when the connection ends, so the client sets them again (setWatches2).
 That loses no event, as the server compares zxids and reports what happened in between.
@@ -13,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import IntEnum, auto
+from functools import partial
 from typing import NamedTuple
 
 from coord_client._runtime.callbacks import call_application, call_listener
@@ -22,7 +24,7 @@ from coord_client._session.chroot import Chroot
 from coord_protocol.errors import RequestTooLarge, WaitTimeout
 from coord_protocol.frames import LENGTH
 from coord_protocol.records import EventType
-from coord_protocol.requests import SetWatches2
+from coord_protocol.requests import SetWatches2, WatcherType
 
 MAX_REARM_BYTES = 128 * 1024  # size of one setWatches2, as in ZooKeeper's client
 EMPTY_REARM_BYTES = 36  # header, zxid and the counts of five lists
@@ -53,10 +55,24 @@ _FIRES: dict[EventType, tuple[WatchKind, ...]] = {
 }
 
 
+_WATCHER_TYPES: dict[EventType, WatcherType | None] = {
+    EventType.HISTORY_GREW: WatcherType.HISTORY_GREW,
+    EventType.ITEM_FREE: WatcherType.ITEM_FREE,
+    EventType.TURN: None,  # the server removes this watch when the contender's znode is deleted
+}
+
+
+class ServerWatch(NamedTuple):
+    """A watch on the server, as removeWatches identifies it."""
+
+    type: WatcherType
+    path: str
+
+
 class Watch:
     """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
 
-    __slots__ = ("_armed", "_callbacks", "_event", "_failure", "_fired", "_is_cancelled", "_require_answer")
+    __slots__ = ("_callbacks", "_disarm", "_event", "_failure", "_fired", "_is_cancelled", "_require_answer")
 
     def __init__(self, require_answer: RequireAnswer | None = None) -> None:
         self._require_answer = require_answer
@@ -66,15 +82,15 @@ class Watch:
         self._event: WatchEvent | None = None
         self._failure: Exception | None = None
         self._callbacks: list[Callable[[WatchEvent], None]] = []
-        self._armed: tuple[dict[str, list[Watch]], str] | None = None
-        """Table of `Watches` and path under which this object is registered; None while it is not."""
+        self._disarm: Callable[[Watch], None] | None = None
+        """Function that removes this object from `Watches`; None until the object is registered."""
         self._is_cancelled = False
 
     async def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
         Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers a sync then, also with
-        a timeout of 0. The watch stays set in both cases.
+        a timeout of 0. The watch stays set in both cases, so call `cancel` if you do not wait again.
 
         Raises `RuntimeError` if `cancel` is called before the event.
         """
@@ -118,15 +134,12 @@ class Watch:
             call_application(callback, self._event)
 
     def cancel(self) -> None:
-        """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
-        self._is_cancelled, self._callbacks = True, []
+        """Stop waiting for the change. The client removes the server's watch unless another `Watch` shares it."""
+        self._is_cancelled = True
+        self._callbacks = []
         self._wake()
-        if self._armed is not None:
-            (by_path, path), self._armed = self._armed, None
-            if self in (armed := by_path.get(path, [])):
-                armed.remove(self)
-                if not armed:
-                    del by_path[path]
+        if self._disarm is not None:
+            self._disarm(self)
 
     def _fire(self, event: WatchEvent) -> None:
         """Report the event to the waiting task and to the callbacks."""
@@ -148,8 +161,11 @@ class Watch:
 class Watches:
     """All watches of one session. Methods take paths on the server. Events have paths without the chroot."""
 
-    def __init__(self, chroot: Chroot) -> None:
+    def __init__(self, chroot: Chroot, on_cancelled: Callable[[], None] = lambda: None) -> None:
+        self.cancelled: dict[ServerWatch, None] = {}
+        """Watches that the server may still have after `Watch.cancel`. `on_cancelled` is called when one is added."""
         self._chroot = chroot
+        self._on_cancelled = on_cancelled
         self._one_shot: dict[WatchKind, dict[str, list[Watch]]] = {kind: {} for kind in WatchKind}
         self._of_connection: dict[EventType, dict[str, list[Watch]]] = {
             EventType.HISTORY_GREW: {},
@@ -160,11 +176,53 @@ class Watches:
 
     def arm(self, kind: WatchKind, path: str, watch: Watch) -> None:
         """Register the one-shot watch of a read that was answered."""
-        _arm(self._one_shot[kind], path, watch)
+        watcher_type = WatcherType.CHILDREN if kind is WatchKind.CHILD else WatcherType.DATA
+        self._arm(self._one_shot[kind], path, watcher_type, watch)
+
+    def arm_for_own_znode(self, path: str, watch: Watch) -> None:
+        """Register the data watch on this session's contender or claim.
+
+        Cancelling it sends no request, because the recipe deletes the znode, which removes the server's watch.
+        """
+        self._arm(self._one_shot[WatchKind.DATA], path, None, watch)
 
     def arm_for_connection(self, event_type: EventType, path: str, watch: Watch) -> None:
         """Register the one-shot watch of a readChanges request, a claim without an item, or a waiting contender."""
-        _arm(self._of_connection[event_type], path, watch)
+        self._arm(self._of_connection[event_type], path, _WATCHER_TYPES[event_type], watch)
+
+    def _arm(self, by_path: dict[str, list[Watch]], path: str, watcher_type: WatcherType | None, watch: Watch) -> None:
+        """Add a watch to a table. `watcher_type` is None if the server's watch needs no removeWatches request."""
+        by_path.setdefault(path, []).append(watch)
+        watch._disarm = partial(self._disarm, by_path, path, watcher_type)
+        if watch.is_cancelled:  # the caller gave up before the answer, but the server has set the watch
+            watch._disarm(watch)
+
+    def _disarm(
+        self, by_path: dict[str, list[Watch]], path: str, watcher_type: WatcherType | None, watch: Watch
+    ) -> None:
+        armed = by_path.get(path, [])
+        if watch not in armed:  # the watch has ended already
+            return
+        armed.remove(watch)
+        if armed:
+            return
+
+        del by_path[path]
+        if watcher_type is not None:
+            self.cancelled[ServerWatch(watcher_type, path)] = None
+            self._on_cancelled()
+
+    def is_in_use(self, watch: ServerWatch) -> bool:
+        """Return whether a registered `Watch` relies on this watch of the server."""
+        match watch.type:
+            case WatcherType.HISTORY_GREW:
+                return watch.path in self._of_connection[EventType.HISTORY_GREW]
+            case WatcherType.ITEM_FREE:
+                return watch.path in self._of_connection[EventType.ITEM_FREE]
+            case WatcherType.CHILDREN:
+                return watch.path in self._one_shot[WatchKind.CHILD]
+            case _:
+                return watch.path in self._one_shot[WatchKind.DATA] or watch.path in self._one_shot[WatchKind.EXIST]
 
     def notify(self, event_type: int, path: str, zxid: int) -> None:
         """Wake all tasks that wait for this event."""
@@ -229,9 +287,3 @@ def end_early(watch: Watch, zxid: int) -> None:
     """Cancel a watch, and wake its task with an event of the type NONE. The znode may have changed at `zxid`."""
     watch._fire(WatchEvent(EventType.NONE, "", zxid))
     watch.cancel()
-
-
-def _arm(by_path: dict[str, list[Watch]], path: str, watch: Watch) -> None:
-    if not watch._is_cancelled:
-        by_path.setdefault(path, []).append(watch)
-        watch._armed = by_path, path

@@ -954,7 +954,7 @@ class Watch:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
         Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers a sync then, also with
-        a timeout of 0. The watch stays set in both cases.
+        a timeout of 0. The watch stays set in both cases, so call `cancel` if you do not wait again.
 
         Raises `RuntimeError` if `cancel` is called before the event."""
 
@@ -973,7 +973,7 @@ class Watch:
         Otherwise its exceptions are logged."""
 
     def cancel(self) -> None:
-        """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
+        """Stop waiting for the change. The client removes the server's watch unless another `Watch` shares it."""
 
 class _BaseClient:
     """The state of a session, and its reads, writes, transactions and watches."""
