@@ -111,6 +111,18 @@ def ended_block() -> Grant | None:
     return ended_among(current_blocks())
 
 
+def is_in_cancelled_block() -> bool:
+    """Return whether a block around the running code is cancelled, by a loss or at the end of a grace period.
+
+    A cancellation is raised at the next checkpoint. A call from such a block must pass a checkpoint before it queues a
+    request, or it would raise the cancellation and still take effect.
+    """
+    blocks = current_blocks()
+    if not blocks:
+        return False
+    return any(grant._life.is_cancelled or grant.lost is not None for grant in blocks)
+
+
 async def refuse_write(grant: Grant) -> NoReturn:
     """Raise a pending cancellation, or else the error of the grant."""
     await anyio.lowlevel.checkpoint()

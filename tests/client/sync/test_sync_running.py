@@ -104,27 +104,23 @@ def test_consumer_keeps_one_thread_until_it_stops(coord_address: str) -> None:
 
 
 @pytest.mark.ci
-def test_planned_stop_interrupts_one_long_wait_and_no_request(coord_address: str) -> None:
+def test_end_of_the_grace_period_interrupts_only_one_call(coord_address: str) -> None:
     def follow(held: Held) -> None:
         with client.watch("/config") as events:
             try:
                 began.set()
-                is_leaving.wait()
-                time.sleep(0.1)
-                client.transaction(held.fence(), Create("/step"))
                 next(events)
             finally:
                 with pytest.raises(WaitTimeout):
                     events.next(timeout=2.5)
                 client.transaction(held.fence(), Create("/saved"))
 
-    began, is_leaving = threading.Event(), threading.Event()
+    began = threading.Event()
     with connect(coord_address) as client:
-        with client.lock("/lock").running(follow):
+        with client.lock("/lock", grace_period=0.1).running(follow):
             began.wait()
-            is_leaving.set()
 
-        assert {"step", "saved"} <= set(client.get_children("/"))
+        assert client.exists("/saved")
 
 
 @pytest.mark.ci

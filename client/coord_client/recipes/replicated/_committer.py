@@ -12,8 +12,9 @@ from functools import partial
 from typing import Final
 
 import anyio
+import anyio.lowlevel
 
-from coord_client._grants.blocks import on_behalf_of
+from coord_client._grants.blocks import is_in_cancelled_block, on_behalf_of
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import commit
 from coord_client._runtime.event_loop import current_clock, new_event
@@ -65,6 +66,8 @@ class Committer:
 
     async def submit(self, update: Update) -> None:
         """Wait until `update.attempt` has the outcome. After a cancellation, no further commit has the update."""
+        if is_in_cancelled_block():
+            await anyio.lowlevel.checkpoint()
         if self._has_ended:
             raise self._error_at_end()
         self._backlog.updates[update] = None

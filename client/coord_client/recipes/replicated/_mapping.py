@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 import anyio
 
 from coord_client._checks import Check
-from coord_client._grants.blocks import current_blocks, on_behalf_of
+from coord_client._grants.blocks import current_blocks, is_in_cancelled_block, on_behalf_of
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import fencing
 from coord_client._runtime.callbacks import call_application
@@ -245,6 +245,8 @@ class Replicated(Generic[V]):
         """
         require_type("key", key, str)
         self._records()
+        if is_in_cancelled_block():
+            await anyio.lowlevel.checkpoint()
         registered = self._committer.registered
         if key in registered:
             raise ValueError(f"{self.path}: this replica has registered {key!r} already; change the record with `set`")
