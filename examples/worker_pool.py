@@ -12,7 +12,7 @@ The whole state is stored in znodes, so no worker is special:
 What happens once, and what may be repeated:
 
 * Each job gets exactly one result, because one transaction removes the job from the queue and writes its result.
-* SIGTERM and Ctrl-C repeat no work. The worker hands the leadership on at once, finishes its job, and exits with 0.
+* SIGTERM and Ctrl-C repeat no work. The worker hands the leadership on, finishes its job, and exits with 0.
 * A failure may repeat the work on a job. If a worker dies before that transaction, another worker starts the job again.
 * A job that has failed ten times gets no result. It becomes a dead letter in /pool/jobs/dead.
 * Only the present leader can write the report. The fence refuses a write of a former leader, however late it arrives.

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from coord_client._grants.grant import JOB_GRACE_PERIOD
+from coord_client._grants.grant import DEFAULT_GRACE_PERIOD
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import made_by
 from coord_client._session.session import Session
@@ -80,7 +80,7 @@ class Client(BaseClient):
         timeout: float | None = None,
         max_hold: float | None = None,
         margin: float = 0.0,
-        grace_period: float = 0.0,
+        grace_period: float | None = None,
         layout: LockLayout = "kazoo",
     ) -> Lock:
         """Return a lock: `async with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
@@ -96,7 +96,8 @@ class Client(BaseClient):
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
         - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
-          `Grant.should_stop` needs this time to end by itself.
+          `Grant.should_stop` needs this time to end by itself. None means 20 s for a function passed to `run` or
+          `running`, and 0 s for a `with` block.
         - `layout`: the names of the znodes; see below.
 
         coord's clients exclude each other in all layouts. The layout decides which other library can use the same path:
@@ -151,7 +152,7 @@ class Client(BaseClient):
         timeout: float | None = None,
         max_hold: float | None = None,
         margin: float = 0.0,
-        grace_period: float = 0.0,
+        grace_period: float | None = None,
         layout: Layout = "kazoo",
     ) -> Election:
         """Return an election: `async with client.election(path) as …`; see `coord_client.recipes.election`.
@@ -180,7 +181,7 @@ class Client(BaseClient):
         *,
         wait: bool = False,
         timeout: float | None = None,
-        grace_period: float = JOB_GRACE_PERIOD,
+        grace_period: float = DEFAULT_GRACE_PERIOD,
     ) -> AbstractAsyncContextManager[Held | None]:
         """Run a job on one worker per `interval` seconds: `async with client.once_per(path, 60) as run: if run: …`.
 
@@ -228,7 +229,7 @@ class Client(BaseClient):
         converter: Converter | None = None,
         max_attempts: int | None = DEFAULT_MAX_ATTEMPTS,
         retry_delay: float = 1.0,
-        grace_period: float = JOB_GRACE_PERIOD,
+        grace_period: float = DEFAULT_GRACE_PERIOD,
     ) -> Queue[Any]:
         """Return a queue of jobs: `await client.queue(path, Job).put(job)`; see `coord_client.recipes.queue`.
 
@@ -255,7 +256,13 @@ class Client(BaseClient):
         )
 
     def partitions(
-        self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0, grace_period: float = 0.0
+        self,
+        path: str,
+        ids: Iterable[Id],
+        *,
+        name: str | None = None,
+        margin: float = 0.0,
+        grace_period: float = DEFAULT_GRACE_PERIOD,
     ) -> Partitioner[Id]:
         """Return a worker that shares partitions: `await client.partitions(path, range(64)).run(work)`; see
         `coord_client.recipes.partitioner`.

@@ -25,7 +25,7 @@ async def stop_on_signals(client: Client, *others: Client) -> AsyncIterator[None
     """`async with connect(…) as client, stop_on_signals(client): …`: end the block at SIGTERM or Ctrl-C.
 
     The signal begins a planned stop of `client` and of the `others`. All their grants stop at the same time, and no
-    queue gives out a further item. When all work with a `grace_period` has ended, or has used up that period, the block
+    queue gives out a further item. When all work with a grace period has ended, or has used up that period, the block
     is cancelled as by Ctrl-C. The `with` statement then ends without an error.
 
     A block that still runs 5 s later is cancelled again. A second Ctrl-C ends all grants at once, and a second SIGTERM
@@ -75,8 +75,7 @@ class Shutdown:
         elif number is signal.SIGINT:
             for session in self._sessions:
                 for grant in session.grants.held:
-                    grant._stop(cancels_work=False)
-                    grant._lose("a second Ctrl-C has ended its planned stop")
+                    grant._abort()
             if self._has_interrupted:
                 self._interrupt_block()
 

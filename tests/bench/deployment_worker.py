@@ -24,7 +24,6 @@ PARTITIONS: Final = 12
 JOBS, ELECTION, REPORT, GROUP, OFFSETS = "/jobs", "/leader", "/report", "/group", "/offsets"
 WORK: Final = 0.1  # seconds for a job, for a record of a partition, and between two reports of the leader
 BATCH: Final = 10  # records between two writes of a partition's offset; a stop usually comes within a batch
-GRACE_PERIOD: Final = 20.0  # seconds for a leader or a partition to finish its step
 
 
 def record(event: Event, subject: str, detail: str = "") -> None:
@@ -70,8 +69,8 @@ async def work_in_tasks(servers: str) -> None:
     async with (
         coord_client.connect(servers) as client,
         coord_client.stop_on_signals(client),
-        client.election(ELECTION, grace_period=GRACE_PERIOD).running(lead),
-        client.partitions(GROUP, range(PARTITIONS), grace_period=GRACE_PERIOD).running(consume),
+        client.election(ELECTION).running(lead),
+        client.partitions(GROUP, range(PARTITIONS)).running(consume),
     ):
         await client.queue(JOBS).run(do_job)
 
@@ -101,8 +100,8 @@ def work_in_threads(servers: str) -> None:
     with (
         sync.connect(servers) as client,
         sync.stop_on_signals(client),
-        client.election(ELECTION, grace_period=GRACE_PERIOD).running(lead),
-        client.partitions(GROUP, range(PARTITIONS), grace_period=GRACE_PERIOD).running(consume),
+        client.election(ELECTION).running(lead),
+        client.partitions(GROUP, range(PARTITIONS)).running(consume),
     ):
         client.queue(JOBS).run(do_job)
 

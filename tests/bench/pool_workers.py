@@ -95,7 +95,7 @@ async def partitions(servers: str, _seconds: float) -> float:
         nonlocal stops
         owners[partition.id] = worker
         try:
-            await anyio.sleep_forever()
+            await partition.wait_for_stop()
         finally:
             del owners[partition.id]
             stops += 1

@@ -240,7 +240,7 @@ def test_stop_of_a_leader_that_consumes_in_a_thread_prints_nothing(client: Clien
             thread = threading.Thread(target=client.queue("/empty").run, args=[job])
             thread.start()
             try:
-                client.election("/leader").run(lambda _: client.queue("/jobs").run(job))
+                client.election("/leader", grace_period=0).run(lambda _: client.queue("/jobs").run(job))
             finally:
                 thread.join()
         """,
@@ -321,7 +321,7 @@ def test_check_ends_the_endless_loop_of_a_thread_at_once(client: Client, coord_a
 
     began = time.monotonic()
     with connect(coord_address) as worker, stop_on_signals(worker):
-        worker.election("/leader").run(lead)
+        worker.election("/leader", grace_period=0).run(lead)
 
     assert client.exists("/saved")
 
@@ -432,3 +432,68 @@ def test_exit_on_asyncio_closes_the_session_and_keeps_the_interrupted_job(client
     assert client.election("/leader").leader() is None
     assert not client.exists("/member")
     assert sorted(attempts_left(client)) == [(b"a", 2), (b"b", 1), (b"c", 1)]
+
+
+IGNORES_ITS_STOP = """
+import asyncio, sys, time
+import anyio, trio
+import coord_client, coord_client.sync
+
+async def hang(held):
+    print("running", flush=True)
+    await held.wait_for_stop()
+    print("stopping", flush=True)
+    await anyio.sleep(600)
+
+def hang_in_thread(held):
+    print("running", flush=True)
+    held.wait_for_stop()
+    print("stopping", flush=True)
+    time.sleep(600)
+
+async def main():
+    async with coord_client.connect(address) as client:
+        worker = client.partitions("/group", [0])
+        if method == "run":
+            await worker.run(hang)
+        async with worker.running(hang):
+            await anyio.sleep(600)
+
+def main_in_thread():
+    with coord_client.sync.connect(address) as client:
+        worker = client.partitions("/group", [0])
+        if method == "run":
+            worker.run(hang_in_thread)
+        with worker.running(hang_in_thread):
+            time.sleep(600)
+
+address, runtime, method = sys.argv[1:]
+if runtime == "asyncio":
+    asyncio.run(main())
+elif runtime == "trio":
+    trio.run(main)
+else:
+    main_in_thread()
+"""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("method", ["run", "running"])
+@pytest.mark.parametrize("runtime", ["asyncio", "trio", "threads"])
+def test_second_ctrl_c_ends_a_program_without_signal_handlers(
+    runtime: str, method: str, client: Client, coord_address: str
+) -> None:
+    command = [sys.executable, "-c", IGNORES_ITS_STOP, coord_address, runtime, method]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout is not None
+            for state in ("running", "stopping"):
+                assert process.stdout.readline().strip() == state
+                time.sleep(0.3)  # trio raises KeyboardInterrupt in whichever task is running
+                process.send_signal(signal.SIGINT)
+
+            process.wait(timeout=5)
+        finally:
+            process.kill()
+
+    assert client.lock("/group/owners/0").holders() == []

@@ -12,4 +12,5 @@ Two things end the work under a grant:
     blocks         the `with` block of a grant, and the refusal of its writes after a loss
     registry       all grants of one client, and the planned stop of that client
     runner         calls the function of `run` and `running` under one grant after the other
+    slow_stops     logs the functions that delay a planned stop
 """

@@ -23,8 +23,9 @@ from coord_client._runtime.timeouts import waiting
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import LockLost
 
-JOB_GRACE_PERIOD: Final = 20.0
-"""Default grace period of a job, in seconds. With the clean-up and the close, a stop fits Kubernetes' 30 s."""
+DEFAULT_GRACE_PERIOD: Final = 20.0
+"""Default grace period of a job, and of a function passed to `run` or `running`, in seconds. With the clean-up and the
+close, a stop fits Kubernetes' 30 s."""
 
 CLEAN_UP_AFTER_LOSS: Final = 1.0
 """Seconds after a loss until the work is cancelled again, unless the margin is longer or the deadline is earlier."""
@@ -91,6 +92,8 @@ class Grant:
         self._now = current_clock()
         self._inner: list[Grant] = []
         """Open grants with a grace period that the work has taken before the stop. The cancellation waits for them."""
+        self._must_finish = self._is_job
+        """Whether work that returns counts as finished, as a job or a run of `once_per` does."""
         self._cancels_work = False
         """Whether the stop cancels the work. If False, the stop only sets the flag `should_stop`."""
         self._has_missed_cancellation = False
@@ -124,7 +127,7 @@ class Grant:
     def should_stop(self) -> bool:
         """Return whether the work should end, because a planned stop has begun, or because the grant has ended.
 
-        Work that needs time to finish a step or to save its state also needs a `grace_period`.
+        In a planned stop, the work has its recipe's `grace_period` to finish a step and save its state.
         """
         return self._phase is not Phase.HELD
 
@@ -251,6 +254,11 @@ class Grant:
     def _lose(self, reason: str) -> None:
         """Report that the grant is lost, and cancel the work."""
         self._life.lose(reason, self._now())
+        self._on_transition()
+
+    def _abort(self) -> None:
+        """End the grant after a second Ctrl-C, without a grace period or time for a clean-up."""
+        self._life.abort(self._now())
         self._on_transition()
 
     def _finish(self) -> None:

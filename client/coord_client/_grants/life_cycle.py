@@ -100,6 +100,12 @@ class LifeCycle:
         """Record that a planned stop cancels the work, whose clean-up begins."""
         self.clean_up_ends_at = now + CLEAN_UP_TIME
 
+    def abort(self, now: float) -> None:
+        """Record a second Ctrl-C: the grant is lost, and its grace period and clean-up are over."""
+        self.lose("a second Ctrl-C has ended its planned stop", now)
+        self.stop(now)
+        self.clean_up_ends_at = now
+
     def release(self, now: float) -> None:
         self._end = self._end_at(now) or (Phase.RELEASED, _WAS_RELEASED)
 

@@ -26,6 +26,7 @@ import anyio
 from coord_client._grants.blocks import current_blocks
 from coord_client._grants.grant import Grant
 from coord_client._grants.life_cycle import CLEAN_UP_TIME, Phase
+from coord_client._grants.slow_stops import SlowStops, StartSoon
 from coord_client._runtime.event_loop import Event
 
 SESSION_EXPIRED: Final = "the session has expired"
@@ -34,12 +35,18 @@ RELEASE_TIME: Final = 2.0
 """Seconds after a clean-up for the release of its grant."""
 
 
+def is_second_ctrl_c(error: BaseException) -> bool:
+    """Return whether `error` is a `KeyboardInterrupt` that was raised while the program was handling an earlier one."""
+    return isinstance(error, KeyboardInterrupt) and isinstance(error.__context__, KeyboardInterrupt)
+
+
 class Stoppable(Protocol):
     """The part of a `Runner` that the stop uses."""
 
     outer: tuple[Grant, ...]
     grant: Grant | None
     ended: Event
+    is_stopping: bool
 
     def stop(self) -> None: ...
 
@@ -47,7 +54,8 @@ class Stoppable(Protocol):
 class Grants:
     """The grants and runners of one client; see the module's docstring."""
 
-    def __init__(self) -> None:
+    def __init__(self, start_soon: StartSoon) -> None:
+        self.slow_stops = SlowStops(start_soon)
         self.held: dict[Grant, tuple[Grant, ...]] = {}
         """The grants, each with the blocks in which it was taken."""
         self.runners: dict[Stoppable, None] = {}
@@ -78,7 +86,12 @@ class Grants:
     def remove(self, grant: Grant) -> None:
         """End a grant on purpose, unless it is lost already."""
         grant._finish()
-        for outer in self.held.pop(grant):
+        self.detach(grant)
+        del self.held[grant]
+
+    def detach(self, grant: Grant) -> None:
+        """Exclude a grant from the planned stops of the blocks around it: they neither set its flag nor wait for it."""
+        for outer in self.held[grant]:
             if grant in outer._inner:
                 outer._inner.remove(grant)
                 outer._on_transition()
@@ -141,6 +154,18 @@ class Grants:
         for grant, blocks in self.held.items():
             if self.reaches(blocks):
                 grant._stop(cancels_work=False)
+
+    def abort_stop(self) -> None:
+        """If a function of `run` or `running` is stopping, end all such functions at once.
+
+        This handles a second Ctrl-C in a program that does not use `stop_on_signals`.
+        """
+        if not any(runner.is_stopping for runner in self.runners):
+            return
+        for runner in self.runners:
+            runner.stop()
+            if runner.grant is not None:
+                runner.grant._abort()
 
     def runners_around(self, blocks: Sequence[Grant]) -> list[Stoppable]:
         """Return the runners in whose functions the code inside of `blocks` runs."""

@@ -18,7 +18,7 @@ import anyio
 
 from coord_client._grants.blocks import act_inside_of, current_blocks, ended_among, ended_block
 from coord_client._grants.grant import Grant
-from coord_client._grants.registry import Grants
+from coord_client._grants.registry import Grants, is_second_ctrl_c
 from coord_client._runtime.event_loop import is_cancelled_by_asyncio, new_event, withdraw_cancellation_by_asyncio
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
@@ -99,6 +99,9 @@ class Runner:
         if self.grant is None:
             self._scope.cancel()
             return
+        for outer in self.outer:
+            if outer._life.is_cancelled:  # a further grace period would use up the outer work's clean-up time
+                self.grant._life.stop(outer._life.grace_ends_at)
         self.grant._stop()
         self._lose_with_outer_grant()
 
@@ -112,6 +115,10 @@ class Runner:
                     await self.ended.wait()
             except asyncio.CancelledError as error:  # no shield stops it
                 cancelled = error
+            except KeyboardInterrupt as error:  # only on trio; `asyncio.run` cancels all tasks instead
+                if is_second_ctrl_c(error):
+                    self._grants.abort_stop()
+                raise
         if cancelled is not None:
             raise cancelled
 
@@ -155,7 +162,7 @@ class Runner:
                     await self.ended.wait()
                 except BaseException as error:
                     errors.append(error)
-                    self.stop()
+                    await self.stop_and_wait()
         finally:
             if errors:
                 raise errors[-1]
@@ -177,7 +184,10 @@ class Runner:
                 if self.is_stopping:  # the grant has come together with the cancellation
                     await anyio.sleep_forever()
                 self.grant = grant
-                value = await work(grant)
+                if not grant._is_job and any(outer._must_finish for outer in self.outer):
+                    self._grants.detach(grant)  # if `work` returned early, an unfinished job would count as finished
+                with self._grants.slow_stops.watching(grant):
+                    value = await work(grant)
                 result = None if value is None and grant._cancels_work else Result(value)
         finally:
             self.grant = None

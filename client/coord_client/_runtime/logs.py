@@ -1,7 +1,8 @@
 """The client's only logger, `coord_client`.
 
 INFO     a connection is established or lost; the client is closed
-WARNING  a server is unreachable at the start, or in an outage; a session expires; a recipe ignores invalid data
+WARNING  a server is unreachable at the start, or in an outage; a session expires; a recipe ignores invalid data;
+         a function delays a planned stop
 ERROR    a function of the application has failed; the block of a lost lock has not ended in time
 
 The logger has no handler. So without a configuration of `logging`, Python prints the warnings and errors to stderr, as

@@ -67,7 +67,7 @@ class Leadership(Held):
             raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {listed}")
         self._delete = partial(leave_to, self._client, self.path, successor=successor.znode)
         self.release()
-        await anyio.lowlevel.checkpoint()  # raises the cancellation here if the caller is in the body
+        await anyio.lowlevel.checkpoint()  # raises the cancellation here if the body has no grace period
 
 
 @made_by("client.election(path)")

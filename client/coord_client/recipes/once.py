@@ -96,6 +96,7 @@ async def once_per(
             raise WaitTimeout(f"{path}: no run in {timeout:g} s")
         yield None
         return
+    run._must_finish = True
     await run._enter_block()
     try:
         yield run

@@ -5,7 +5,7 @@
             ...                                 # handle one record
         ...                                     # save the offset; the next owner waits for this function
 
-    async with client.partitions("/orders", range(64), grace_period=10).running(consume):
+    async with client.partitions("/orders", range(64)).running(consume):
         ...                                     # the rest of the program
 
 A worker gets only partitions of its own list, and each partition that any worker lists gets an owner. The shares are as

@@ -278,7 +278,7 @@ class Client(_BaseClient):
         timeout: float | None = None,
         max_hold: float | None = None,
         margin: float = 0.0,
-        grace_period: float = 0.0,
+        grace_period: float | None = None,
         layout: LockLayout = "kazoo",
     ) -> Lock:
         """Return a lock: `with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
@@ -294,7 +294,8 @@ class Client(_BaseClient):
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
           The client reserves at least 5 % of the session timeout, or one second if that is less.
         - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
-          `Grant.should_stop` needs this time to end by itself.
+          `Grant.should_stop` needs this time to end by itself. None means 20 s for a function passed to `run` or
+          `running`, and 0 s for a `with` block.
         - `layout`: the names of the znodes; see below.
 
         coord's clients exclude each other in all layouts. The layout decides which other library can use the same path:
@@ -334,7 +335,7 @@ class Client(_BaseClient):
         timeout: float | None = None,
         max_hold: float | None = None,
         margin: float = 0.0,
-        grace_period: float = 0.0,
+        grace_period: float | None = None,
         layout: Layout = "kazoo",
     ) -> Election:
         """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`.
@@ -384,7 +385,7 @@ class Client(_BaseClient):
         grace_period: float = ...,
     ) -> Queue[Any]: ...
     def partitions(
-        self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0, grace_period: float = 0.0
+        self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0, grace_period: float = ...
     ) -> Partitioner[Id]:
         """Return a worker that shares partitions: `client.partitions(path, range(64)).run(work)`; see
         `coord_client.recipes.partitioner`.
@@ -548,7 +549,7 @@ class Grant:
     def should_stop(self) -> bool:
         """Return whether the work should end, because a planned stop has begun, or because the grant has ended.
 
-        Work that needs time to finish a step or to save its state also needs a `grace_period`."""
+        In a planned stop, the work has its recipe's `grace_period` to finish a step and save its state."""
 
     def check(self) -> None:
         """Raise `LockLost` if the grant is lost or released. During a planned stop, we still hold the grant.
@@ -1211,7 +1212,7 @@ class _Lockable(Generic[H]):
     name: str
     timeout: float | None
     margin: float
-    grace_period: float
+    grace_period: float | None
     max_hold: float | None
 
     def acquire(self, *, timeout: float | None = None) -> H:

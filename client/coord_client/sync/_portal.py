@@ -29,7 +29,7 @@ import os
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Collection, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -39,7 +39,7 @@ import anyio
 
 from coord_client._grants.blocks import act_for_thread, current_blocks
 from coord_client._grants.grant import Grant, ScopeEnded
-from coord_client._grants.registry import Grants
+from coord_client._grants.registry import Grants, is_second_ctrl_c
 from coord_client._runtime.event_loop import Event
 from coord_client._runtime.logs import log
 from coord_client._runtime.platform import call_in_forked_children
@@ -314,14 +314,31 @@ class Portal:
         try:
             self.loop.post(call.begin)
             call.wait()
-        except BaseException:
+        except BaseException as error:
             # Ctrl-C can come at any point here, also after the wait. Only the state is reliable.
             if call.state is not _State.DONE:
                 self.loop.post(call.interrupt)
-                call.wait()
+                self._wait_for_clean_up(call, error)
+            raise
+
+    def _wait_for_clean_up(self, call: Call, interruption: BaseException) -> None:
+        """Wait for an interrupted call. It may be waiting for a planned stop, which a second Ctrl-C ends."""
+        if is_second_ctrl_c(interruption):
+            self.loop.post(self.abort_stops)
+        try:
+            call.wait()
+        except KeyboardInterrupt as error:
+            if is_second_ctrl_c(error):
+                self.loop.post(self.abort_stops)
             raise
 
     # In the loop.
+
+    def abort_stops(self) -> None:
+        """Call `Grants.abort_stop` for each client."""
+        for scope in self.scopes:
+            if scope.grants is not None:
+                scope.grants.abort_stop()
 
     @contextmanager
     def following(self, grant: Grant) -> Iterator[None]:
@@ -445,8 +462,10 @@ def _stop() -> None:
     # From Python 3.13 on, a process of `multiprocessing` calls this in two threads. Both must wait for the clients.
     process = _this_process()
     if process.portal is not None and process.portal.is_usable:
-        with suppress(KeyboardInterrupt):
+        try:
             process.portal.finish_runners()
+        except KeyboardInterrupt:
+            process.portal.post(process.portal.abort_stops)
     with process.starting:
         if (portal := process.portal) is not None and portal.is_usable:
             portal.stop()

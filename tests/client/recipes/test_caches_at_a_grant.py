@@ -35,7 +35,6 @@ async def in_partition(client: Client, look: Look) -> None:
     async def work(_: object) -> None:
         look()
         scope.cancel()
-        await anyio.sleep_forever()
 
     with anyio.CancelScope() as scope:
         await client.partitions("/partitions", ["a"]).run(work)

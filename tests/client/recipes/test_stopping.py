@@ -180,7 +180,7 @@ async def test_stop_of_a_leader_waits_for_the_items_that_it_has_taken() -> None:
         jobs = client.queue("/jobs")
         await jobs.put_all([b"3", b"5", b"7"])
 
-        async with client.election("/leader").running(lead):
+        async with client.election("/leader", grace_period=0).running(lead):
             await anyio.sleep(1)
 
         assert (done, seen) == ([b"3", b"5"], [True, True])
@@ -387,7 +387,7 @@ def test_grace_period_lets_the_thread_of_a_step_finish(backend: str, coord_addre
             events.append("cleans up")
 
     async def main() -> None:
-        async with connect(coord_address) as client, client.lock("/lock", grace_period=5).running(work):
+        async with connect(coord_address) as client, client.lock("/lock").running(work):
             await until(lambda: events)
 
     events = list[str]()
@@ -482,7 +482,7 @@ async def test_work_that_swallows_its_cancellation_is_cancelled_again() -> None:
                 await asyncio.sleep(2)
 
     async with client_of(InlineServer()) as client:
-        async with client.election("/leader").running(lead):
+        async with client.election("/leader", grace_period=0).running(lead):
             await asyncio.sleep(1)
             stopped_at = anyio.current_time()
 
@@ -504,7 +504,7 @@ async def test_job_that_swallows_its_cancellation_is_not_consumed(is_in_leader: 
     async with client_of(InlineServer()) as client:
         jobs = client.queue("/jobs", grace_period=1)
         await jobs.put(b"")
-        async with client.election("/leader").running(lead) if is_in_leader else jobs.running(job):
+        async with client.election("/leader", grace_period=0).running(lead) if is_in_leader else jobs.running(job):
             await asyncio.sleep(1)
 
         assert await jobs.size() == 1
@@ -543,3 +543,81 @@ async def test_each_kind_of_grant_has_the_same_methods_and_a_stale_fence_raises_
                 grant.check()
             with pytest.raises(LockLost):
                 await client.transaction(grant.fence(), Create("/late"))
+
+
+async def ignore_stop(_: Grant) -> None:
+    await anyio.sleep_forever()
+
+
+@on_both_backends
+async def test_functions_have_a_default_grace_period_and_blocks_have_none() -> None:
+    async with client_of(InlineServer()) as client:
+        locks = client.lock("/a"), client.lock("/b", shared=True), client.lock("/c", permits=2), client.election("/d")
+        for recipe in (*locks, client.partitions("/e", [0])):
+            async with recipe.running(ignore_stop):
+                await anyio.sleep(1)
+                stopped_at = anyio.current_time()
+            assert anyio.current_time() - stopped_at == pytest.approx(20, abs=0.01)
+
+        for lock in locks:
+            async with lock as held:
+                held.release()
+                await anyio.sleep(0.01)
+                pytest.fail("the block was not cancelled")
+
+
+@pytest.mark.parametrize(("step_seconds", "warnings"), [(1.5, 0), (2.5, 1), (600, 1)])
+@pytest.mark.parametrize("backend", ["trio", "asyncio"])
+def test_slow_stop_logs_one_warning_for_all_partitions(
+    step_seconds: float, warnings: int, backend: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def consume(partition: Partition[int]) -> None:
+        await partition.wait_for_stop()
+        await anyio.sleep(step_seconds)
+
+    async def main() -> None:
+        async with client_of(InlineServer()) as client:
+            for path in ("/first", "/second"):
+                caplog.clear()
+                async with client.partitions(path, range(8)).running(consume):
+                    await anyio.sleep(3)
+                await anyio.sleep(3)
+
+                assert len(caplog.messages) == warnings
+                assert all(path in message for message in caplog.messages)
+
+    on_both_backends(main)(backend)
+
+
+@on_both_backends
+async def test_stop_of_a_leader_reaches_the_function_that_it_runs() -> None:
+    async def lead(_: Leadership) -> None:
+        await client.lock("/lock").run(Held.wait_for_stop)
+
+    async with client_of(InlineServer()) as client:
+        async with client.election("/leader").running(lead):
+            await anyio.sleep(1)
+            stopped_at = anyio.current_time()
+
+        assert anyio.current_time() == pytest.approx(stopped_at, abs=0.01)
+
+
+@on_both_backends
+async def test_function_inside_of_a_periodic_job_shares_the_grace_period_of_the_job() -> None:
+    async def step(held: Held) -> None:
+        assert run is not None
+        run.release()
+        assert not held.should_stop()
+        try:
+            await anyio.sleep_forever()
+        finally:
+            with anyio.CancelScope(shield=True):
+                await client.transaction(held.fence(), Create("/saved"))
+
+    async with client_of(InlineServer()) as client:
+        began = anyio.current_time()
+        async with client.once_per("/report", 60, grace_period=3) as run:
+            await client.lock("/lock").run(step)
+
+        assert anyio.current_time() - began == pytest.approx(3, abs=0.01)
+        assert await client.exists("/saved")

@@ -132,7 +132,7 @@ async def mixed_grants(program: Program) -> None:
                         await hold(run)
             case 1:
                 with trio.move_on_after(_duration(program)):
-                    await client.partitions("/data/mixed", ["lock"]).run(own)
+                    await client.partitions("/data/mixed", ["lock"], grace_period=0).run(own)
             case 2 | 3:
                 await _compete_as(program, library, reads=bool(library.reader) and rng.random() < 0.5)
             case 4 | 5:
@@ -224,7 +224,7 @@ async def partitioner(program: Program) -> None:
         is_settled = least <= len(owned) <= least + bool(larger) and all(len(owners) == 1 for owners in held)
         return not is_settled and f"{program.name} owns {sorted(each.id for each in owned)}; the locks have {held}"
 
-    worker = program.client.partitions("/data/group", range(PARTITIONS))
+    worker = program.client.partitions("/data/group", range(PARTITIONS), grace_period=0)
     await program.repeat(step)
     async with worker.running(own):
         await program.expect("each worker gets its share of the partitions", difference)
