@@ -162,7 +162,7 @@ def _compiled(name: str) -> str:
     """Compile one of the C programs, and return its path. It is deleted when this process ends."""
     require("gcc", "A C compiler", "gcc libc6-dev")
     directory = mkdtemp(prefix="bench-places-")
-    atexit.register(shutil.rmtree, directory)
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)  # under pytest, its parent is deleted first
     Path(directory).chmod(0o755)  # PostgreSQL runs as another user
     program = f"{directory}/{name}"
     subprocess.run(["gcc", "-O2", "-pthread", "-o", program, Path(__file__).with_name(f"{name}.c")], check=True)
