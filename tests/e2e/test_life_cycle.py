@@ -296,6 +296,18 @@ async def holding(make: Callable[[Client, str], Lockable[Any]], life: Life) -> N
             assert later.token > held.token
 
 
+async def several_locks(life: Life) -> None:
+    """Both locks can be taken again, with higher tokens."""
+    paths = f"{life.path}/a", f"{life.path}/b"
+    await life.wait_for("backup")
+    async with life.client.lock_all(*paths) as (_, earlier):
+        pass
+    await life.wait_for("event")
+    await life.wait_for("repair")
+    async with life.other.lock_all(*paths) as (later, _):
+        assert later.token > earlier.token
+
+
 async def partitioner(life: Life) -> None:
     """Both workers have their shares again, and a partition never has two owners."""
     owners: list[Partition[int]] = []
@@ -351,6 +363,7 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "counter": partial(storing, counter),
     "election": partial(holding, Client.election),
     "lock": partial(holding, Client.lock),
+    "lock_all": several_locks,
     "partitions": partitioner,
     "queue": queueing,
     "writer": partial(holding, lambda client, path: client.lock(path, layout="curator-read-write")),

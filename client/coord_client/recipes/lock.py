@@ -29,16 +29,23 @@ number of permits. So the number can change while the lock is in use, and the lo
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack
-from math import inf
 from typing import Final, Literal
 
-import anyio
-
+from coord_client._grants.blocks import block_of
 from coord_client._runtime.misuse import made_by, scope_function
-from coord_client._runtime.timeouts import seconds_of
-from coord_client.recipes._common.contender import EXCLUSIVE, READER, Contender, Kind, contenders_of, holders_of
-from coord_client.recipes.holding import Held, Lockable, require_max_hold
+from coord_client._runtime.timeouts import asking
+from coord_client.recipes._common.contender import (
+    EXCLUSIVE,
+    READER,
+    Contender,
+    Kind,
+    OwnContender,
+    contenders_of,
+    holders_of,
+)
+from coord_client.recipes.holding import Held, Lockable, describe_holder
 from coord_protocol.arguments import require_type
+from coord_protocol.errors import WaitTimeout
 from coord_protocol.turns import MAX_PERMITS, UNLIMITED
 
 LockLayout = Literal["kazoo", "curator", "curator-read-write"]
@@ -72,28 +79,45 @@ class Lock(Lockable[Held]):
 
 
 @scope_function
-async def lock_all(locks: Sequence[Lock], timeout: float | None, max_hold: float | None) -> AsyncIterator[list[Held]]:
-    """Hold all `locks` for one block: see `Client.lock_all`.
+async def lock_all(locks: Sequence[Lock], timeout: float | None) -> AsyncIterator[list[Held]]:
+    """Hold all `locks` for one block: see `Client.lock_all`."""
+    by_path = {lock.path: lock for lock in locks}
+    ordered = [by_path[path] for path in sorted(by_path)]
+    contenders = await _win_in_order(ordered, timeout)
+
+    async with AsyncExitStack() as releases:
+        grants: dict[str, Held] = {}
+        for lock, contender in zip(ordered, contenders, strict=True):
+            grants[lock.path] = Held(lock._client, lock.path, contender, lock.margin, lock.grace_period or 0.0)
+            releases.push_async_callback(grants[lock.path]._leave)
+
+        # All blocks end before the first release, so that a loss during that round trip cancels nothing.
+        async with AsyncExitStack() as blocks:
+            for path, held in grants.items():
+                held._limit_hold(by_path[path].max_hold)
+                held._block = block_of(held)
+                await blocks.enter_async_context(held._block)
+            yield [grants[lock.path] for lock in locks]
+
+        for held in grants.values():
+            held.check()
+
+
+async def _win_in_order(locks: Sequence[Lock], timeout: float | None) -> list[OwnContender]:
+    """Return a holding contender for each lock. After an error, no contender remains.
 
     The locks are taken one by one. Joining all queues at once would deadlock with correctly ordered nested locks.
     """
-    seconds_of(timeout)  # validates it
-    require_max_hold(max_hold)
-    deadline = inf if timeout is None else anyio.current_time() + timeout
-    by_path = {lock.path: lock for lock in locks}
-
-    async with AsyncExitStack() as stack:
-        grants: dict[str, Held] = {}
-        for path in sorted(by_path):
-            remaining = max(deadline - anyio.current_time(), 0)
-            grants[path] = await by_path[path].acquire(timeout=remaining)
-            stack.push_async_callback(grants[path]._leave)
-
-        for path, held in grants.items():
-            held._limit_hold(max_hold)
-            await held._enter_block()
-            stack.push_async_exit(by_path[path])
-        yield [grants[lock.path] for lock in locks]
+    contenders = [await lock._prepare_contender() for lock in locks]
+    async with AsyncExitStack() as undo:
+        with asking(timeout, ", ".join(lock.path for lock in locks)) as until:
+            for contender in contenders:
+                undo.push_async_callback(contender.leave)
+                if not await contender.wait_for_turn(until=until):
+                    reason = describe_holder(contender.holder_name)
+                    raise WaitTimeout(f"{contender.lock}: not acquired within {timeout:g} s: {reason}")
+        undo.pop_all()
+    return contenders
 
 
 def lock_kind(path: str, layout: LockLayout, *, shared: bool, permits: int) -> Kind:

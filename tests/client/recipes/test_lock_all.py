@@ -4,8 +4,9 @@ import anyio
 import pytest
 
 from coord_client import Client, LockLost, WaitTimeout
+from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.inline_server import InlineServer
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 
 
@@ -40,7 +41,7 @@ async def test_one_timeout_covers_all_locks_and_releases_them() -> None:
         await other.lock("/a", max_hold=6).acquire()
         started = anyio.current_time()
 
-        with pytest.raises(WaitTimeout, match="/b"):
+        with pytest.raises(WaitTimeout, match="/b: not acquired within 10 s"):
             await hold(client, "/a", "/b", seconds=0)
 
         assert anyio.current_time() - started == pytest.approx(10)
@@ -71,3 +72,24 @@ async def test_block_does_not_run_if_a_lock_was_lost_during_the_wait() -> None:
         tasks.start_soon(transfer)
         await anyio.sleep(1)
         await client.delete("/a", recursive=True)
+
+
+@on_both_backends
+async def test_block_that_ends_in_time_succeeds_although_its_release_is_slow() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        server.on_request = Once(Action.HOLD, OpCode.DELETE)
+
+        await hold(client, "/a", "/b", seconds=0.9, max_hold=1)
+
+        server.links[-1].release()
+        await anyio.sleep(1)
+        assert await client.lock("/a").holders() == await client.lock("/b").holders() == []
+
+
+@on_both_backends
+async def test_reentry_is_rejected_before_any_wait() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other, other.lock("/a"), client.lock("/b"):
+        with pytest.raises(RuntimeError, match="/b"):
+            await hold(client, "/a", "/b", seconds=0)
