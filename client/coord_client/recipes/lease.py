@@ -305,7 +305,8 @@ class LeaseKeeper:
         if not due:
             return
         body = LeaseKeepAliveRequest([LeaseAndSecret(lease.id, lease.key.secret) for lease in due]).encode()
-        timeout = min(lease.ttl for lease in due) / KEEP_ALIVES_PER_TTL
+        # Leases that are not due count too, because their next keep-alive waits for this answer.
+        timeout = min(lease.ttl for lease in self._held) / KEEP_ALIVES_PER_TTL
         request = Request(OpCode.LEASE_KEEP_ALIVE, body)
         try:
             with anyio.fail_after(timeout):
