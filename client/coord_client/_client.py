@@ -94,7 +94,8 @@ class Client(BaseClient):
         - `max_hold`: seconds after which the lock is lost and freed, even if its holder hangs. `Held.renew` restarts
           this timer. None: no limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
-          The client reserves at least 5 % of the session timeout, or one second if that is less.
+          The client reserves at least 5 % of the session timeout, or one second if that is less. A margin above a fifth
+          of the session timeout (with the default `drift`) raises `ValueError`: one silent server would end the lock.
         - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
           `Grant.should_stop` needs this time to end by itself. None means 20 s for a function passed to `run` or
           `running`, and 0 s for a `with` block.

@@ -21,7 +21,7 @@ from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
 from coord_client._session.dialing import Dial, dial_tcp
 from coord_client._session.host_provider import HostProvider
-from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
+from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, MAX_DRIFT, SessionOptions
 from coord_client._session.placement import Placement
 from coord_client._session.sasl import check_login, credentials_of
 from coord_client._session.session import Session
@@ -92,7 +92,7 @@ def connect(
     - `prefer_near`: move the session to the nearest of `hosts`, and back to it after an outage. A move loses no request
       and no lock, but counts as a reconnect. With False, the client stays at a server until that server fails.
     - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
-      the timeout that the server has granted.
+      the timeout that the server has granted. The maximum is 0.2, which leaves locks time to replace a silent server.
     - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
       requests raise `RequestTooLarge`.
     """
@@ -252,8 +252,8 @@ def _check_times(session_timeout: float, drift: float, **timeouts: float | None)
     require_type("drift", drift, float, int)
     if not 0 < session_timeout <= MAX_SESSION_TIMEOUT:
         raise ValueError(f"session_timeout must be above 0 and at most {MAX_SESSION_TIMEOUT} s, not {session_timeout}")
-    if not 0 <= drift < 1:
-        raise ValueError(f"drift must be a fraction, at least 0 and below 1, not {drift}")
+    if not 0 <= drift <= MAX_DRIFT:
+        raise ValueError(f"drift must be a fraction from 0 to {MAX_DRIFT}, not {drift}")
     for option, seconds in timeouts.items():
         if seconds is not None and not seconds >= 0:
             raise ValueError(f"{option} must be a number of seconds, not {seconds}")

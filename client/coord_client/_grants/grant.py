@@ -43,6 +43,18 @@ def least_margin(timeout: float) -> float:
     return min(MARGIN_SHARE * timeout, CLEAN_UP_AFTER_LOSS)
 
 
+def max_margin_share(drift: float) -> float:
+    """Return the longest margin with which a grant survives a silent server, as a share of the session timeout.
+
+    The client leaves a silent server after two thirds of the timeout. Work must not be stopped before three quarters
+    of the timeout, so that another server has time to answer.
+
+    >>> max_margin_share(drift=0.05)
+    0.2
+    """
+    return 1 / 4 - drift
+
+
 def require_grace_period(seconds: float) -> None:
     """Raise `TypeError` or `ValueError` for an invalid argument `grace_period`."""
     require_seconds(grace_period=seconds)

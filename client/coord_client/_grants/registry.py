@@ -18,7 +18,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from math import inf
 from typing import Final, Protocol
 
 import anyio
@@ -115,13 +114,9 @@ class Grants:
             if not grant._is_lease:
                 grant._lose(reason)
 
-    def lease_deadlines(self) -> list[float]:
-        """Return the deadlines of the leases. They outlast the session, but need a connection in time."""
-        return [grant.deadline for grant in self.held if grant._is_lease]
-
-    def next_loss(self) -> float:
-        """Return the time at which the first grant is lost, unless a server confirms it."""
-        return min((grant._life.confirmed_until for grant in self.held), default=inf)
+    def loss_times(self) -> list[float]:
+        """Return the time at which each grant is lost, unless a server confirms it."""
+        return [grant._life.confirmed_until for grant in self.held]
 
     # The planned stop.
 

@@ -42,7 +42,7 @@ SHORTEST_HEAD_START: Final = 0.1
 ASSUMED_SERVERS: Final = 3
 """Least number of attempts that start in one round's time if the client has no deadline to meet."""
 
-# Shares of the time that the session or a lease has left when a connection ends.
+# Shares of the time that the session or a grant has left when a connection ends.
 HEAD_START_SHARE: Final = 1 / 8
 URGENT_PAUSE_SHARE: Final = 1 / 16
 
@@ -83,7 +83,7 @@ class _Failure(NamedTuple):
 class _Pace(NamedTuple):
     """The times of one search for a server, in seconds. No I/O.
 
-    `deadline` is the next time at which the session or a lease may end, or inf. `servers` counts the IP addresses.
+    `deadline` is the next time at which the session or a grant may end, or inf. `servers` counts the IP addresses.
 
     >>> pace = _Pace(began_at=0, round_timeout=6, expected=0.01)
     >>> pace.longest_pause(deadline=8), pace.timeout(servers=6), pace.head_start(3, 0, 8, is_alone=False)
@@ -228,7 +228,7 @@ class Connector:
         """Try servers until `do_handshake` succeeds with one, and return its result.
 
         `round_timeout`: seconds in which each server should be tried once. The attempts share this time equally.
-        `next_deadline`: returns the first time after its argument at which the session or a lease may end, or inf.
+        `next_deadline`: returns the first time after its argument at which the session or a grant may end, or inf.
         """
         self.start_look_ups()
         began_at, race = anyio.current_time(), _Race()

@@ -33,8 +33,8 @@ class SessionLifetime:
         return self.confirmed_at + self.timeout * (1 - self._drift)
 
     def next_deadline(self, now: float) -> float:
-        """Return the first deadline of the session or of a lease after `now`, or inf if all have passed."""
-        deadlines = (self.deadline, *self._grants.lease_deadlines())
+        """Return the first time after `now` at which the session or a grant may be lost, or inf if all have passed."""
+        deadlines = (self.deadline, *self._grants.loss_times())
         return min((deadline for deadline in deadlines if deadline > now), default=inf)
 
     def on_connected(self, handshake: Connected) -> None:

@@ -13,6 +13,7 @@ from coord_protocol.frames import MAX_FRAME_BYTES
 
 DEFAULT_SESSION_TIMEOUT: Final = 10.0  # seconds
 DEFAULT_DRIFT: Final = 0.05  # real clocks differ far less
+MAX_DRIFT: Final = 0.2  # with more, even the default margin would exceed `max_margin_share`
 
 
 def default_name() -> str:

@@ -147,7 +147,7 @@ class Placement:
         needed = MOVE_SECONDS + MOVE_ROUND_TRIPS * max(self._distances.values())
 
         def may_move() -> bool:
-            next_loss = min(session.deadline, session.grants.next_loss())
+            next_loss = min([session.deadline, *session.grants.loss_times()])
             has_time = min(next_loss - anyio.current_time(), session.options.retry_timeout) > needed
             return has_time and transport is session.transport and not session.needs_leader
 

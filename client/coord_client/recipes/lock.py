@@ -43,7 +43,7 @@ from coord_client.recipes._common.contender import (
     contenders_of,
     holders_of,
 )
-from coord_client.recipes.holding import Held, Lockable, describe_holder
+from coord_client.recipes.holding import Held, Lockable, describe_holder, require_margin
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import WaitTimeout
 from coord_protocol.turns import MAX_PERMITS, UNLIMITED
@@ -116,6 +116,8 @@ async def _win_in_order(locks: Sequence[Lock], timeout: float | None) -> list[Ow
                 if not await contender.wait_for_turn(until=until):
                     reason = describe_holder(contender.holder_name)
                     raise WaitTimeout(f"{contender.lock}: not acquired within {timeout:g} s: {reason}")
+        for lock in locks:  # `Held` checks this too, but would leave the contenders behind
+            require_margin(lock._client, lock.margin)
         undo.pop_all()
     return contenders
 

@@ -86,6 +86,7 @@ class Partitioner(Generic[Id]):
     ) -> None:
         validate_path(path)
         require_grace_period(grace_period)
+        require_margin(client, margin)
         self.path = path
         """Path of the group."""
         self.name = client.name if name is None else name

@@ -215,7 +215,7 @@ def connect(
     - `prefer_near`: move the session to the nearest of `hosts`, and back to it after an outage. A move loses no request
       and no lock, but counts as a reconnect. With False, the client stays at a server until that server fails.
     - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
-      the timeout that the server has granted.
+      the timeout that the server has granted. The maximum is 0.2, which leaves locks time to replace a silent server.
     - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
       requests raise `RequestTooLarge`."""
 
@@ -292,7 +292,8 @@ class Client(_BaseClient):
         - `max_hold`: seconds after which the lock is lost and freed, even if its holder hangs. `Held.renew` restarts
           this timer. None: no limit.
         - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
-          The client reserves at least 5 % of the session timeout, or one second if that is less.
+          The client reserves at least 5 % of the session timeout, or one second if that is less. A margin above a fifth
+          of the session timeout (with the default `drift`) raises `ValueError`: one silent server would end the lock.
         - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
           `Grant.should_stop` needs this time to end by itself. None means 20 s for a function passed to `run` or
           `running`, and 0 s for a `with` block.
