@@ -61,6 +61,9 @@ class CommandRun:
     kill_after: float
     """Seconds between SIGTERM and SIGKILL."""
 
+    margin: float
+    """Seconds before the deadline at which the group gets SIGTERM."""
+
     exit_code: int | None = None
     """Exit code of the command, or None while it runs. Other processes of its group may outlive it."""
 
@@ -158,7 +161,7 @@ class CommandGuard:
 
     # The command.
 
-    def _start(self, *, environment: dict[str, str], deadline: float, kill_after: float) -> None:
+    def _start(self, *, environment: dict[str, str], deadline: float, kill_after: float, margin: float) -> None:
         guard = os.getpid()
         pid = os.fork()
         if pid == 0:
@@ -166,7 +169,7 @@ class CommandGuard:
         with suppress(OSError):
             os.setpgid(pid, pid)  # parent and child both set the group, because either may run first
         sentinel = self._start_sentinel(pid) if self._jobs.has_terminal else None
-        self._run = CommandRun(pid, deadline, kill_after, sentinel=sentinel)
+        self._run = CommandRun(pid, deadline, kill_after, margin, sentinel=sentinel)
         self._send(f"started {pid}")
 
     def _start_sentinel(self, group: int) -> int:
@@ -235,7 +238,7 @@ class CommandGuard:
                 signal_group(run.pid, signal.SIGKILL)
         elif run.exit_code is not None:
             self._stop(run)  # the command has ended, but has left processes in its group
-        elif now >= run.last_kill_at - run.kill_after:
+        elif now >= run.deadline - run.margin:
             run.is_late = True
             self._stop(run)
 
@@ -273,7 +276,7 @@ class CommandGuard:
             return None
         if run.kill_at is not None:
             return GRACE_POLL
-        return max(0.0, min(run.last_kill_at - run.kill_after, self._jobs.due_at or inf) - time.monotonic())
+        return max(0.0, min(run.deadline - run.margin, self._jobs.due_at or inf) - time.monotonic())
 
 
 def has_processes(group: int) -> bool:

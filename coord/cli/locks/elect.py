@@ -15,7 +15,6 @@ from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import CommandEnded, GuardedCommand
 from coord.cli.locks.options import ENDING_SIGNALS, FORWARDED_SIGNALS, LockOptions, command_argument, lock_options
 from coord_client import Client
-from coord_client._grants.grant import least_margin
 from coord_protocol.errors import ClientClosed, ConnectionLost, LockLost, SessionExpired
 
 MAX_RESTART_DELAY: Final = 60.0  # seconds; the longest delay before a failing command is restarted
@@ -100,7 +99,7 @@ class ElectionCandidate:
         With --once, returns how the command ended. Returns None if the leadership was lost or a signal has ended it.
         """
         kill_after = self._options.kill_after(client.session.timeout)
-        margin = least_margin(client.session.timeout)
+        margin = self._options.margin(client.session.timeout)
         self._log("standing for election")
         try:
             async with client.election(self._path, name=self._options.name) as leadership:

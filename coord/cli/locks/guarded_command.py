@@ -3,7 +3,7 @@
 with GuardedCommand.prepared(["rsync", "…"]) as command:     # before an event loop runs, as it forks
     ...
     async with client.lock("/lock") as held:
-        ended = await command.run({"TOKEN": "7"}, remaining, kill_after=2.0)
+        ended = await command.run({"TOKEN": "7"}, remaining, kill_after=2.0, margin=1.2)
 """
 
 import errno
@@ -24,7 +24,8 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.locks.command_guard import RECEIVE_BYTES, SLACK, CommandGuard, has_processes
 from coord.cli.locks.job_control import SUSPENDING_SIGNALS, signal_group
 
-RENEWAL_SHARE: Final = 0.05  # fraction of the lock's remaining time between two updates of the guard's deadline
+RENEWAL_SHARE: Final = 0.05  # fraction of the time until SIGTERM between two updates of the guard's deadline
+MIN_RENEWAL_PAUSE: Final = 0.01  # seconds
 # Seconds before the deadline at which this process kills the group itself, in case the guard has not done so.
 FALLBACK_SLACK: Final = SLACK / 2
 ORPHANS_POLL: Final = 0.05  # seconds
@@ -90,28 +91,29 @@ class GuardedCommand:
             os.waitpid(pid, 0)
 
     async def run(
-        self, environment: Mapping[str, str], remaining: Callable[[], float], *, kill_after: float, margin: float = 0.0
+        self, environment: Mapping[str, str], remaining: Callable[[], float], *, kill_after: float, margin: float
     ) -> CommandEnded:
         """Run the command until it ends. Cancellation kills the command first.
 
         `environment` is added to this process's environment. `remaining()` returns the seconds for which the lock is
         certainly held. `kill_after` is the time in seconds between SIGTERM and SIGKILL. Raises `GuardDied`.
 
-        A cancellation kills the command at once, except in the last `margin` seconds before the deadline. The client
-        cancels the lock's block at that time, and the guard then stops the command as planned.
+        The command gets SIGTERM `margin` seconds before the deadline. From then on, a cancellation lets the guard stop
+        the command as planned. An earlier cancellation kills the command at once.
         """
         self._deadline = time.monotonic() + remaining()
         order = {
             "environment": os.environ | dict(environment),
             "deadline": self._deadline,
             "kill_after": kill_after,
+            "margin": margin,
         }
         with trio.CancelScope(shield=True):  # a cancellation must wait for the pid, or it could not kill the command
             await self._send_all(f"run {json.dumps(order)}\n".encode())
             pid = int((await self._receive())[1])
             self.is_running = True
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_deadline, pid, remaining)
+            nursery.start_soon(self._keep_deadline, pid, remaining, margin)
             nursery.start_soon(self._report_suspensions)
             try:
                 ended = await self._receive()
@@ -147,7 +149,7 @@ class GuardedCommand:
         self._kill(pid)
         await self._receive()
 
-    async def _keep_deadline(self, pid: int, remaining: Callable[[], float]) -> None:
+    async def _keep_deadline(self, pid: int, remaining: Callable[[], float], margin: float) -> None:
         """Keep sending the lock's current deadline to the guard. Kill the group if the deadline is nearly reached."""
         while True:
             # Read the clock first: the deadline may then be too early, but never too late.
@@ -158,7 +160,10 @@ class GuardedCommand:
             if left <= FALLBACK_SLACK:
                 self._kill(pid)
                 return
-            await trio.sleep(min(left - FALLBACK_SLACK, max(left * RENEWAL_SHARE, FALLBACK_SLACK)))
+            if left > margin:  # a confirmation at the last moment must still reach the guard before SIGTERM
+                await trio.sleep(max((left - margin) * RENEWAL_SHARE, MIN_RENEWAL_PAUSE))
+            else:
+                await trio.sleep(min(left - FALLBACK_SLACK, FALLBACK_SLACK))
 
     async def _report_suspensions(self) -> None:
         """Keep the terminal from suspending this process, which would lose the lock. The guard resumes the others."""

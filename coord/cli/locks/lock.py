@@ -22,7 +22,6 @@ from coord.cli.locks.options import (
     lock_options,
 )
 from coord_client import Client, Held
-from coord_client._grants.grant import least_margin
 from coord_protocol.errors import LockLost, WaitTimeout
 
 Layout = Literal["kazoo", "curator"]
@@ -122,6 +121,7 @@ async def _hold(
     with trio.CancelScope() as waiting:
         async with on_signals(FORWARDED_SIGNALS, handle_signal), options.connect(timeout) as client:
             kill_after = options.kill_after(client.session.timeout)
+            margin = options.margin(client.session.timeout)
             try:
                 async with acquire(client) as held:
                     if held is None:
@@ -131,7 +131,7 @@ async def _hold(
                         options.environment(path, held.token, held.znode),
                         held.remaining,
                         kill_after=kill_after,
-                        margin=least_margin(client.session.timeout),
+                        margin=margin,
                     )
             except WaitTimeout as error:
                 raise Failure(str(error), conflict) from None

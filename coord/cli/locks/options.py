@@ -16,7 +16,8 @@ from coord.cli.common.znode_paths import path_variable
 from coord.cli.locks.command_guard import SLACK
 from coord_client import ACL, Client
 from coord_client._connecting import MAX_SESSION_TIMEOUT
-from coord_client._session.options import default_name
+from coord_client._grants.grant import least_margin, max_margin_share
+from coord_client._session.options import DEFAULT_DRIFT, default_name
 
 T = TypeVar("T")
 
@@ -26,9 +27,9 @@ DEFAULT_SESSION_TIMEOUT: Final = 10.0
 SHORTEST_CONNECT: Final = 2.0
 DEFAULT_KILL_AFTER: Final = 2.0  # seconds; limited to KILL_AFTER_SHARE of a short session timeout
 KILL_AFTER_SHARE: Final = 0.2  # fraction of the session timeout
-# Largest fraction of the session timeout that stopping the command may take. A session is confirmed after each third of
-# its timeout, so normally at least two thirds remain.
-MAX_STOPPING_SHARE: Final = 0.5
+# Fraction of the session timeout that a command gets by default to stop before its lock expires. The client cannot use
+# this time to replace a silent server, so it is well below the limit.
+EXPIRY_STOP_SHARE: Final = 0.1
 FORWARDED_SIGNALS: Final = (
     *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2),
     signal.SIGCONT,
@@ -67,20 +68,22 @@ class LockOptions:
             yield client
 
     def kill_after(self, granted_timeout: float) -> float:
-        """Return the seconds between SIGTERM and SIGKILL, given the session timeout that the server has granted.
-
-        Raises `click.UsageError` if the requested time is too long for the session: the command would be stopped
-        although the session is healthy.
-        """
-        most = granted_timeout * MAX_STOPPING_SHARE - SLACK
+        """Return the seconds between SIGTERM and SIGKILL, given the session timeout that the server has granted."""
         if self.requested_kill_after is None:
             return min(DEFAULT_KILL_AFTER, granted_timeout * KILL_AFTER_SHARE)
-        if self.requested_kill_after > most:
-            raise click.UsageError(
-                f"--kill-after {self.requested_kill_after:g} is too long: a session of {granted_timeout:g} s allows "
-                f"at most {most:g} s; ask for a longer --session-timeout"
-            )
         return self.requested_kill_after
+
+    def margin(self, granted_timeout: float) -> float:
+        """Return the seconds before the lock's deadline at which the command gets SIGTERM.
+
+        Raises `click.UsageError` if --kill-after is so long that one silent server would stop the command.
+        """
+        stop_time = self.requested_kill_after
+        if stop_time is None:
+            stop_time = min(DEFAULT_KILL_AFTER, granted_timeout * EXPIRY_STOP_SHARE)
+        else:
+            _require_kill_after(stop_time, granted_timeout)
+        return max(stop_time + SLACK, least_margin(granted_timeout))
 
     def environment(self, path: str, token: int, znode: str) -> dict[str, str]:
         """Return the environment variables that tell the command its cluster and its lock."""
@@ -90,6 +93,15 @@ class LockOptions:
             "COORD_LOCK_TOKEN": str(token),
             "COORD_LOCK_ZNODE": path_variable(znode),
         }
+
+
+def _require_kill_after(kill_after: float, granted_timeout: float) -> None:
+    needed_timeout = round((kill_after + SLACK) / max_margin_share(DEFAULT_DRIFT), 3)
+    if needed_timeout > granted_timeout:
+        raise click.UsageError(
+            f"--kill-after {kill_after:g} is too long for a session of {granted_timeout:g} s: it needs "
+            f"--session-timeout {needed_timeout:g}, and servers that grant that timeout"
+        )
 
 
 def lock_options(command: Callable[..., T]) -> Callable[..., T]:
@@ -103,7 +115,8 @@ def lock_options(command: Callable[..., T]) -> Callable[..., T]:
     )  # fmt: skip
     @click.option(
         "--kill-after", type=Duration(min=0),
-        help="Seconds from SIGTERM to SIGKILL.  [default: 2, or a fifth of the session's timeout if that is less]",
+        help="Seconds from SIGTERM to SIGKILL. The session timeout must be at least five times this value, plus 1 s.  "
+        "[default: 2, but at most a fifth of the session timeout, or a tenth if the lock is about to expire]",
     )  # fmt: skip
     @connection_options
     @acl_option

@@ -174,11 +174,15 @@ def test_command_that_ignores_sigterm_is_killed_with_children(shell: Shell, tmp_
         assert not is_alive(holder.worker)
 
 
-def test_kill_after_too_long_for_session_is_refused(shell: Shell) -> None:
-    refused = shell.coord("lock", "/l", "--kill-after", "8", "--", "true")
+@pytest.mark.parametrize("command", ["lock /l", "elect /l --once", "once /l --every 60"])
+def test_kill_after_must_leave_time_to_replace_a_silent_server(shell: Shell, command: str) -> None:
+    arguments = (*command.split(), "--kill-after", "2")
+
+    refused = shell.coord(*arguments, "--", "true")
 
     assert refused.code == 2
-    assert "too long" in refused.stderr
+    assert "--session-timeout 11" in refused.stderr
+    assert shell.coord(*arguments, "--session-timeout", "11", "--", "true").code == 0
 
 
 def test_command_reads_from_terminal(shell: Shell) -> None:

@@ -9,6 +9,7 @@ import logging
 import os
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -158,7 +159,7 @@ def test_lock_survives_election_of_servers(coord_cluster: Cluster, tmp_path: Pat
 
 @pytest.mark.slow
 def test_command_gets_sigterm_if_kill_after_is_shorter_than_the_margin(coord_address: str, tmp_path: Path) -> None:
-    """The client cancels the lock's block one second before the deadline, and SIGTERM is due after that."""
+    """The client cancels the lock's block one second before the deadline, which is more than --kill-after needs."""
     script = f"trap ': > {tmp_path}/stopped' TERM; : > {tmp_path}/started; sleep 1000 & wait"
     options = ("--session-timeout", "20", "--kill-after", "0.75")
     with (
@@ -170,3 +171,20 @@ def test_command_gets_sigterm_if_kill_after_is_shorter_than_the_margin(coord_add
 
         assert process.wait(20 + TEST_TIMEOUT) == 75
         assert (tmp_path / "stopped").exists()
+
+
+@pytest.mark.slow
+def test_command_survives_a_silent_server_and_a_slow_reconnect(coord_cluster: Cluster, tmp_path: Path) -> None:
+    """With default options, the client leaves its server after 6.7 s, and then has more than a second to reconnect."""
+    cluster = coord_cluster
+    leader = cluster.leader()
+    follower = next(member for member in cluster.members if member != leader)
+    with holding(Shell(cluster.address(follower)), tmp_path, "first", "lock", "/l") as first:
+        first.wait_started()
+
+        cluster.pause(follower)
+        time.sleep(7.4)
+        cluster.resume(follower)
+
+        with pytest.raises(subprocess.TimeoutExpired):
+            first.process.wait(2.0)
