@@ -286,7 +286,7 @@ class ConnectExtension(Record):
 
     `max_request_bytes`: the server's `limits.max_frame_bytes`. `cluster`: id of the cluster; 0 if it has none yet.
     `zxid`: last zxid that the server has applied. Unless the server is read-only, it covers all earlier commits.
-    `is_ready`: whether the server knows a leader, so that it can attach a session.
+    `is_ready`: whether the server knows a leader and its own writes are not stuck, so that it can attach a session.
     `application`: name of the client's application, or "". `is_refused`: whether the client gets no session because its
     certificate is not the present certificate of an application.
     """

@@ -121,6 +121,11 @@ class Handshakes:
         else:
             self._connections.without_leader[connection.id] = PendingHandshake(connection, request)
 
+    def _is_ready(self) -> bool:
+        """Return whether clients should move here. A member can hear its leader although its own commands are stuck."""
+        is_stuck = self._command_queue.longest_wait(self._clock.now) > self._config.raft.election_timeout
+        return self._can_attach() and not is_stuck
+
     def _can_attach(self) -> bool:
         """Return whether a leader is known, and the log has a configuration. The first client of a new cluster must
         find /zookeeper/config complete."""
@@ -275,7 +280,7 @@ class Handshakes:
             cluster = 0 if self._machine.cluster is None else self._machine.cluster.id
             limit, zxid = self._config.limits.max_frame_bytes, self._machine.applied_index
             application = connection.caller.application
-            body += ConnectExtension(limit, cluster, zxid, self._can_attach(), application, is_refused).encode()
+            body += ConnectExtension(limit, cluster, zxid, self._is_ready(), application, is_refused).encode()
         self._output.enqueue(connection, frame(body))
 
 
