@@ -3,7 +3,8 @@
 A run has three phases:
 
     faults    The cluster and its clients run with the faults of the seed, and all invariants are checked. If
-              lasting faults leave a quorum, a new client must be served before they end.
+              lasting faults leave a quorum, a new client must be served before they end. Runs with a `LockLoad` check
+              that locks are granted and kept.
     healing   There are no more faults. A leader must be elected, and each client must get its answers and finish.
               The data that an auditor reads then must agree with all earlier answers.
     silence   The clients disappear without closing their sessions. All sessions and leases must expire, their znodes
@@ -17,6 +18,7 @@ import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
+from itertools import count
 from math import inf
 from random import Random
 from typing import NamedTuple
@@ -41,6 +43,7 @@ from tests.sim.checks.chain import has_lease
 from tests.sim.checks.committed import Committed
 from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
 from tests.sim.checks.invariants import Invariants
+from tests.sim.checks.liveness import Liveness
 from tests.sim.checks.views import ProcessView
 from tests.sim.cluster import CheckedCluster
 from tests.sim.consistency.replay import Replay
@@ -50,6 +53,7 @@ from tests.sim.faults.moves import Move
 from tests.sim.faults.operator import Operator
 from tests.sim.faults.restore import RESTORED_DURATION, Beginning, Restore, faults_after_restore
 from tests.sim.generator.limits import REQUEST_BYTES, applied, value_of
+from tests.sim.generator.lock_load import LockLoad
 from tests.sim.generator.swarm import (
     MIXED_WORKLOADS,
     NEVER,
@@ -60,6 +64,7 @@ from tests.sim.generator.swarm import (
     with_workloads,
 )
 from tests.sim.programs import following, locks, once
+from tests.sim.programs.contention import Contention
 from tests.sim.programs.program import Difference, Program
 from tests.sim.programs.replicated import replicated
 from tests.sim.programs.resuming import changes
@@ -125,6 +130,9 @@ about 8 s, and the session and the write take 5 s. Each useless member costs the
 
 SERVE_WITHOUT_LINK = 0.5
 """Seconds after healing in which clients send the requests that must be answered in spite of a final cut."""
+
+CONTENTION_ENDS_WITHIN = 600.0
+"""Seconds after which a run with a `LockLoad` is stuck. It lasts about three session timeouts of at most 60 s."""
 
 MEASURE_EVERY = 1.0
 """Seconds between two checks of memory and disk space."""
@@ -275,6 +283,8 @@ class Simulation:
                 self._begin(number, name, WORKLOADS.get(name))
             if self._has_moves:
                 self._begin(self.profile.clients + 1, "operator", self.operator.work)
+            if self.profile.lock_load is not None:
+                await self.scheduler.run_guarded(self._check_liveness, self.profile.lock_load)
             await trio.sleep_until(self.profile.duration)
             if self.profile.must_progress:
                 await self._serve_newcomer()
@@ -325,8 +335,8 @@ class Simulation:
         resolve = self._balance if is_balanced else self.cluster.member_at
         profile, host = self.profile, self.cluster.simulated.add_host(number, self.scheduler, resolve)
         has_one_server = name == "probe" or (name not in ("operator", "newcomer") and self.rng.random() < 0.2)
-        count = profile.members + (2 if self._has_moves else 0)
-        members = [number % profile.members + 1] if has_one_server or is_balanced else range(1, count + 1)
+        servers = profile.members + (2 if self._has_moves else 0)
+        members = [number % profile.members + 1] if has_one_server or is_balanced else range(1, servers + 1)
         host.is_operator = name in ("operator", "interruptions")
         self.working[number] = name
         self.scheduler.start_soon(self._run_client, host, members, name, workload)
@@ -388,6 +398,27 @@ class Simulation:
             lambda: self.cluster.simulated.leader() is not None,
             lambda: "no leader",
         )
+
+    async def _check_liveness(self, load: LockLoad) -> None:
+        cluster = self.cluster.simulated
+        numbers = count(self.profile.clients + 5)
+
+        @asynccontextmanager
+        async def connect(drift: float) -> AsyncIterator[Client]:
+            host = cluster.add_host(next(numbers), self.scheduler)
+            async with host.connect(
+                cluster.initial_members, session_timeout=load.session_timeout, connect_timeout=inf, drift=drift
+            ) as client:
+                self.invariants.exactly_once.observe_session(client.session, host)
+                yield client
+
+        await self._wait_for_leader()
+        liveness = Liveness(cluster, self.faults, load.session_timeout)
+        with trio.move_on_after(CONTENTION_ENDS_WITHIN) as limit:
+            await Contention(load, self.world, liveness).run(connect)
+        if limit.cancelled_caught:
+            raise Violation("every wait ends", f"the callers of locks are stuck: {self._describe_members()}")
+        self.trace.mark("liveness of locks checked")
 
     async def _serve_newcomer(self) -> None:
         number = self.profile.clients + 4

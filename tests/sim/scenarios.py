@@ -31,6 +31,7 @@ from tests.sim.faults.kinds import (
     Upgrade,
 )
 from tests.sim.faults.moves import Add, Clone, Mistype, PutBack, Remove, Replace, ReplaceAll, Return, Wipe
+from tests.sim.generator.lock_load import LockLoad
 from tests.sim.generator.swarm import FOR_EVER, Profile, draw_undisturbed
 from tests.sim.run import RunResult, run
 
@@ -214,6 +215,20 @@ CHANGES_WITH_WRONG_CLOCKS = recipe("changes", *_WRONG_CLOCKS).but(
     think=0.02, limits={"core.replica.cluster_time.JUMP_DELAY": 1}
 )
 CHANGES_DURING_EXPIRIES = recipe("changes", *_EXPIRIES).but(think=0.04)
+
+# -- liveness of locks
+
+OVERLOADED_LOCK = scenario(
+    "", 0.0, members=1, client_delay=0.01, lock_load=LockLoad(session_timeout=6.0, calls=200, rate=150, timeouts=(0.0,))
+)
+OVERLOADED_LOCK_WITH_TIMEOUT = OVERLOADED_LOCK.but(
+    lock_load=LockLoad(session_timeout=6.0, calls=200, rate=150, timeouts=(0.05,))
+)
+HOLDERS_IN_LONG_OUTAGE = scenario(
+    "", 0.0, KillAll(2.0, 2.5), members=1, lock_load=LockLoad(session_timeout=2.0, styles=("acquire",))
+)
+HOLDERS_AT_FROZEN_SERVER = scenario("", 0.0, Freeze(3.0, 1, FOR_EVER), lock_load=LockLoad(session_timeout=4.0))
+HOLDERS_AT_STALLED_DISK = HOLDERS_AT_FROZEN_SERVER.with_faults(SlowDisk(3.0, 1, 1.0, 5.0))
 
 # -- consensus
 

@@ -76,7 +76,8 @@ def test_chosen_workloads_get_the_cluster_and_the_faults_of_the_seed() -> None:
         profile, faults = with_workloads(usual, usual_faults, ["mail", "lock"])
 
         assert profile.workloads == ("mail", "lock", "mail", "lock", *["chain_spread"] * usual.has_chain)
-        assert replace(profile, workloads=usual.workloads, think=usual.think, limits=usual.limits) == usual
+        restored = replace(profile, workloads=usual.workloads, think=usual.think, limits=usual.limits)
+        assert restored == replace(usual, lock_load=None)
         assert profile.limits.items() >= usual.limits.items()
         assert [(type(one), one.at) for one in faults] == [(type(one), one.at) for one in usual_faults]
         assert all(getattr(fault, "client", 1) in range(1, 5) for fault in faults)

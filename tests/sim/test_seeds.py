@@ -8,7 +8,7 @@ from tests.sim.generator.swarm import RECIPES, UNDISTURBED
 from tests.sim.run import RunResult, run_seed
 
 SEEDS = range(11, 27)
-"""Each kind of seed is among these: plain, CRDT, chain, with a lost cluster, and with pipelines."""
+"""Each kind of seed is among these: plain, CRDT, chain, liveness, with a lost cluster, and with pipelines."""
 
 MANY_SEEDS = range(100, 210)
 
@@ -80,6 +80,6 @@ def test_seeds_reach_all_rare_situations() -> None:
         "volume rolled back", "link stays cut", "crash after a partition", "crash after a policy",
         "append passed on", "dirty read", "chain read without a lease", "read lease expired",
         "read lease refused for lag", "outcome recalled", "write sent again", "served during lasting faults",
-        "clone started",
+        "clone started", "liveness of locks checked",
         "long frame on a slow link",
     }  # fmt: skip

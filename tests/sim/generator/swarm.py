@@ -53,6 +53,7 @@ from tests.sim.generator.limits import (
     scaled,
     value_of,
 )
+from tests.sim.generator.lock_load import LockLoad, draw_between, draw_client_delay, draw_lock_load, draw_single_fault
 from tests.sim.generator.moves import draw_moves
 
 AVOID_LEADERSHIP = {5: (1, 4), 9: (1, 2, 4, 5), 13: (2, 5), 17: (3, 6)}
@@ -96,6 +97,9 @@ UNDISTURBED = 16
 
 LASTING = 12
 """Remainder of the seeds, divided by 20, that `draw_lasting` draws."""
+
+LIVENESS = (9, 10)
+"""Remainders of the other seeds, divided by 17, that `draw_liveness` draws."""
 
 SLOWEST_SYNC = 1.2
 """Seconds for a sync with which, by the documentation, clients with default settings keep their connections."""
@@ -205,6 +209,9 @@ class Profile(ClusterProfile):
     must_progress: bool = False
     """Whether the faults leave a quorum, so that a new client must be served before they heal; see `draw_lasting`."""
 
+    lock_load: LockLoad | None = None
+    """Load with which the run checks the liveness of locks. The faults then last until that check has ended."""
+
     @property
     def is_mixed(self) -> bool:
         """Whether clients use all kinds of subtrees; see `MIXED`."""
@@ -221,6 +228,8 @@ def draw(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]
         return draw_undisturbed(seed, duration, rng), []
     if seed % 20 == LASTING:
         return draw_lasting(seed, duration, rng)
+    if seed % 17 in LIVENESS:
+        return draw_liveness(seed, duration, rng)
     profile, faults = _draw_by_kind(seed, duration, rng)
     profile, faults = _add_recipe_limits(_add_limits(profile, rng)), _add_subtree_faults(profile, faults, rng)
     if seed % 11 in WITH_INTERRUPTIONS:
@@ -241,7 +250,8 @@ def with_workloads(profile: Profile, faults: list[Fault], names: Sequence[str]) 
         for fault in faults
     ]
     workloads = (*clients, "chain_spread") if profile.has_chain else clients
-    return _add_recipe_limits(replace(profile, workloads=workloads, think=max(profile.think, CHOSEN_THINK))), faults
+    profile = replace(profile, workloads=workloads, think=max(profile.think, CHOSEN_THINK), lock_load=None)
+    return _add_recipe_limits(profile), faults
 
 
 def _add_recipe_limits(profile: Profile) -> Profile:
@@ -431,6 +441,27 @@ def _draw_failure(rng: Random, at: float, member: int) -> Fault:
         Isolate(at, member, FOR_EVER, deaf, mute, holds=rng.random() < 0.5),
     )
     return rng.choice(failures)
+
+
+def draw_liveness(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:
+    """Draw a run for `tests.sim.checks.liveness`: healthy machines, one fault, and any session timeout."""
+    timing = Settings().timing
+    members = rng.choice((1, 3, 3, 3, 3, 3, 5))
+    session_timeout = draw_between(rng, timing.min_session, timing.max_session)
+    client_delay = draw_client_delay(rng, session_timeout)
+    fault = draw_single_fault(rng, members, session_timeout)
+    profile = Profile(
+        seed=seed,
+        members=members,
+        duration=duration,
+        client_delay=client_delay,
+        election_timeout=timing.election,
+        tick=timing.tick,
+        session_timeout=(timing.min_session, timing.min_session),  # of the auditor
+        keys=1,
+        lock_load=draw_lock_load(rng, session_timeout, client_delay),
+    )
+    return profile, [fault]
 
 
 def draw_for_recipes(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:

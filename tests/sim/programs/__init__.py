@@ -2,6 +2,7 @@
 
     program     what all of them share: retries, cancellations, and checks in quiet time
     locks       locks, elections, semaphores and leases: at most N clients believe that they hold one
+    contention  locks under overload and one fault: a free lock is granted, and holders keep their locks
     once        counters and queues: each addition counts once, and each item is consumed once
     following   caches, groups and barriers: no wake-up is lost, and in quiet time each copy equals the tree
     log         each append takes effect once, in one order for all clients
