@@ -61,6 +61,16 @@ EXCLUSIONS = (
         "guarantees/performance.md#slow-disks",
     ),
     Exclusion(
+        "a holder must keep its lock although an election takes too long for its session timeout and margin",
+        "checks.liveness:Liveness.check_losses",
+        "concepts/locks.md#how-long-an-outage-a-lock-survives",
+    ),
+    Exclusion(
+        "a holder with a short session and a long margin must keep its lock on a slow network",
+        "generator.lock_load:draw_client_delay",
+        "concepts/locks.md#how-long-an-outage-a-lock-survives",
+    ),
+    Exclusion(
         "a query by time is judged although the cluster's time jumps during the query",
         "programs.past:PastReader",
         "guides/history.md#times-and-wrong-clocks",
