@@ -319,7 +319,7 @@ class LeaseKeeper:
             return
         except TimeoutError:
             # If a new connection would come too late, only a late answer on this connection can save the leases.
-            left = min(lease.remaining() - least_margin(lease.ttl) for lease in due)
+            left = min(lease.remaining() - least_margin(lease.ttl) for lease in [*due, *self._held])
             if left <= 0 or self._session.connector.may_connect_within(left):
                 reason = f"no answer to a keep-alive of leases for {timeout:g} s"
                 await self._session.leave_if_unanswered(request, reason)
