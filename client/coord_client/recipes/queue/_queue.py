@@ -318,10 +318,10 @@ class Queue(Generic[V]):
         except ApiError as error:
             if verdict.how is not Settlement.TO_DEAD:
                 raise
+            await self._claims.settle(claim.path, Verdict(Settlement.RETRY, LONGEST_RETRY_DELAY_MS, verdict.error))
             log.error(
                 "%s: cannot move the item to %s: %s; it is kept, so delete it or remove the cause", item, dead, error
             )
-            await self._claims.settle(claim.path, Verdict(Settlement.RETRY, LONGEST_RETRY_DELAY_MS, verdict.error))
         else:
             if verdict.how is Settlement.TO_DEAD:
                 log.warning("%s: moved to %s after %d attempts", item, join(dead, split(item)[1]), self.max_attempts)
