@@ -16,6 +16,7 @@ import trio
 from coord_client import Client, Held, Lock
 from coord_client._session.options import DEFAULT_DRIFT, MAX_DRIFT
 from coord_client.recipes.holding import require_margin
+from coord_client.recipes.lock import LockLayout
 from tests.sim.checks.exclusivity import Claim
 from tests.sim.checks.liveness import CHECK_INTERVAL, Liveness, LockUsage
 from tests.sim.generator.lock_load import LockLoad, draw_between
@@ -119,7 +120,19 @@ class Contention:
         max_hold = None
         if self._rng.random() < self._load.max_hold_share:
             max_hold = draw_between(self._rng, 0.001, 100.0)
-        lock = client.lock(path, timeout=timeout, shared=shared, permits=permits, margin=margin, max_hold=max_hold)
+        layouts: list[LockLayout] = ["kazoo"]
+        if permits == 1:
+            layouts.append("curator-read-write" if shared else "curator")
+        lock = client.lock(
+            path,
+            timeout=timeout,
+            shared=shared,
+            permits=permits,
+            margin=margin,
+            max_hold=max_hold,
+            grace_period=self._rng.choice((None, self._draw_up_to(60.0))),
+            layout=self._rng.choice(layouts),
+        )
 
         async def work(held: Held) -> None:
             nonlocal seconds
