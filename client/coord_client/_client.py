@@ -139,8 +139,8 @@ class Client(BaseClient):
         `timeout` limits the whole wait, in seconds. Each lock has its own `max_hold` timer, which starts with the
         block. `lock` explains `name`, `margin`, `grace_period` and `layout`.
 
-        Raises `WaitTimeout`, and `LockLost` if any lock is lost. A loss during the wait for a later lock is raised
-        when that lock is granted, and the block does not run. After any error, all locks are released.
+        Raises `WaitTimeout`, and `LockLost` if any lock is lost during the block. After any error, all locks are
+        released. If the session expires during the wait, the call takes all locks again in the next session.
         """
         locks = [
             self.lock(path, name=name, max_hold=max_hold, margin=margin, grace_period=grace_period, layout=layout)

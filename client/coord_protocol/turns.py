@@ -98,8 +98,8 @@ class TurnRequest(Record):
 class TurnResponse(Record):
     """The contender's sequence `number`, its `czxid` and `version`, and whether it `is_holder`.
 
-    If a `ContendRequest` `has_given_up`, there is no contender, and these fields are 0. `holder_name` is then the start
-    of the oldest holder's data, or "" if the client may not read it.
+    `has_given_up` is true if a request with `gives_up` did not get the lock. No contender remains, and the first four
+    fields are 0. `holder_name` is then the start of the oldest holder's data, or "" if the client may not read it.
     """
 
     number: int64

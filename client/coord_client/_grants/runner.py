@@ -185,7 +185,8 @@ class Runner:
                     await anyio.sleep_forever()
                 self.grant = grant
                 if not grant._is_job and any(outer._must_finish for outer in self.outer):
-                    self._grants.detach(grant)  # if `work` returned early, an unfinished job would count as finished
+                    # Hide the outer job's stop, or `work` would return early, and the unfinished job would be consumed.
+                    self._grants.detach(grant)
                 with self._grants.slow_stops.watching(grant):
                     value = await work(grant)
                 result = None if value is None and grant._cancels_work else Result(value)

@@ -108,18 +108,21 @@ async def _win_in_order(locks: Sequence[Lock], timeout: float | None) -> list[Ow
 
     The locks are taken one by one. Joining all queues at once would deadlock with correctly ordered nested locks.
     """
-    contenders = [await lock._prepare_contender() for lock in locks]
-    async with AsyncExitStack() as undo:
-        with asking(timeout, ", ".join(lock.path for lock in locks)) as until:
-            for contender in contenders:
-                undo.push_async_callback(contender.leave)
-                if not await contender.wait_for_turn(until=until):
-                    reason = describe_holder(contender.holder_name)
-                    raise WaitTimeout(f"{contender.lock}: not acquired within {timeout:g} s: {reason}")
-        for lock in locks:  # `Held` checks this too, but would leave the contenders behind
-            require_margin(lock._client, lock.margin)
-        undo.pop_all()
-    return contenders
+    with asking(timeout, ", ".join(lock.path for lock in locks)) as until:
+        while True:
+            contenders = [await lock._prepare_contender() for lock in locks]
+            async with AsyncExitStack() as undo:
+                for lock, contender in zip(locks, contenders, strict=True):
+                    undo.push_async_callback(contender.leave)
+                    if not await contender.wait_for_turn(until=until):
+                        reason = describe_holder(contender.holder_name)
+                        raise WaitTimeout(f"{lock.path}: not acquired within {timeout:g} s: {reason}")
+                    require_margin(lock._client, lock.margin)  # `Held` checks this too, but after `undo`
+
+                # If an earlier lock was lost during the wait, start again, so that the order is kept.
+                if all(contender.is_intact for contender in contenders):
+                    undo.pop_all()
+                    return contenders
 
 
 def lock_kind(path: str, layout: LockLayout, *, shared: bool, permits: int) -> Kind:

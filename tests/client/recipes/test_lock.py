@@ -467,6 +467,22 @@ async def test_lost_lock_is_freed_while_the_disks_are_full() -> None:
 
 
 @on_both_backends
+async def test_waiter_that_may_no_longer_read_the_lock_leaves_at_its_timeout() -> None:
+    async def revoke_read_access() -> None:
+        await anyio.sleep(1)
+        refuse(server, Code.NO_AUTH, OpCode.CONTEND, OpCode.TURN)
+
+    server = InlineServer()
+    async with client_of(server) as a, client_of(server) as b, a.lock(PATH), anyio.create_task_group() as tasks:
+        tasks.start_soon(revoke_read_access)
+
+        with pytest.raises(NoAuth):
+            await b.lock(PATH).acquire(timeout=2)
+
+        assert len(contenders(server)) == 1
+
+
+@on_both_backends
 async def test_forbidden_path_leaves_no_clean_up_running() -> None:
     server = InlineServer()
     refuse(server, Code.NO_AUTH, OpCode.CONTEND, OpCode.TURN)

@@ -61,12 +61,11 @@ async def test_max_hold_starts_with_the_block() -> None:
 
 
 @on_both_backends
-async def test_block_does_not_run_if_a_lock_was_lost_during_the_wait() -> None:
+async def test_lock_that_is_lost_during_the_wait_is_taken_again_in_order() -> None:
     async def transfer() -> None:
-        with pytest.raises(LockLost, match="/a"):
-            async with client.lock_all("/a", "/b"):
-                pytest.fail("the block runs without its first lock")
-        assert await client.lock("/b").holders() == []
+        async with client.lock_all("/a", "/b") as (first, second):
+            await client.transaction(first.fence(), second.fence())
+            assert first.token < second.token
 
     async with client_of(InlineServer()) as client, anyio.create_task_group() as tasks, client.lock("/b"):
         tasks.start_soon(transfer)

@@ -134,6 +134,11 @@ class OwnContender:
         self._client = client
         self._full = client.session.chroot.to_server(self.prefix)
 
+    @property
+    def is_intact(self) -> bool:
+        """Whether the znode is unchanged and its session is alive, as far as the client knows."""
+        return not self.changed.has_fired and self.session_id == self._client.session_id
+
     async def wait_for_turn(self, *, until: float = inf) -> bool:
         """Wait until this znode holds the lock. If it does not at the time `until`, delete it and return False.
 
@@ -156,7 +161,7 @@ class OwnContender:
                     status = await self._wait(turn, until)
                 if status is _Status.HOLDING:
                     await session.update_copies(self.lock)
-                    if not self.changed.has_fired and self.session_id == session.session_id:
+                    if self.is_intact:
                         return True
             except ClusterReset:
                 raise
@@ -178,7 +183,9 @@ class OwnContender:
         self.changed = Watch()
         if self.path and self.session_id == session.session_id and not gives_up:
             return await self._send(OpCode.TURN, TurnRequest(self._full, watch=True), self.changed)
-        self._may_exist, self.path = True, ""
+        known_path = self.path
+        self._may_exist = True
+        self.path = ""  # if the znode is gone, the request creates another one
         record = ContendRequest(self._full, self.name.encode(), self._client.default_acl, session.chroot.path, gives_up)
         try:
             return await self._send(OpCode.CONTEND, record, self.changed)
@@ -187,6 +194,7 @@ class OwnContender:
         except BadArguments:
             raise BadArguments(self.lock, NO_SEQUENCE_NUMBER) from None
         except NoAuth:
+            self.path = known_path  # the client may still be allowed to delete it
             for path in "/", self.lock:
                 if await self._client.exists(path) is None:
                     raise not_creatable(path, session.chroot) from None
