@@ -135,6 +135,7 @@ class Scope:
                 value = await self._manager.__aenter__()
             except BaseException as error:
                 entering.fail(error)
+                del entering  # its error's traceback refers to this frame
             else:
                 self._blocks = [grant for grant in current_blocks() if grant not in entering.blocks]
                 if self.is_client:

@@ -22,6 +22,7 @@ import anyio
 from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import NO_SEQUENCE_NUMBER, Delete, Set, not_creatable
+from coord_client._runtime.event_loop import current_clock
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._session.connection import NO_SESSION
 from coord_client._session.request import ANSWER_OFFSET, Request
@@ -148,12 +149,13 @@ class OwnContender:
         the wait continues through outages. Raises `ClusterReset`, and `ExtensionUnavailable` on ZooKeeper's servers.
         """
         session = self._client.session
+        clock = current_clock()
         has_answer = False
         while True:
             turn = Watch()  # set before the request, because its event may arrive together with the reply
             session.watches.arm_for_connection(EventType.TURN, self._full, turn)
             try:
-                status = await self._ask(gives_up=anyio.current_time() >= until)
+                status = await self._ask(gives_up=clock() >= until)
                 if status is _Status.GAVE_UP:
                     return False
                 has_answer = True
