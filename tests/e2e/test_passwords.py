@@ -58,7 +58,7 @@ def requests_with(acl: list[ACL], parent: str, lease: LeaseGrantResponse) -> Ite
     """Yield each request with an ACL alone, in a multi, and cut off. Other requests read the result and delete it."""
     path = f"{parent}/a"
     values: dict[str, Any] = {"path": path, "data": b"", "acl": acl, "version": -1, "ttl_ms": 60_000}
-    values |= {"lease_id": lease.lease_id, "secret": lease.secret, "delay_ms": 60_000, "root": ""}
+    values |= {"lease_id": lease.lease_id, "secret": lease.secret, "delay_ms": 60_000, "root": "", "gives_up": False}
 
     def record_of(opcode: OpCode) -> Record:
         known = values | {"flags": MODES.get(opcode, 0)}
