@@ -6,6 +6,7 @@ from coord.core.frontend.events import FrameTooLong
 from coord.core.frontend.inputs import Received
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import Persisted
+from coord.core.state.sessions.leases import grace_ms
 from coord.core.state.znodes.acl import OPEN
 from coord.core.status import RequestCounts, Role, ServerStatus, decode_status
 from coord_protocol.errors import Code
@@ -47,7 +48,7 @@ from coord_protocol.requests import (
     SyncRequest,
     SyncResponse,
 )
-from tests.core.world import Client, World
+from tests.core.world import TIMEOUT_MS, Client, World
 
 SIZES = pytest.mark.parametrize("size", [1, 3])
 
@@ -355,6 +356,22 @@ def test_ping_keeps_the_session(size: int) -> None:
         world.pass_time(0.15)
         assert client.take()[0] == -2
     assert not client.is_closed
+
+
+def test_ping_is_not_answered_if_its_own_entry_batch_expires_the_session() -> None:
+    """The SDK takes the answer as proof that the log has extended its session."""
+    world = World(tick=0.35)  # the ping arrives between two searches for overdue clients, which would disconnect it
+    client = world.client()
+    client.connect(version=EXTENSIONS_VERSION)
+    world.pass_time((TIMEOUT_MS + grace_ms(TIMEOUT_MS)) / 1000 - 0.02)
+    assert not client.is_closed
+
+    client.request(OpCode.PING, b"", -2)
+    world.now += 0.04
+    world.settle()
+
+    assert client.is_closed
+    assert client.frames == []
 
 
 @pytest.mark.ci

@@ -132,14 +132,18 @@ class KeepAlives:
         """Confirm the signs of a committed keep-alive whose sessions are still alive at its lease clock."""
         uncertain = []
         for sign in self._unconfirmed.pop(number):
-            caller = sign.connection.caller
-            session = self._machine.leases.session(caller.session)
-            if session is not None and session.epoch == caller.epoch and session.deadline_ms >= clock_ms:
+            if self._has_session_at(sign.connection, clock_ms):
                 self._confirm(sign)
             else:
                 uncertain.append(sign)
         if uncertain:
             self._unconfirmed[number] = uncertain
+
+    def _has_session_at(self, connection: Connection, clock_ms: int) -> bool:
+        """Return whether the session is still attached to this connection, and does not expire before `clock_ms`."""
+        caller = connection.caller
+        session = self._machine.leases.session(caller.session)
+        return session is not None and session.epoch == caller.epoch and session.deadline_ms >= clock_ms
 
     def on_installed(self) -> None:
         """Forget the waiting signs of life. Their connections are closed, and their commands may never be applied."""
@@ -147,8 +151,11 @@ class KeepAlives:
 
     def _on_applied(self, number: int, zxid: int, outcome: Outcome) -> None:
         signs = self._unconfirmed.pop(number, ())
-        if outcome is None:  # a refused command has extended no session
-            for sign in signs:
+        if outcome is not None:
+            return  # a refused command has extended no session
+        for sign in signs:
+            # The same entry batch may have ended or moved the session. Its connection is closed only after the batch.
+            if self._has_session_at(sign.connection, self._machine.clock_ms):
                 self._confirm(sign)
 
     def _confirm(self, sign: _SignOfLife) -> None:
