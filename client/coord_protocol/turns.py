@@ -15,9 +15,17 @@ order of the lock's *queue*. The marker gives the contender's number of *permits
 
 New contenders join the end of the queue. So a holder stays a holder until its znode is deleted, and a server that lags
 behind cannot name a holder too early. The data of the lock's znode has no meaning.
+
+This module is the only definition of who holds a lock. The server, the client library, `coord top` and `coord history`
+all use `parse_contender` and `holds_lock`.
+
+Elections, partitions and periodic jobs are built from locks. A `Mark` in the contender's name tells them from plain
+locks. The elections of kazoo and Curator have no mark, so they cannot be told from locks.
 """
 
 import re
+from collections.abc import Sequence
+from enum import StrEnum
 from typing import Final
 
 from coord_protocol.jute import Record, boolean, buffer, int32, int64, pathname, ustring
@@ -55,6 +63,52 @@ def parse_contender(path: str) -> tuple[int, int] | None:
     if (found := _find_ending(path, len(path) - _LONGEST_ENDING)) is None:
         return None
     return int(found[3]), UNLIMITED if found[1] else int(found[2] or 1)
+
+
+def holds_lock(permits: int, *, ahead: int, ahead_with_same_permits: int) -> bool:
+    """Return whether a contender with this number of `permits` holds its lock.
+
+    `ahead` is the number of contenders before it in the queue.
+    """
+    return ahead_with_same_permits == ahead and ahead < permits
+
+
+def count_holders(queue: Sequence[int]) -> int:
+    """Return how many contenders at the head of a queue hold the lock. `queue` has each contender's permits, in order.
+
+    >>> count_holders([1, 1]), count_holders([UNLIMITED, UNLIMITED, 1, UNLIMITED]), count_holders([2, 2, 2])
+    (1, 2, 2)
+    """
+    for ahead, permits in enumerate(queue):
+        # The contenders ahead are all holders, so they all have the permits of the first contender.
+        same_permits = ahead if permits == queue[0] else 0
+        if not holds_lock(permits, ahead=ahead, ahead_with_same_permits=same_permits):
+            return ahead
+    return len(queue)
+
+
+class Mark(StrEnum):
+    """The first hex digits of a contender's unique name, which show the recipe that uses the lock.
+
+    A marked name is still valid for kazoo and Curator, and keeps 90 random bits.
+    """
+
+    ELECTION = "e1ec7104"
+    PARTITION = "9a471710"
+    JOB = "0ce9e410"
+
+
+_match_mark = re.compile(f"(?:_c_)?({'|'.join(Mark)})").match  # Curator's names begin with _c_
+
+
+def parse_mark(path: str) -> Mark | None:
+    """Return the mark in a contender's path or name; None for the contender of a plain lock.
+
+    >>> parse_mark("/leader/e1ec7104ab__lock__0000000007").name, parse_mark("/report/ab__lock__0000000007")
+    ('ELECTION', None)
+    """
+    found = _match_mark(path, path.rfind("/") + 1)
+    return None if found is None else Mark(found[1])
 
 
 class ContendRequest(Record):

@@ -5,14 +5,14 @@ the clients. In this table, N is a sequence number, and HEX stands for 32 hexade
 
                 coord, kazoo                        Curator                              others
     lock        HEX__lock__N, HEX__rlock__N         …-lock-N, …__WRIT__N, …__READ__N     write-N, read-N, x-<session>-N
-    election    coord: as lock, `ELECTION_MARK`     …-latch-N                            n_N, election-N, candidate-N
+    election    coord: as lock, `Mark.ELECTION`     …-latch-N                            n_N, election-N, candidate-N
     semaphore   coord: HEX-permits=<n>__lock__N     leases/…-lease-N; queue in locks/
                 kazoo: HEX; queue in <path>-__lock__
     group       kazoo: HEX__party__, HEX-<name>
     service                                         a UUID, with JSON that repeats it
     queue       items/item-<priority>-N, dead/…; kazoo: entry-<priority>-N
-    partitions  workers/, lists/ and owners/<partition>/ with `PARTITION_MARK`; assignment
-    job         lock/ with `JOB_MARK`; clock
+    partitions  workers/, lists/ and owners/<partition>/ with `Mark.PARTITION`; assignment
+    job         lock/ with `Mark.JOB`; clock
 
 A znode counts as a part of a recipe only for a generated name or for generated data. A common name such as "clock" or
 "items" is never enough. kazoo's `Election` and Curator's `LeaderSelector` create the same znodes as their locks, so
@@ -25,11 +25,11 @@ from contextlib import suppress
 from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
-from coord_client.recipes._common.marks import CLOCK_DATA, ELECTION_MARK, JOB_MARK, PARTITION_MARK
+from coord_client.recipes.once import CLOCK_DATA
 from coord_protocol.paths import SEQUENCE_DIGITS, sequence_of
 from coord_protocol.queues import CLAIM_PREFIX, DEAD, ERROR, ITEMS
 from coord_protocol.records import EventType
-from coord_protocol.turns import UNLIMITED, parse_contender
+from coord_protocol.turns import UNLIMITED, Mark, parse_contender
 
 QUEUE_SUFFIX: Final = "-__lock__"
 """Appended to the path of kazoo's semaphore for the queue of its waiting clients."""
@@ -51,16 +51,16 @@ is_permit_count = re.compile(rb"[0-9]{1,9}").fullmatch
 _is_shared = re.compile(rf"(?:__rlock__|__READ__|{_WORD}read-){_NUMBER}").search
 _is_exclusive = re.compile(rf"(?:__lock__|__WRIT__|{_WORD}(?:lock[-_]?|write-|x-[0-9]+-)){_NUMBER}").search
 _is_candidate = re.compile(rf"{_WORD}(?:n_|(?:latch|election|candidate|leader)[-_]?){_NUMBER}").search
-_has_election_mark = re.compile(rf"(?:_c_)?{ELECTION_MARK}").match
+_has_election_mark = re.compile(rf"(?:_c_)?{Mark.ELECTION}").match
 _is_negative = re.compile(r"(?:-|__)-[0-9]+$").search
 _is_party_member = re.compile(r"[0-9a-f]{32}(?:__party__|-)").match
 is_uuid = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").fullmatch
 _is_job_record = re.compile(rb'\{"last_run": ".*"period_start_ms": [0-9]+\}').fullmatch
 
 # These patterns take whole paths. Their first group is the path of the recipe, which is empty for the root.
-_partition_owner = re.compile(rf"(.*)/owners/([^/]+)/{PARTITION_MARK}[^/]+").fullmatch
-_partition_worker = re.compile(rf"(.*)/(?:workers|lists)/{PARTITION_MARK}[^/]+").fullmatch
-_job_contender = re.compile(rf"(.*)/lock/{JOB_MARK}[^/]+").fullmatch
+_partition_owner = re.compile(rf"(.*)/owners/([^/]+)/{Mark.PARTITION}[^/]+").fullmatch
+_partition_worker = re.compile(rf"(.*)/(?:workers|lists)/{Mark.PARTITION}[^/]+").fullmatch
+_job_contender = re.compile(rf"(.*)/lock/{Mark.JOB}[^/]+").fullmatch
 _curator_permit = re.compile(rf"(.*)/{CURATOR_PERMITS}/[^/]*{_WORD}lease-{_NUMBER}").fullmatch
 _item = re.compile(rf"(.*)/(?:{ITEMS}|{DEAD})/(item-{_ITEM})").fullmatch
 
@@ -210,7 +210,7 @@ def recipe_of(znode: str, type_: EventType, data: bytes) -> Recipe | None:
             return Recipe(item.queue, Container.QUEUE)
         if is_entry(name):
             return _recipe(parent, Container.QUEUE)
-    if name == "assignment" and data.startswith(b'{"' + PARTITION_MARK.encode()):
+    if name == "assignment" and data.startswith(b'{"' + Mark.PARTITION.encode()):
         return _recipe(parent, Container.PARTITIONS)
     if name == "clock" and data == CLOCK_DATA:
         return _recipe(parent, HoldingKind.JOB)

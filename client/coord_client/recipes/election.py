@@ -41,10 +41,10 @@ from coord_client.recipes._common.contender import (
     first_contender,
     leave_to,
 )
-from coord_client.recipes._common.marks import ELECTION_MARK
 from coord_client.recipes._common.recovery import read_or_watch
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.errors import NoCandidate, NoNode
+from coord_protocol.turns import Mark
 
 
 class Leadership(Held):
@@ -100,7 +100,7 @@ def election_kind(path: str, layout: Layout) -> Kind:
     """Return the form of the candidates' names. Raises `ValueError` for an unknown layout."""
     if layout not in EXCLUSIVE:
         raise ValueError(f"{path}: layout must be one of {tuple(EXCLUSIVE)}, not {layout!r}")
-    return EXCLUSIVE[layout]._replace(mark=ELECTION_MARK)
+    return EXCLUSIVE[layout]._replace(mark=Mark.ELECTION)
 
 
 class _Leaders(Stream[Contender | None]):

@@ -52,18 +52,21 @@ from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import asking
 from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender
-from coord_client.recipes._common.marks import CLOCK_DATA, JOB_MARK
 from coord_client.recipes.holding import Held, require_free_permit
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import BadVersion, ClusterReset, InvalidRecord, NoNode, SessionExpired, WaitTimeout
 from coord_protocol.paths import join, validate_path
 from coord_protocol.printable import printable_time
+from coord_protocol.turns import Mark
 
 SHORTEST_INTERVAL: Final = 0.01  # seconds; the cluster's clock counts milliseconds
 LONGEST_INTERVAL: Final = 1e9  # seconds: 31 years
 LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time again; its own clock may be slow
 
-_KIND: Final = EXCLUSIVE["kazoo"]._replace(mark=JOB_MARK)
+CLOCK_DATA: Final = b"once_per"
+"""Data of the znode `clock`, by which `coord.admin` recognizes a periodic job."""
+
+_KIND: Final = EXCLUSIVE["kazoo"]._replace(mark=Mark.JOB)
 
 
 @scope_function

@@ -53,16 +53,16 @@ from coord_client._session.watches import Watch
 from coord_client.recipes._assignment import assign
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.contender import EXCLUSIVE, READER, OwnContender
-from coord_client.recipes._common.marks import PARTITION_MARK
 from coord_client.recipes._common.recovery import read_or_watch
 from coord_client.recipes.holding import Held, Lockable, require_margin
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarge
 from coord_protocol.paths import is_valid_path, join, validate_path
+from coord_protocol.turns import Mark
 
 Id = TypeVar("Id", int, str)
 
-_KIND: Final = EXCLUSIVE["kazoo"]._replace(mark=PARTITION_MARK)
+_KIND: Final = EXCLUSIVE["kazoo"]._replace(mark=Mark.PARTITION)
 
 _parse_list_name = re.compile(rf"([0-9a-f]{{32}}){READER.marker}([0-9]+)").fullmatch
 """A list's znode is a reader of a lock without writers, so it never waits. Its name begins with the worker's id."""

@@ -37,8 +37,8 @@ from coord.core.status import (
     SubtreeStatus,
 )
 from coord_client import Stat
-from coord_client.recipes._common.marks import ELECTION_MARK
 from coord_protocol.extensions import LeaseInfo
+from coord_protocol.turns import Mark
 from tests import statuses
 
 NOON_MS: Final = 43_200_000  # on 1 January 1970, in UTC
@@ -112,7 +112,7 @@ def kazoo(path: str, number: int, pattern: str = "__lock__") -> str:
 
 
 def candidate(path: str, number: int) -> str:
-    return f"{path}/{ELECTION_MARK}{number:024x}__lock__{number:010d}"
+    return f"{path}/{Mark.ELECTION}{number:024x}__lock__{number:010d}"
 
 
 def curator(path: str, number: int, pattern: str = "-lock-") -> str:

@@ -50,6 +50,7 @@ from coord_protocol.turns import (
     FirstContenderResponse,
     TurnRequest,
     TurnResponse,
+    count_holders,
     parse_contender,
 )
 
@@ -66,7 +67,7 @@ class Kind(NamedTuple):
     marker: str
 
     mark: str = ""
-    """First hex digits of the unique part, by which `coord.admin` recognizes the recipe."""
+    """The `Mark` with which the unique part of the name begins; "" for a plain lock."""
 
     permits: int = 1
     """Number of holders at a time, as the marker states it; `UNLIMITED` for readers."""
@@ -330,9 +331,7 @@ async def holders_of(client: BaseClient, lock: str) -> list[Contender]:
         if permits_of(first.znode) == 1:  # the queue may be long, and is not read
             return [first]
         queue = await _read_queue(client, lock)
-        count = 0
-        while count < len(queue) and count < permits_of(queue[count]) == permits_of(queue[0]):
-            count += 1
+        count = count_holders([permits_of(znode) for znode in queue])
         if holders := await _read_contenders(client, queue[:count]):
             return holders
     return []

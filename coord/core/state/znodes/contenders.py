@@ -13,7 +13,7 @@ from typing import NamedTuple
 from sortedcontainers import SortedDict, SortedList
 
 from coord_protocol.paths import MAX_SEQUENCE, SEQUENCE_DIGITS, parent_of
-from coord_protocol.turns import parse_contender
+from coord_protocol.turns import holds_lock, parse_contender
 
 
 class Place(NamedTuple):
@@ -75,12 +75,14 @@ class Contenders:
         return _first_of(lock, self._queues)
 
     def is_holder(self, place: Place) -> bool:
-        """Return whether all contenders before `place` have its number of permits, and are fewer than that number."""
-        queues, equals, start = self._queues, self._by_permits, _start_of(place.lock)
-        ahead = queues.bisect_left(place) - queues.bisect_left(start)
-        if not 0 < ahead < place.permits:
-            return ahead == 0
-        return ahead == equals.bisect_left((place.permits, place)) - equals.bisect_left((place.permits, start))
+        """Return whether a contender holds its lock."""
+        start = _start_of(place.lock)
+        ahead = self._queues.bisect_left(place) - self._queues.bisect_left(start)
+        same_permits = 0  # `_by_permits` omits exclusive contenders, which hold the lock only at the head of the queue
+        if place.permits > 1:
+            first = self._by_permits.bisect_left((place.permits, start))
+            same_permits = self._by_permits.bisect_left((place.permits, place)) - first
+        return holds_lock(place.permits, ahead=ahead, ahead_with_same_permits=same_permits)
 
     def wait(self, place: Place, connection: int) -> None:
         """Record that a connection waits for the turn of a contender."""
