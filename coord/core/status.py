@@ -157,6 +157,17 @@ class RequestCounts:
 
 
 @dataclass(frozen=True, kw_only=True)
+class LockCounts:
+    """Counters for all locks of the cluster, without elections and partitions, as this server has applied them."""
+
+    acquisitions: int = 0
+    """Number of contenders that have become holders."""
+
+    timeouts: int = 0
+    """Number of failed try-locks, and of waiters that have left the queue without the lock."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class DurationStatistics:
     """Statistics of a repeated duration, in milliseconds."""
 
@@ -438,6 +449,9 @@ class ServerStatus:
 
     requests: RequestCounts
     """Numbers of the requests of the server's clients."""
+
+    locks: LockCounts = LockCounts()
+    """Counters for the cluster's locks. They also start again at 0 when the server installs a snapshot."""
 
     latency: DurationStatistics
     """Time from the arrival of a write to its reply."""
