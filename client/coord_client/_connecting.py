@@ -21,7 +21,13 @@ from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
 from coord_client._session.dialing import Dial, dial_tcp
 from coord_client._session.host_provider import HostProvider
-from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, MAX_DRIFT, SessionOptions
+from coord_client._session.options import (
+    DEFAULT_DRIFT,
+    DEFAULT_SESSION_TIMEOUT,
+    MAX_DRIFT,
+    SessionOptions,
+    default_name,
+)
 from coord_client._session.placement import Placement
 from coord_client._session.sasl import check_login, credentials_of
 from coord_client._session.session import Session
@@ -65,8 +71,8 @@ def connect(
 
     - `profile`: name of the profile to use, or the path of a profile's file, as `coord app add` writes it. The
       environment variables are then ignored.
-    - `name`: shown to other clients as the holder of this session's locks and znodes. Without a name, locks and
-      other recipes show `host:pid`.
+    - `name`: shown as the holder of this client's locks and znodes, and in the list of sessions, the history and the
+      audit log. The default is `host:pid`.
     - `auth`: a list of identities such as ("digest", "user:password"). ("sasl", "user:password") logs in with SASL
       DIGEST-MD5. ("kerberos", "zookeeper") logs in with a Kerberos ticket for the principal zookeeper/HOST. For
       passwords that change, see `coord_client.renewal`.
@@ -165,7 +171,7 @@ async def open_client(
         drift=drift,
         max_request_bytes=max_request_bytes,
         waits_at_start=wait,
-        name=name,
+        name=default_name() if name is None else name,
         is_status_only=status_only,
         dial=dial,
         tls=target.tls,

@@ -568,7 +568,11 @@ class CreateWithLeaseRequest(Record):
 
 
 class NameSessionRequest(Record):
-    """Name the connection's session. Lists of sessions show this name."""
+    """Name the connection's session. Lists of sessions show this name.
+
+    A client that asks for the extensions may also append this record to its `ConnectRequest`. A new session then has
+    the name from its start, without a further write. If the memory for sessions is full, the session has no name.
+    """
 
     name: ustring
 

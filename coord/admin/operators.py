@@ -110,7 +110,10 @@ async def _operator_at_server_of(session: Session, refused: Session) -> AsyncIte
             return await _dial_socket(named)
 
     options = SessionOptions(
-        connect_timeout=refused.options.connect_timeout, is_status_only=refused.options.is_status_only, dial=dial
+        connect_timeout=refused.options.connect_timeout,
+        name=refused.options.name,
+        is_status_only=refused.options.is_status_only,
+        dial=dial,
     )
     # `dial` ignores the address, but messages about the session name it.
     async with _open(server, refused.chroot, options, refused.rng) as operator:

@@ -193,7 +193,7 @@ class InlineServer:
         """All received requests, in order."""
         self.rng = Random(0)
         """Source of randomness for the clients. They share it, so that their unique names differ."""
-        self._extensions = extensions
+        self.has_extensions = extensions
         self._has_operators = has_operators
         history = (
             HistorySettings() if history_bytes is None else HistorySettings(max_bytes=0, memory_bytes=history_bytes)
@@ -371,19 +371,20 @@ class InlineServer:
             if link.session_id:
                 self._on_request(link, body)
             else:
-                self._on_handshake(link, ConnectRequest.decode(body))
+                self._on_handshake(link, body)
 
-    def _on_handshake(self, link: Link, request: ConnectRequest) -> None:
+    def _on_handshake(self, link: Link, body: bytes) -> None:
+        request, end = ConnectRequest.decode_from(body, 0)
         self.handshakes.append(request)
         passed = ConnectRequest(
-            request.protocol_version if self._extensions else 0,
+            request.protocol_version if self.has_extensions else 0,
             request.last_zxid_seen,
             request.timeout_ms,
             request.session_id,
             b"another password" if request.session_id in self.unresumable else request.password,
             request.read_only,
         )
-        link.connection.send(frame(passed.encode()))
+        link.connection.send(frame(passed.encode() + body[end:]))
         self._world.settle()
         if link.connection.frames:
             link.session_id = ConnectResponse.decode(link.connection.frames[0]).session_id

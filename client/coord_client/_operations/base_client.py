@@ -26,7 +26,6 @@ from coord_client._operations.transaction import (
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.streams import Stream
 from coord_client._session.lineage import FIRST_POSITION
-from coord_client._session.options import default_name
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
@@ -79,9 +78,8 @@ class BaseClient:
     def __init__(self, session: Session, default_acl: tuple[ACL, ...]) -> None:
         self.session = session
         """Internal: the connection and the state that the recipes share. It may change in any release."""
-        name = session.options.name
-        self.name: str = default_name() if name is None else name
-        """Name that other clients see as the holder of this client's locks; by default `host:pid`."""
+        self.name: str = session.options.name
+        """Name of this client's session, and of the holder of its locks; by default `host:pid`."""
         self.default_acl = default_acl
         """ACL of each znode that this client or one of its recipes creates without an explicit ACL."""
 

@@ -73,6 +73,7 @@ class Handshake:
             last_zxid=0 if may_be_ahead else session.last_zxid,
             accepts_read_only=self.accepts_read_only,
             is_status_only=session.options.is_status_only,
+            name=session.options.handshake_name,
         )
 
     async def perform(self, transport: Transport, cancel_others: OnAnswer) -> None:

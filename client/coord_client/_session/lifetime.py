@@ -24,6 +24,8 @@ class SessionLifetime:
         """Number of sessions that have expired so far."""
         self.has_ephemerals = False
         """Whether the application itself has created an ephemeral znode in this session."""
+        self.began_on_zookeeper = False
+        """Whether a ZooKeeper server has created the session, and so has ignored the name in the handshake."""
         self._drift = drift
         self._grants = grants
 
@@ -39,6 +41,8 @@ class SessionLifetime:
 
     def on_connected(self, handshake: Connected) -> None:
         """Record the session that a server has created or resumed."""
+        if handshake.session_id != self.session_id:
+            self.began_on_zookeeper = not handshake.extensions
         self.session_id = handshake.session_id
         self.password = handshake.password
         self.timeout = handshake.timeout

@@ -14,6 +14,7 @@ from coord_protocol.frames import MAX_FRAME_BYTES
 DEFAULT_SESSION_TIMEOUT: Final = 10.0  # seconds
 DEFAULT_DRIFT: Final = 0.05  # real clocks differ far less
 MAX_DRIFT: Final = 0.2  # with more, even the default margin would exceed `max_margin_share`
+MAX_HANDSHAKE_NAME_LENGTH: Final = 240  # characters of up to 4 bytes; a server accepts a handshake of 1 KiB
 
 
 def default_name() -> str:
@@ -46,8 +47,8 @@ class SessionOptions:
     waits_at_start: bool = True
     """The argument `wait` of `connect`. If False, a configuration may begin with its default."""
 
-    name: str | None = None
-    """Name of the session, which other clients and operators see."""
+    name: str = ""
+    """Name of the client and of its session, which other clients and operators see; "" for no name."""
 
     is_status_only: bool = False
     """Whether the client asks only for the status, and needs no session on the servers."""
@@ -59,3 +60,8 @@ class SessionOptions:
 
     renewable_auth: Renewable[Identities] | None = None
     """Source of renewed credentials, which is read before each connection."""
+
+    @property
+    def handshake_name(self) -> str:
+        """The name that the handshake carries; "" if the name is too long for a handshake."""
+        return self.name if len(self.name) <= MAX_HANDSHAKE_NAME_LENGTH else ""

@@ -188,8 +188,8 @@ def connect(
 
     - `profile`: name of the profile to use, or the path of a profile's file, as `coord app add` writes it. The
       environment variables are then ignored.
-    - `name`: shown to other clients as the holder of this session's locks and znodes. Without a name, locks and
-      other recipes show `host:pid`.
+    - `name`: shown as the holder of this client's locks and znodes, and in the list of sessions, the history and the
+      audit log. The default is `host:pid`.
     - `auth`: a list of identities such as ("digest", "user:password"). ("sasl", "user:password") logs in with SASL
       DIGEST-MD5. ("kerberos", "zookeeper") logs in with a Kerberos ticket for the principal zookeeper/HOST. For
       passwords that change, see `coord_client.renewal`.

@@ -313,6 +313,9 @@ class Connection:
     liveness: Liveness = field(default_factory=Liveness)
     login: Login = field(default_factory=Login)
 
+    session_name: str = ""
+    """Name in the handshake, which a new session gets."""
+
     knows_read_only: bool = False
     """Whether the client's handshake had the byte `readOnly`. The answer must then have that byte too."""
 

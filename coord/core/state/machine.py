@@ -510,8 +510,10 @@ class Machine:
         session = Lease(zxid, body.timeout_ms)
         session.epoch = zxid
         session.identities = identities
-        session.name = body.name
-        return session if self.leases.add(session, self.clock_ms) else Code.QUOTA_EXCEEDED
+        if not self.leases.add(session, self.clock_ms):
+            return Code.QUOTA_EXCEEDED
+        self.leases.rename(session, body.name)  # at the memory limit, the session works without its name
+        return session
 
     def _attach_session(self, body: bodies.AttachSession, zxid: int) -> Outcome:
         session = self.leases.session(body.session)

@@ -258,7 +258,6 @@ async def test_credentials_and_name_are_sent_first_on_each_connection() -> None:
             OpCode.AUTH,
             OpCode.AUTH,
             OpCode.SET_WATCHES2,
-            OpCode.NAME_SESSION,
             OpCode.SYNC,
         ]
         assert [session.name for session in server.sessions.values()] == ["worker 7"]

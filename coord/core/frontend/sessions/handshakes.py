@@ -33,7 +33,7 @@ from coord.core.state.sessions.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
 from coord.core.state.znodes.acl import APPLICATION, MAX_ID_LENGTH, NO_IDENTITY, SUPER, Identity
 from coord.core.state.znodes.applications import admit
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION, ConnectExtension
+from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION, ConnectExtension, NameSessionRequest
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
 
@@ -95,7 +95,9 @@ class Handshakes:
         """Decode the handshake of a new client. Return None, and close the connection, if the handshake is invalid."""
         assert connection.phase is Phase.HANDSHAKE, "a connection has one handshake"
         try:
-            request = ConnectRequest.decode(first_frame)
+            request, end = ConnectRequest.decode_from(first_frame, 0)
+            if request.protocol_version == EXTENSIONS_VERSION and end < len(first_frame):
+                connection.session_name = NameSessionRequest.decode(first_frame, end).name[: bodies.MAX_NAME_LENGTH]
         except MarshallingError:
             self._connections.close(connection)
             return None
@@ -204,7 +206,7 @@ class Handshakes:
     def _create_session(self, connection: Connection) -> None:
         caller, timeout_ms = connection.caller, connection.liveness.timeout_ms
         identity = _identity_of_socket(caller)
-        self._propose(connection, bodies.CreateSession(timeout_ms, caller.address, "", *identity))
+        self._propose(connection, bodies.CreateSession(timeout_ms, caller.address, connection.session_name, *identity))
 
     def _propose(self, connection: Connection, body: bodies.Body) -> None:
         self._command_queue.add(commands.encode(body), partial(self._on_attached, connection, self._clock.now))
