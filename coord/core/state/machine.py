@@ -210,6 +210,8 @@ class Machine:
             yield from self.watches.pause_and_deliver()
         if self.indexes.contenders.removed:
             yield from self._grant_turns(batch.last)
+        if self.indexes.contenders.changed:
+            yield from self._update_lock_statistics(batch.first)
         self.applied_index = batch.first + batch.count - 1
 
     def _advance_clocks(self, batch: Batch, zxid: int) -> bool:
@@ -229,6 +231,13 @@ class Machine:
             if grant is not None:
                 self.watches.fire_turn(grant[1], grant[0].prefix, zxid)
             if number % STEP == 0 or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from self.watches.pause_and_deliver()
+
+    def _update_lock_statistics(self, first_zxid: int) -> Iterator[None]:
+        """Record the effect of the entry batch that begins at `first_zxid` on the locks, with pauses."""
+        work = self.indexes.lock_statistics.update(self.znodes, self.indexes.quotas, first_zxid, self.time_ms)
+        for number, _ in enumerate(work, 1):
+            if number % STEP == 0:
                 yield from self.watches.pause_and_deliver()
 
     def _expire(self, zxid: int) -> Iterator[None]:

@@ -128,6 +128,21 @@ groups:
           description: "`coord top` shows the queue, and `coord queue list` shows its items."
           runbook_url: coord/docs/guides/troubleshooting.md#jobs-are-in-trouble
 
+      # Only the leader's values count, because a partitioned follower does not see that a lock was released.
+      - alert: CoordLockStuck
+        expr: >-
+          max by (job, subtree) (
+            coord_lock_oldest_hold_seconds > 60
+            and (coord_lock_waiters > 0 or increase(coord_lock_timeouts_total[5m]) > 0)
+            and on (job, instance) coord_role{role="leader"} == 1
+          )
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A lock in {{ $labels.subtree }} has been held for over a minute, while clients wait or time out"
+          description: "`coord top` shows the holder. Stop it if it hangs, and give the lock a `max_hold`."
+          runbook_url: coord/docs/guides/troubleshooting.md#a-lock-is-never-released
+
       - alert: CoordFewDescriptors
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) coord_info
         for: 5m

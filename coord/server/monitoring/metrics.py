@@ -78,6 +78,24 @@ TOPICS: Final = {
         "coord_chain_serving": Metric("gauge", "1 if this member holds a read lease for chain subtrees."),
         "coord_chain_dirty_updates": Metric("gauge", "Number of log entries that replies of chain subtrees wait for."),
     },
+    "Locks": {
+        "coord_lock_acquisitions_total": Metric(
+            "counter", "Number of times that a client has got a lock in a subtree.", ("subtree",)
+        ),
+        "coord_lock_timeouts_total": Metric(
+            "counter", "Number of failed try-locks, and of waiters that have left without the lock.", ("subtree",)
+        ),
+        "coord_locks_held": Metric(
+            "gauge", "Number of lock holders. Each reader and each permit counts as one.", ("subtree",)
+        ),
+        "coord_lock_waiters": Metric("gauge", "Number of clients that wait for a lock.", ("subtree",)),
+        "coord_lock_longest_wait_seconds": Metric(
+            "gauge", "Time for which the oldest current waiter has waited, or 0.", ("subtree",)
+        ),
+        "coord_lock_oldest_hold_seconds": Metric(
+            "gauge", "Time for which the oldest current holder has held its lock, or 0.", ("subtree",)
+        ),
+    },
     "Quotas and queues": {
         "coord_quota_used": Metric(
             "gauge",
@@ -205,6 +223,12 @@ def _subtree(subtree: SubtreeStatistics) -> Iterator[Sample]:
     yield "coord_queue_waiting_items", subtree.delayed, path, "delayed"
     yield "coord_queue_dead_letters", subtree.dead_letters, path
     yield "coord_queue_oldest_due_seconds", subtree.oldest_due_ms / 1000, path
+    yield "coord_lock_acquisitions_total", subtree.lock_counters.acquisitions, path
+    yield "coord_lock_timeouts_total", subtree.lock_counters.timeouts, path
+    yield "coord_locks_held", subtree.holders, path
+    yield "coord_lock_waiters", subtree.waiters, path
+    yield "coord_lock_longest_wait_seconds", subtree.longest_wait_ms / 1000, path
+    yield "coord_lock_oldest_hold_seconds", subtree.oldest_hold_ms / 1000, path
 
 
 def _zookeeper(stats: Statistics) -> Iterator[Sample]:

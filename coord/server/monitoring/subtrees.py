@@ -1,13 +1,14 @@
-"""The use of each quota, and the items of the queues below it, for the metrics.
+"""The use of each quota, and the queues and locks below it, for the metrics.
 
-Clients can create any number of queues, and the server keeps no sums for them, because each sum would slow down each
-claim. So the sums are computed on request, in steps, while the server goes on. They may mix several moments.
+Clients can create any number of queues and locks. The server keeps no sums of their items, holders and waiters, because
+that would slow down each write. The sums are computed on request, in steps, and may mix several moments.
 """
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from coord.core.state.machine import Machine
+from coord.core.state.znodes.lock_statistics import LockCounters
 from coord.core.state.znodes.quotas import Resource
 from coord.core.state.znodes.znode import ROOT
 from coord_protocol.paths import split
@@ -19,7 +20,7 @@ MEMORY = "memory_bytes"
 
 @dataclass(slots=True)
 class SubtreeStatistics:
-    """The root, or a subtree with a quota. The numbers include all subtrees further down."""
+    """The root, or a subtree with a quota. Only `used` includes nested subtrees with a quota."""
 
     path: str
     used: dict[str, int] = field(default_factory=dict)
@@ -34,21 +35,45 @@ class SubtreeStatistics:
     oldest_due_ms: int = 0
     """Time for which the oldest due item has been due; 0 if no item is due."""
 
+    lock_counters: LockCounters = field(default_factory=LockCounters)
+    holders: int = 0
+    waiters: int = 0
+    oldest_hold_ms: int = 0
+    longest_wait_ms: int = 0
 
-def count_subtrees(machine: Machine, clock_ms: int) -> Iterator[SubtreeStatistics | None]:
+
+def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics | None]:
     """Yield the statistics of the root and of each subtree with a quota, and None for each pause before them.
 
-    A queue counts only for the innermost of these subtrees, so that one problem fires one alert.
+    A queue or a lock counts only for the innermost of these subtrees, so that one problem fires one alert.
 
-    `clock_ms` is the present value of the lease clock.
+    `idle_ms` is the time since the machine's latest entry batch.
     """
-    indexes, quotas = machine.indexes, machine.indexes.quotas
+    indexes = machine.indexes
+    quotas = indexes.quotas
+    clock_ms = machine.clock_ms + idle_ms
+    time_ms = machine.time_ms + idle_ms
     subtrees = {path: SubtreeStatistics(path) for path in (ROOT, *(() if quotas is None else quotas.limits))}
+
+    def find_subtree(path: str) -> SubtreeStatistics:
+        above = ROOT, *(() if quotas is None else quotas.containing(path))
+        return next(subtrees[ancestor] for ancestor in reversed(above) if ancestor in subtrees)
+
+    for contender in list(indexes.lock_statistics.tracked.values()):
+        subtree = find_subtree(contender.lock)
+        age_ms = time_ms - contender.since_ms
+        if contender.is_holder:
+            subtree.holders += 1
+            subtree.oldest_hold_ms = max(subtree.oldest_hold_ms, age_ms)
+        else:
+            subtree.waiters += 1
+            subtree.longest_wait_ms = max(subtree.longest_wait_ms, age_ms)
+        yield None
+
     for path in list(indexes.queues.directories):
         if (directory := indexes.queues.directories.get(path)) is not None:
             due, delayed, held, first_due_ms = directory.counts(clock_ms)
-            above = ROOT, *(() if quotas is None else quotas.containing(path))
-            subtree = next(subtrees[ancestor] for ancestor in reversed(above) if ancestor in subtrees)
+            subtree = find_subtree(path)
             if split(path)[1] == DEAD:
                 subtree.dead_letters += due + delayed + held
             else:
@@ -57,7 +82,9 @@ def count_subtrees(machine: Machine, clock_ms: int) -> Iterator[SubtreeStatistic
                 if first_due_ms is not None:
                     subtree.oldest_due_ms = max(subtree.oldest_due_ms, clock_ms - first_due_ms)
         yield None
+
     for path, subtree in subtrees.items():
+        subtree.lock_counters = indexes.lock_statistics.by_subtree.get(path, LockCounters())
         if path == ROOT:
             subtree.used = {**dict(zip(Resource, indexes.sizes.below(ROOT), strict=True)), MEMORY: machine.state_bytes}
             subtree.limits = {MEMORY: machine.tree.max_bytes}

@@ -67,8 +67,10 @@ def set_acl(session: int, epoch: int, path: str, acl: _AclList, version: int) ->
     return encode(bodies.SetAcl(path, logged_acl(acl), version), session, epoch)
 
 
-def contend(session: int, epoch: int, prefix: str, data: bytes | None = b"", root: str = "") -> bytes:
-    return encode(bodies.Contend(prefix, data, None, root, gives_up=False), session, epoch)
+def contend(
+    session: int, epoch: int, prefix: str, data: bytes | None = b"", root: str = "", *, gives_up: bool = False
+) -> bytes:
+    return encode(bodies.Contend(prefix, data, None, root, gives_up), session, epoch)
 
 
 def claim(

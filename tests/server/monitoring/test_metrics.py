@@ -14,7 +14,7 @@ from coord.core.raft.types import MemberId
 from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import Settings
 from coord.server.monitor import _leading, why_not_ready
-from coord.server.monitoring.metrics import METRICS, exposition
+from coord.server.monitoring.metrics import METRICS, TOPICS, exposition
 from coord.server.server import RunningServer, serve
 from coord.server.storage.memory import MemoryFiles
 from coord.testing.local.ports import LOOPBACK, free_ports
@@ -172,7 +172,7 @@ def test_server_whose_disk_hangs_is_not_ready() -> None:
 def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
     conditions = re.findall(r"expr: (.*?)\n +(?:for|labels):", ALERTS.read_text(), re.DOTALL)
     queries = " ".join([*conditions, *queries_of_dashboard()])
-    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\b(on|max by) \(.*?\)|\b(and|or|unless)\b|\w+\(", " ", queries)
+    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\b(on|max by) \(.*?\)|\b(and|or|unless|offset)\b|\w+\(", " ", queries)
     used = set(re.findall(r"[a-z]\w+", without_syntax)) | OF_ZOOKEEPERS_ALERTS
     exported = {name.partition("{")[0] for name in samples(seen.healthy + with_tls())}
 
@@ -217,6 +217,26 @@ def test_each_alert_fires_for_its_fault_only() -> None:
     assert {*re.findall(r"alert: (\w+)", ALERTS.read_text())} == {*re.findall(r'alertname="(\w+)"', CASES.read_text())}
 
 
+def check_panel(tmp_path: Path, title: str, series: dict[str, str], total: int | None) -> None:
+    """Check the sum of a panel's first query after five minutes. `total` is None if the panel must be empty."""
+    expected_samples = [] if total is None else [{"labels": "{}", "value": total}]
+    (panel,) = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if panel["title"] == title]
+    query = panel["targets"][0]["expr"].replace("$job", "a").replace("$instance", ".*")
+    query = query.replace("$__rate_interval", "3m")
+    case = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": values} for name, values in series.items()],
+        "promql_expr_test": [
+            {"expr": f"sum({query})", "eval_time": "5m", "exp_samples": expected_samples},
+        ],
+    }
+    (tmp_path / "cases.yml").write_text(json.dumps({"tests": [case]}))
+
+    code, output = promtool("test", "rules", tmp_path / "cases.yml")
+
+    assert code == 0, output
+
+
 @pytest.mark.needs("prometheus")
 @pytest.mark.parametrize(
     ("title", "series", "total"),
@@ -228,17 +248,32 @@ def test_each_alert_fires_for_its_fault_only() -> None:
     ],
 )
 def test_panel_shows_the_present_state(tmp_path: Path, title: str, series: dict[str, int], total: int) -> None:
-    (panel,) = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if panel["title"] == title]
-    query = panel["targets"][0]["expr"].replace("$job", "a").replace("$instance", ".*")
-    case = {
-        "interval": "1m",
-        "input_series": [{"series": name, "values": f"{value}x5"} for name, value in series.items()],
-        "promql_expr_test": [
-            {"expr": f"sum({query})", "eval_time": "5m", "exp_samples": [{"labels": "{}", "value": total}]}
-        ],
+    check_panel(tmp_path, title, {name: f"{value}x5" for name, value in series.items()}, total)
+
+
+def member_series(instance: str, *, is_leader: bool, uptime: str, acquisitions: str) -> dict[str, str]:
+    labels = f'job="a", instance="{instance}"'
+    return {
+        f'coord_role{{{labels}, role="leader"}}': f"{int(is_leader)}x5",
+        f"uptime{{{labels}}}": uptime,
+        f'coord_lock_acquisitions_total{{{labels}, subtree="/"}}': acquisitions,
     }
-    (tmp_path / "cases.yml").write_text(json.dumps({"tests": [case]}))
 
-    code, output = promtool("test", "rules", tmp_path / "cases.yml")
 
-    assert code == 0, output
+@pytest.mark.needs("prometheus")
+def test_lock_rate_is_not_summed_over_members_and_ignores_a_replayed_log(tmp_path: Path) -> None:
+    steady = {"uptime": "900000+60000x5", "acquisitions": "6000+60x5"}
+    restarted = {"uptime": "900000+60000x3 1000 61000", "acquisitions": "6000+60x3 100 5000"}
+    cluster = member_series("1", is_leader=True, **steady)
+    cluster |= member_series("2", is_leader=False, **steady)
+    cluster |= member_series("3", is_leader=False, **restarted)
+
+    check_panel(tmp_path, "Lock acquisitions and timeouts", cluster, 1)
+    check_panel(tmp_path, "Lock acquisitions and timeouts", member_series("1", is_leader=True, **restarted), None)
+
+
+def test_first_row_of_the_dashboard_shows_all_lock_metrics() -> None:
+    panels = json.loads(DASHBOARD.read_text())["panels"]
+    first_row = json.dumps([panel for panel in panels if panel["gridPos"]["y"] == 0])
+
+    assert set(re.findall(r"coord_lock\w+", first_row)) == TOPICS["Locks"].keys()

@@ -1,4 +1,4 @@
-"""The metrics of quotas and queues."""
+"""The metrics of quotas, queues and locks."""
 
 from collections.abc import Iterator
 from itertools import repeat
@@ -6,23 +6,26 @@ from itertools import repeat
 import pytest
 import trio
 
+from coord.admin import Admin
+from coord.core.status import LockCounts
 from coord.server.configuration.settings import Settings
 from coord.server.monitoring import http
-from coord.server.monitoring.metrics import subtree_exposition
+from coord.server.monitoring.metrics import TOPICS, subtree_exposition
 from coord.server.monitoring.subtrees import SubtreeStatistics, count_subtrees
 from coord.server.server import RunningServer, serve
 from coord.server.storage.memory import MemoryFiles
 from coord.testing.local.ports import LOOPBACK, free_ports
-from coord_client import connect
+from coord_client import WaitTimeout, connect
 from coord_protocol.address import Address
-from tests.core.state.world import SEQUENTIAL, MachineWorld, delaying, ensuring
+from tests.core.state import make
+from tests.core.state.world import EPHEMERAL_SEQUENTIAL, SEQUENTIAL, MachineWorld, delaying, ensuring
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.server.monitoring.example import FixedSource
 from tests.server.monitoring.http_client import get, samples
 
 
-def metrics_of(world: MachineWorld) -> dict[str, float]:
-    steps = subtree_exposition(count_subtrees(world.machine, world.machine.clock_ms))
+def metrics_of(world: MachineWorld, idle_ms: int = 0) -> dict[str, float]:
+    steps = subtree_exposition(count_subtrees(world.machine, idle_ms))
     with pytest.raises(StopIteration) as end:  # noqa: PT012
         for _ in range(1000):
             next(steps)
@@ -66,6 +69,78 @@ def test_dead_letter_counts_only_for_the_innermost_quota() -> None:
 
     counts = [values[f'coord_queue_dead_letters{{subtree="{subtree}"}}'] for subtree in ("/", "/shop", "/shop/jobs")]
     assert counts == [0, 0, 1]
+
+
+def lock_metrics(values: dict[str, float], subtree: str) -> dict[str, float]:
+    return {name: values[f'{name}{{subtree="{subtree}"}}'] for name in TOPICS["Locks"]}
+
+
+def test_metrics_add_up_the_locks_of_each_quota_and_name_no_lock() -> None:
+    world = MachineWorld()
+    client = world.session()
+    client.create("/zookeeper/quota/shop/zookeeper_limits", b"count=40")
+    for name in "first", "second", "third":
+        world.do(make.contend(client.session, client.epoch, f"/shop/a/{name}__lock__"))
+        world.time_ms += 1000
+    client.delete("/shop/a/first__lock__0000000000")
+    world.do(make.contend(client.session, client.epoch, "/shop/a/try__lock__", gives_up=True))
+
+    values = metrics_of(world, idle_ms=5000)
+
+    assert {name.split('"')[1] for name in values} == {"/", "/shop"}
+    assert set(lock_metrics(values, "/").values()) == {0}
+    assert lock_metrics(values, "/shop") == {
+        "coord_lock_acquisitions_total": 2,
+        "coord_lock_timeouts_total": 1,
+        "coord_locks_held": 1,
+        "coord_lock_waiters": 1,
+        "coord_lock_longest_wait_seconds": 6,
+        "coord_lock_oldest_hold_seconds": 5,
+    }
+
+
+@pytest.mark.parametrize("name", ["3fa2__lock__", "_c_3fa2-lock-"], ids=["kazoo", "Curator"])
+def test_foreign_election_counts_as_a_lock_until_it_has_a_quota_of_its_own(name: str) -> None:
+    world = MachineWorld()
+    client = world.session()
+    client.multi(ensuring("/spark/leader"))
+    for _ in range(2):
+        client.create(f"/spark/leader/{name}", mode=EPHEMERAL_SEQUENTIAL)
+    before = lock_metrics(metrics_of(world, idle_ms=90_000), "/")
+
+    client.create("/zookeeper/quota/spark/leader/zookeeper_limits", b"count=5000")
+    after = metrics_of(world, idle_ms=90_000)
+
+    for metric, value in ("coord_lock_oldest_hold_seconds", 90), ("coord_lock_waiters", 1):
+        assert before[metric] == value
+        assert lock_metrics(after, "/")[metric] == 0
+        assert lock_metrics(after, "/spark/leader")[metric] == value
+
+
+@pytest.mark.ci
+async def test_status_and_metrics_count_the_locks_of_real_clients_without_elections() -> None:
+    (port,) = free_ports(1)
+
+    async def until(server: RunningServer) -> None:
+        async with (
+            connect(str(server.address)) as client,
+            connect(str(server.address)) as other,
+            client.lock("/report"),
+            client.election("/leader"),
+        ):
+            for timeout in 0, 0.2:
+                with pytest.raises(WaitTimeout):
+                    async with other.lock("/report", timeout=timeout):
+                        pass
+            status = await Admin(client).status()
+            values = lock_metrics(samples((await get(port, "/metrics"))[2].decode()), "/")
+
+        assert status.locks == LockCounts(acquisitions=1, timeouts=2)
+        assert values["coord_locks_held"] == 1
+        assert 0.19 <= values["coord_lock_oldest_hold_seconds"] < TEST_TIMEOUT
+
+    with trio.fail_after(TEST_TIMEOUT):
+        await serve(Settings(client=Address(LOOPBACK, 0), http=Address(LOOPBACK, port)), until, MemoryFiles())
 
 
 def test_path_of_a_quota_cannot_add_a_label() -> None:

@@ -18,6 +18,7 @@ from coord.core.state.cluster.configuration import NOTHING_ANNOUNCED, without_wi
 from coord.core.status import (
     ChangeStatus,
     FeatureLevelStatus,
+    LockCounts,
     MemberStatus,
     Part,
     RequestCounts,
@@ -77,6 +78,7 @@ class StatusCollector:
         sessions, leases, lease_znodes = machine.leases.count()
         received, sent = connections.count_traffic()
         subtrees = self._subtrees(viewer)
+        locks = machine.indexes.lock_statistics.total
         context.reporter.event_log.add_absences(context.clock.wall_ms)
         status = ServerStatus(
             member=raft.member,
@@ -98,6 +100,7 @@ class StatusCollector:
             uptime_s=round(context.clock.now - context.started_at, 3),
             wall_ms=context.clock.wall_ms,
             requests=RequestCounts(received=received, sent=sent, outstanding=len(context.command_queue.receivers)),
+            locks=LockCounts(acquisitions=locks.acquisitions, timeouts=locks.timeouts),
             latency=context.write_latency.statistics(),
             disk=context.log_writes.statistics(),
             hung_disk_s=hung_disk_seconds(raft, context.clock.now),

@@ -43,12 +43,15 @@ class Contenders:
         """Connection of each contender that waits at this member. The connection may be closed. Not replicated."""
         self.removed: list[Place] = []
         """Contenders that were removed since `take_grants`, if any client waits. A failed multi has restored some."""
+        self.changed: list[Place] = []
+        """Contenders that were added or removed since `take_changed`, for the statistics. A place may be repeated."""
 
     def add(self, path: str, owner: int) -> None:
         """Add a znode that was created, restored or loaded, if it is a contender."""
         if (parsed := parse_contender(path)) is not None:
             place = Place(parent_of(path), parsed[0], path, parsed[1])
             self._queues.add(place)
+            self.changed.append(place)
             self._by_prefix.setdefault((owner, path[:-SEQUENCE_DIGITS]), {})[path] = place
             if place.permits > 1:
                 self._by_permits.add((place.permits, place))
@@ -58,6 +61,7 @@ class Contenders:
         key = owner, path[:-SEQUENCE_DIGITS]
         if (places := self._by_prefix.get(key)) and (place := places.pop(path, None)):
             self._queues.remove(place)
+            self.changed.append(place)
             if not places:
                 del self._by_prefix[key]
             if place.permits > 1:
@@ -72,7 +76,7 @@ class Contenders:
 
     def first(self, lock: str) -> Place | None:
         """Return the first contender of a lock, or None."""
-        return _first_of(lock, self._queues)
+        return find_first(lock, self._queues)
 
     def is_holder(self, place: Place) -> bool:
         """Return whether a contender holds its lock."""
@@ -88,6 +92,12 @@ class Contenders:
         """Record that a connection waits for the turn of a contender."""
         self._waiting[place] = connection
 
+    def take_changed(self) -> list[Place]:
+        """Return `changed`, and empty it."""
+        changed = self.changed
+        self.changed = []
+        return changed
+
     def take_grants(self) -> Iterator[tuple[Place, int] | None]:
         """Yield each waiting contender that has become a holder, with its connection. Yield None after other work.
 
@@ -102,7 +112,7 @@ class Contenders:
             yield None
         for lock in locks:
             # The holders are the beginning of the queue, so the search ends at the first contender that still waits.
-            while (first := _first_of(lock, self._waiting)) is not None and self.is_holder(first):
+            while (first := find_first(lock, self._waiting)) is not None and self.is_holder(first):
                 yield first, self._waiting.pop(first)
             yield None
 
@@ -112,6 +122,7 @@ def _start_of(lock: str) -> Place:
     return Place(lock, -MAX_SEQUENCE, "", 0)
 
 
-def _first_of(lock: str, places: "SortedList[Place] | SortedDict[Place, int]") -> Place | None:
+def find_first(lock: str, places: "SortedList[Place] | SortedDict[Place, int]") -> Place | None:
+    """Return the first of `places` that belongs to a lock, or None."""
     place = next(places.irange(_start_of(lock)), None)
     return place if place is not None and place.lock == lock else None

@@ -17,6 +17,7 @@ from coord.core.state.queues.queue_index import QueueIndex
 from coord.core.state.subtrees.policies import Policies
 from coord.core.state.znodes.acl import CREATE, READ, Acl, Identity, LongAcl, permits
 from coord.core.state.znodes.contenders import Contenders
+from coord.core.state.znodes.lock_statistics import LockStatistics
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, Quotas
 from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
 from coord.core.state.znodes.sorted_children import ChildIndexes
@@ -78,6 +79,9 @@ class Indexes:
 
         self.contenders = Contenders()
         """Queues of the locks."""
+
+        self.lock_statistics = LockStatistics(self.contenders)
+        """Holders, waiters and counters of the locks. They differ between members."""
 
         self.touches_chain = False
         """Whether the current command names or changes a chain znode, or changes a chain policy. Its reply must then

@@ -78,7 +78,8 @@ def apply_contend(transaction: Transaction, body: bodies.Contend) -> Steps:
         return Created(place.path, znode)
 
     outcome = GaveUp(_read_holder_name(transaction, place.lock))
-    if znode.czxid == transaction.zxid:  # a failed try-lock leaves no trace
+    if znode.czxid == transaction.zxid:  # a failed try-lock leaves no trace in the state
+        tree.indexes.lock_statistics.count_timeout(place, tree.indexes.quotas)
         yield from transaction.revert()
         return outcome
     if refusal := transaction.delete(place.path):
