@@ -5,7 +5,7 @@
     python examples/replicated_bank.py transfer ann 2 --to bob
 
 No account is ever overdrawn, although the program takes no lock: each update is a transaction. Each account is a znode,
-so `coord history /bank --recursive` lists all changes.
+so `coord history /bank --recursive --all` lists all changes.
 """
 
 import argparse

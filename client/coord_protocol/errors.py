@@ -182,6 +182,12 @@ class NoAuth(ApiError):
     summary = "not permitted by the znode's ACL"
 
 
+HOW_TO_BECOME_OPERATOR: Final = (
+    "run it on the server's machine as the server's user or as root, or use the credentials digest:super:PASSWORD;"
+    " if you have used them, the password is wrong or the server has no super digest"
+)
+
+
 class NotOperator(NoAuth):
     """The request requires operator rights; the text says how to get them."""
 

@@ -14,7 +14,7 @@ The public names are those in `__all__`. The modules are internal, and serve the
 
     admin              the class `Admin`
     history/           past changes, past holders, and the znodes at a past moment
-    recognition        the rules that recognize the recipes of coord, kazoo and Curator by their znodes
+    recognition        the rules that recognize recipes by their znodes
     policies           sets and clears the policies of subtrees
     quotas             the use of the quotas that a client may see
     queues             lists the items of a queue, and takes an item away from its holder
@@ -33,7 +33,7 @@ from typing import TYPE_CHECKING
 from coord.admin.admin import Admin
 from coord.admin.history.queries import ClusterHistory
 from coord.admin.history.results import Gap, History, Moment, PastChange, PastZnode, Tenure
-from coord.admin.recognition import HoldingKind
+from coord.admin.recognition import RecipeKind
 from coord.core.proofs import LogHead
 from coord_protocol.errors import ChangeRefused, NotLeader, NotOperator, ProofUnavailable
 from coord_protocol.extensions import Actor, DeletionReason, JoiningMember, SnapshotResponse
@@ -60,7 +60,6 @@ __all__ = [
     "DeletionReason",
     "Gap",
     "History",
-    "HoldingKind",
     "JoiningMember",
     "LogHead",
     "Moment",
@@ -70,6 +69,7 @@ __all__ = [
     "PastZnode",
     "Policy",
     "ProofUnavailable",
+    "RecipeKind",
     "ServerStatus",
     "SnapshotResponse",
     "SubtreeConsistency",

@@ -21,6 +21,7 @@ from anyio import TypedAttributeProvider
 from anyio.abc import SocketAttribute
 
 from coord.admin.server_status import read_status
+from coord.core.state.znodes.acl import SUPER
 from coord_client import Client
 from coord_client._runtime.platform import connect_unix
 from coord_client._session.chroot import Chroot
@@ -30,7 +31,7 @@ from coord_client._session.host_provider import HostProvider
 from coord_client._session.options import SessionOptions
 from coord_client._session.session import Session
 from coord_protocol.address import Address
-from coord_protocol.errors import CoordError, NoAuth, QuotaExceeded
+from coord_protocol.errors import HOW_TO_BECOME_OPERATOR, CoordError, NoAuth, NotOperator, QuotaExceeded
 from coord_protocol.records import OPEN_ACL_UNSAFE
 
 if TYPE_CHECKING:
@@ -59,6 +60,16 @@ async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) ->
             if operator is None:
                 raise
         return await work(Client(session=operator, default_acl=OPEN_ACL_UNSAFE))
+
+
+async def require_operator(client: Client) -> None:
+    """Raise `NotOperator` unless this process can act as an operator. Call this before asking for confirmation."""
+
+    async def check(candidate: Client) -> None:
+        if SUPER not in await candidate.who_am_i():
+            raise NotOperator(detail=HOW_TO_BECOME_OPERATOR)
+
+    await as_operator(client, check)
 
 
 def _may_use_socket(session: Session) -> bool:

@@ -52,7 +52,10 @@ SECTIONS = {
         "put": ("znodes.put:put", "Write a znode's data, or create a znode."),
         "rm": ("znodes.rm:rm", "Delete znodes, optionally with all descendants."),
         "watch": ("znodes.watch:watch", "Print changes as they happen, or run a command for each."),
-        "history": ("znodes.history:history", "Show the past holders of a lock, or the past values of a znode."),
+        "history": (
+            "znodes.history.command:history",
+            "Show the past holders of a lock, or the past values of a znode.",
+        ),
         "export": ("subtrees.commands:export", "Print a subtree as JSON."),
         "import": ("subtrees.commands:import_", "Make a subtree equal to an exported file, or show the differences."),
         "acl": ("znodes.acl:acl", "Show or replace a znode's ACL; print the digest of a password."),

@@ -192,7 +192,12 @@ class SnapshotSettings:
 class HistorySettings:
     """The past changes of all znodes. `coord history` and `--at` read the history, and watches resume from it."""
 
-    max_age: Seconds = setting(7 * 24 * 3600.0, "Seconds for which the history keeps a change.", default="7 days")
+    max_age: Seconds = setting(
+        7 * 24 * 3600.0,
+        "Seconds for which the history keeps a change.",
+        "A busy cluster reaches `history.max_bytes` much earlier, and then keeps a shorter history.",
+        default="7 days",
+    )
     max_bytes: Bytes = setting(
         MAX_HISTORY_BYTES,
         "Maximum size in bytes of the history on disk; 0 turns it off.",

@@ -10,6 +10,7 @@ import trio
 
 from coord.admin import Admin
 from coord_client import Client, connect
+from coord_protocol.paths import parent_of
 from tests.cli.application import PARTITIONS, Worker
 from tests.cli.commands import Ended, Shell
 from tests.docs.reader import examples_in, shell_environment
@@ -64,7 +65,7 @@ async def test_tools_show_each_recipe_as_one_object(coord_address: str) -> None:
     assert [each["text"] for each in top.document["losses"]] == [f"{leader.name} lost /shop/leader"]
     assert "  -30\n  +3\n" in history.text
     assert re.search(rf"/shop/leader +{leader.name} .* deleted by ada", history.text)
-    assert re.search(r"queue +/shop/mails +\d+ added, \d+ dead", history.text)
+    assert re.search(r"queue /shop/mails: \d+ added, \d+ dead", history.text)
     assert INNER.findall(screen.text + history.text) == []
     assert INNER.search(everything.text)
 
@@ -98,8 +99,8 @@ async def test_guide_undoes_a_deletion_under_running_workers(coord_address: str,
         assert {znode.data for znode in waiting.values()}.union(*(each.mails for each in workers)) >= set(backlog)
         tenures = (await Admin(client).history.holders("/shop", recursive=True)).items
 
-    assert len({each.path for each in tenures if each.kind == "partition" and each.until is None}) == PARTITIONS
+    assert len({tenure.part for tenure in tenures if tenure.kind == "partitions" and not tenure.until}) == PARTITIONS
     for path in {path for worker in workers for path, _ in worker.tokens}:
-        tokens = [each.token for each in tenures if each.path == path]
+        tokens = [tenure.token for tenure in tenures if parent_of(tenure.znode) == path]
         assert len(tokens) > 1 or removed.code != 0, "a complete deletion ends each tenure"
         assert tokens == sorted(set(tokens)), "a later holder has a higher token"

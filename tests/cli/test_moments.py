@@ -9,7 +9,7 @@ import pytest
 
 from coord.cli.common.moments import format_time, parse_moment, time_at
 from coord.cli.common.znode_documents import iso_time, ms_of
-from coord.cli.tui.layout import clock
+from coord.cli.tui.widgets.times import format_clock
 from tests.cli.commands import Ended, Shell
 
 NOW = datetime.fromisoformat("2025-03-30T08:00Z")
@@ -54,7 +54,11 @@ def test_printed_time_names_the_same_moment_in_another_zone_and_an_hour_later(zo
     for minutes in range(0, 1440, 45):
         now = datetime.fromisoformat(f"{day}T00:00:00.250Z") + timedelta(minutes=minutes)
         for moment in (now - timedelta(minutes=age) for age in (-60, 0, 50, 600, 3000, 600_000)):
-            for text in clock(ms_of(moment), ms_of(now), ZoneInfo(zone)), format_time(moment), iso_time(ms_of(moment)):
+            for text in (
+                format_clock(ms_of(moment), ms_of(now), ZoneInfo(zone)),
+                format_time(moment),
+                iso_time(ms_of(moment)),
+            ):
                 assert typed(text, now + timedelta(hours=1)) == moment, text
 
 

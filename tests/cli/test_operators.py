@@ -177,6 +177,9 @@ def test_user_without_operator_rights_is_told_what_is_hidden_or_refused(
         (finding,) = [each for each in shell.ask("doctor", "--json").document["findings"] if "ACL" in each["check"]]
         sessions = shell.ask("session", "list")
         quota = shell.ask("quota", "set", "/mine", "--max-znodes=5")
+        with shell.on_terminal("admin", "erase-history") as terminal:
+            terminal.until_shown("only for operators")  # without a question, which would wait for an answer
+            assert terminal.wait() != 0
 
     assert finding["verdict"] == "unknown"
     assert finding["message"].endswith("may not read them: /, /zookeeper, /zookeeper/quota")

@@ -1,38 +1,24 @@
-"""Decides which owners of ephemeral znodes hold something, for the present and for the past. No I/O.
+"""Find out which owners of past ephemeral znodes have held something, and since when. No I/O.
 
-A contender becomes the holder when its znode exists, and the znodes that it waits for are deleted. So its tenure begins
-with the latest of these changes. A contender whose znode is deleted by then, even in the same transaction, has never
-held the lock. For the present, no znode is deleted, and the same rule finds the first contenders.
+The queue of each lock is replayed in the order of the log, with the servers' own rule (`coord_protocol.turns`). A
+contender that is deleted in the same transaction as its predecessor has never held the lock.
 """
 
+from bisect import bisect_left, bisect_right, insort
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from heapq import heappush, heappushpop
-from math import inf
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from coord.admin.history.results import PastChange, Tenure
-from coord.admin.recognition import (
-    CURATOR_QUEUE,
-    Container,
-    HoldingKind,
-    Recipe,
-    Role,
-    Rule,
-    identifier_in,
-    is_permit,
-    number_of,
-    role_of,
-)
-from coord_protocol.extensions import Actor, DeletionReason
-from coord_protocol.paths import join, parent_of, split
-
-_PARTS: Final = {Container.QUEUE: HoldingKind.ITEM, Container.PARTITIONS: HoldingKind.PARTITION}
+from coord.admin.history.results import PastChange
+from coord.admin.recognition import Recipe, RecipePart, choose_part, plain_kind, recognize_ephemeral
+from coord_protocol.extensions import Actor
+from coord_protocol.paths import parent_of
+from coord_protocol.turns import holds_lock, parse_contender
 
 
 @dataclass(slots=True, eq=False)
-class Lifetime:
+class EphemeralZnode:
     """One ephemeral znode. `creation` and `deletion` are None unless these changes were read."""
 
     path: str
@@ -40,9 +26,9 @@ class Lifetime:
     data: bytes
 
     token: int
-    """Zxid of the znode's creation; 0 if it is unknown."""
+    """Zxid of the znode's creation."""
 
-    created_ms: int = 0
+    created_ms: int
     creation: PastChange | None = None
     deletion: PastChange | None = None
 
@@ -50,131 +36,105 @@ class Lifetime:
     """Whether the owner has marked the znode as lost when it deleted the znode."""
 
     @property
-    def end(self) -> float:
-        return self.deletion.zxid if self.deletion else inf
+    def part(self) -> RecipePart:
+        """The part of a recipe for which the znode stands. A znode of no recipe counts as a recipe of its own."""
+        return recognize_ephemeral(self.path) or RecipePart(Recipe(self.path, plain_kind(self.owner.kind)))
 
 
-class Place(NamedTuple):
-    """An ephemeral znode with its role. A znode of no recipe counts as a recipe of the kind ZNODE or LEASE."""
+class PastHolder(NamedTuple):
+    """An ephemeral znode whose owner has been a holder."""
 
-    lifetime: Lifetime
-    role: Role
+    znode: EphemeralZnode
+    part: RecipePart
 
-    predecessor: Lifetime | None = None
-    """The last to be deleted of the znodes that this znode waits for."""
-
-    @property
-    def kind(self) -> HoldingKind:
-        kind = self.role.recipe.kind
-        return kind if isinstance(kind, HoldingKind) else _PARTS[kind]
-
-    @property
-    def path(self) -> str:
-        """Path of the recipe, or of its item or partition."""
-        return parent_of(self.lifetime.path) if self.role.part else self.role.recipe.path
-
-    @property
-    def identifier(self) -> str:
-        """Name that the owner has stored in the znode of a recipe; otherwise ""."""
-        return "" if self.path == self.lifetime.path else identifier_in(self.lifetime.path, self.lifetime.data)
-
-    @property
-    def may_have_waited(self) -> bool:
-        return self.role.rule is not Rule.ALWAYS
-
-    @property
-    def has_held(self) -> bool:
-        if self.role.rule in (Rule.WAITS, Rule.AUXILIARY):
-            return False
-        return self.predecessor is None or self.predecessor.end < self.lifetime.end
-
-    @property
-    def begin(self) -> PastChange | None:
-        """Change with which the tenure began; None if that change was not read."""
-        if self.predecessor is not None and self.predecessor.end > self.lifetime.token:
-            return self.predecessor.deletion
-        return self.lifetime.creation
+    grant: PastChange | None
+    """Change that has made the owner a holder; None if that change was not read."""
 
 
-def places_of(lifetimes: Iterable[Lifetime], semaphores: Collection[str]) -> list[Place]:
-    """Return a place for each znode. The znodes of each directory must be in the order of their creation.
+class _Contender(NamedTuple):
+    """A znode in a queue. Contenders sort in the order of the queue, as on the servers."""
 
-    `semaphores`: paths whose data is a number of permits. The znodes of kazoo's double barrier are named like permits,
-    but a barrier has no such number and no queue.
-    """
-    places = [Place(each, role_of(each.path, each.data) or _own_role(each)) for each in lifetimes]
-    semaphores = {*semaphores, *(place.path for place in places if place.role.rule is Rule.WAITS)}
-    queues: defaultdict[str, list[Place]] = defaultdict(list)
-    permits: defaultdict[str, list[Place]] = defaultdict(list)
-    found = []
-    for place in places:
-        parent, name = split(place.lifetime.path)
-        if place.role.rule is Rule.TURN:
-            queues[parent].append(place)
-        elif place.role.rule is Rule.CURATOR_PERMIT:
-            permits[place.path].append(place)
-        elif is_permit(name) and parent in semaphores:
-            found.append(place._replace(role=Role(Recipe(parent, HoldingKind.SEMAPHORE), Rule.ALWAYS)))
-        else:
-            found.append(place)
-    for path, its_permits in permits.items():
-        found += _curator_semaphore(its_permits, queues.pop(join(path, CURATOR_QUEUE), []))
+    number: int
+    path: str
+    permits: int
+
+
+class _Queue:
+    """The contenders of one lock at one moment."""
+
+    def __init__(self) -> None:
+        self._contenders: list[_Contender] = []
+        self._by_permits: list[tuple[int, _Contender]] = []
+        self._waiting: list[_Contender] = []
+
+    def add(self, contender: _Contender) -> None:
+        insort(self._contenders, contender)
+        insort(self._by_permits, (contender.permits, contender))
+        insort(self._waiting, contender)
+
+    def remove(self, contender: _Contender) -> None:
+        del self._contenders[bisect_left(self._contenders, contender)]
+        del self._by_permits[bisect_left(self._by_permits, (contender.permits, contender))]
+        del self._waiting[bisect_left(self._waiting, contender) : bisect_right(self._waiting, contender)]
+
+    def take_new_holders(self) -> Iterator[_Contender]:
+        """Yield the contenders that have become holders since the last call."""
+        while self._waiting and self._is_holder(self._waiting[0]):
+            yield self._waiting.pop(0)
+
+    def _is_holder(self, contender: _Contender) -> bool:
+        ahead = bisect_left(self._contenders, contender)
+        first = bisect_left(self._by_permits, (contender.permits,))
+        same_permits = bisect_left(self._by_permits, (contender.permits, contender)) - first
+        return holds_lock(contender.permits, ahead=ahead, ahead_with_same_permits=same_permits)
+
+
+def find_holders(znodes: Iterable[EphemeralZnode]) -> list[PastHolder]:
+    """Return the znodes whose owners have been holders, in no particular order."""
+    holders = []
+    queues: defaultdict[str, list[EphemeralZnode]] = defaultdict(list)
+    for znode in znodes:
+        if parse_contender(znode.path) is None:
+            holders.append(PastHolder(znode, znode.part, znode.creation))
+        elif not znode.part.is_bookkeeping:
+            queues[parent_of(znode.path)].append(znode)
+
     for queue in queues.values():
-        found += _queued(queue)
-    return found
+        part = choose_part([znode.part for znode in queue])
+        holders += [PastHolder(znode, part, grant) for znode, grant in _replay_queue(queue)]
+    return holders
 
 
-def _own_role(lifetime: Lifetime) -> Role:
-    kind = HoldingKind.LEASE if lifetime.owner.kind == "lease" else HoldingKind.ZNODE
-    return Role(Recipe(lifetime.path, kind), Rule.ALWAYS)
+def _replay_queue(znodes: Iterable[EphemeralZnode]) -> Iterator[tuple[EphemeralZnode, PastChange | None]]:
+    """Yield each contender of one lock that has become a holder, with the change that has granted the lock."""
+    created: defaultdict[int, list[EphemeralZnode]] = defaultdict(list)
+    deleted: defaultdict[int, list[EphemeralZnode]] = defaultdict(list)
+    for znode in znodes:
+        if znode.deletion is not None and znode.deletion.zxid == znode.token:
+            continue  # no client has seen a znode that one transaction has created and deleted
+        created[znode.token].append(znode)
+        if znode.deletion is not None:
+            deleted[znode.deletion.zxid].append(znode)
+
+    queue = _Queue()
+    by_path: dict[str, EphemeralZnode] = {}
+    for zxid in sorted({*created, *deleted}):
+        for znode in deleted[zxid]:
+            queue.remove(_as_contender(znode))
+        for znode in created[zxid]:
+            queue.add(_as_contender(znode))
+            by_path[znode.path] = znode
+
+        for contender in queue.take_new_holders():
+            holder = by_path[contender.path]
+            if holder.token == zxid:
+                yield holder, holder.creation
+            else:
+                yield holder, deleted[zxid][0].deletion
 
 
-def _queued(queue: list[Place]) -> Iterator[Place]:
-    """Yield the contenders for a lock, each with its predecessor. One marked contender decides the kind of all."""
-    first = next((place for place in queue if place.kind is not HoldingKind.LOCK), queue[0]).role
-    before_run: Lifetime | None = None  # a *run* is a series of contenders with the same number of permits
-    last: Lifetime | None = None
-    latest_in_run: list[tuple[float, int, Lifetime]] = []  # a heap of as many contenders as there are permits
-    for position, (lifetime, own, _) in enumerate(queue):
-        if position and own.permits != queue[position - 1].role.permits:
-            before_run, latest_in_run = last, []
-        is_full = len(latest_in_run) == own.permits
-        if number_of(lifetime.path) < 0:  # after ZooKeeper's overflow, a contender takes the lock at once
-            yield Place(lifetime, first._replace(rule=Rule.ALWAYS))
-        else:
-            awaited = _later(before_run, latest_in_run[0][2]) if is_full else before_run
-            yield Place(lifetime, first._replace(permits=own.permits), awaited)
-        (heappushpop if is_full else heappush)(latest_in_run, (lifetime.end, -position, lifetime))
-        last = _later(last, lifetime)
-
-
-def _later(one: Lifetime | None, other: Lifetime) -> Lifetime:
-    return other if one is None or other.end > one.end else one
-
-
-def _curator_semaphore(permits: list[Place], queue: list[Place]) -> Iterator[Place]:
-    """Yield the permits, each with its owner's znode in the queue as the predecessor, and then the rest of the queue.
-
-    The first client in the queue creates its permit's znode at once, and leaves the queue when a permit is free.
-    """
-    waiting = (place.lifetime for place in queue)
-    first, with_permit = next(waiting, None), set()
-    for permit, role, _ in permits:
-        while first is not None and first.end < permit.token:
-            first = next(waiting, None)
-        is_own = first is not None and first.token <= permit.token and first.owner.id == permit.owner.id
-        with_permit.add(first if is_own else None)
-        yield Place(permit, role, first if is_own else None)
-    for lifetime, *_ in queue:
-        yield Place(lifetime, Role(permits[0].role.recipe, Rule.AUXILIARY if lifetime in with_permit else Rule.WAITS))
-
-
-def role_in(tenure: Tenure) -> Role:
-    """Return the recipe and the part that a tenure is about."""
-    role = role_of(tenure.znode, b"") if tenure.kind in _PARTS.values() else None
-    return role or Role(Recipe(tenure.path, tenure.kind), Rule.ALWAYS)
-
-
-def is_loss(tenure: Tenure) -> bool:
-    """Return whether a tenure has ended against the will of its holder."""
-    return tenure.reason not in (None, DeletionReason.RELEASED, DeletionReason.SESSION_CLOSED)
+def _as_contender(znode: EphemeralZnode) -> _Contender:
+    parsed = parse_contender(znode.path)
+    assert parsed is not None, "only contenders are in a queue"
+    number, permits = parsed
+    return _Contender(number, znode.path, permits)

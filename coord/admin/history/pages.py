@@ -51,6 +51,10 @@ class Bound(NamedTuple):
         """The jump, if the moment is before it."""
         return self.jump if self.jump and time_of(self.ms) < self.jump.time else None
 
+    def is_before(self, zxid: int, time: datetime) -> bool:
+        """Return whether this moment is before the change with this zxid and time."""
+        return zxid > self.zxid and (not self.ms or time > time_of(self.ms))
+
 
 class Selection(NamedTuple):
     """The changes that a query reads. `path` is a path of the client."""

@@ -6,7 +6,7 @@ from math import inf
 
 from coord.admin.history.pages import ALL_DATA, HistoryReader, Selection
 from coord.admin.history.results import History, Moment, PastChange, PastZnode, Tenure
-from coord.admin.history.tenures import HolderQuery
+from coord.admin.history.tenures import read_tenures
 from coord.admin.history.undoing import read_children, read_znodes
 from coord_protocol.arguments import require_type
 from coord_protocol.extensions import HistoryScope
@@ -66,18 +66,23 @@ class ClusterHistory:
     ) -> History[Tenure]:
         """Return the holders of the lock, election or semaphore `path` at any time between `since` and `until`.
 
-        The recipes of kazoo and Curator are recognized too. `path` can also be a party, a service, or any ephemeral
-        znode, such as the znode of a lease. Contenders that have only waited are left out. Each tenure has its real
-        beginning and end, also if they are outside of the period.
+        `path` can also be any ephemeral znode, such as the znode of a lease. Contenders that have only waited are left
+        out. Each tenure has its real beginning and end, also if they are outside of the period.
+
+        The locks of kazoo and Curator are recognized too, and their elections appear as locks. Curator's `LeaderLatch`,
+        and the semaphores, parties and services of both libraries, appear as plain ephemeral znodes.
 
         `recursive`: also return the holders of everything below `path`. A queue, partitions, a periodic job, and the
         registered records of a replicated state need it. This reads all znodes of the subtree.
 
         If `is_filtered` is set in the result, a contender may be listed although it waited for a hidden holder.
+
+        A persistent znode with the name of a contender blocks its lock, but is not listed as a holder. After it has
+        been deleted, the contenders that waited for it are listed as if it had never existed.
         """
         present, oldest, last = await self._reader.period(path, since, until)
         with self._client.session.lineage.pinned(path):
-            return await HolderQuery(self._reader, path, oldest, recursive=recursive).run(present, last)
+            return await read_tenures(self._reader, path, start=present, since=oldest, until=last, recursive=recursive)
 
     async def read(
         self, path: str, *, at: Moment, recursive: bool = False, with_acls: bool = False

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
-from coord.admin.recognition import HoldingKind
+from coord.admin.recognition import Recipe, RecipeKind
 from coord_protocol.extensions import Actor, DeletionReason
 from coord_protocol.records import ACL, EventType, Stat
 
@@ -75,10 +75,13 @@ class Tenure(NamedTuple):
     """The period in which one session or lease has held a lock, a leadership, a permit or an ephemeral znode."""
 
     path: str
-    """Path of the recipe, of the item, or of the partition's lock. For LEASE and ZNODE, the path of the znode."""
+    """Path of the recipe. For LEASE and ZNODE, the path of the znode."""
 
-    kind: HoldingKind
+    kind: RecipeKind
     """Recipe that the znode belongs to. LEASE and ZNODE are other znodes of a lease and of a session."""
+
+    part: str
+    """Name of the held item or partition; "" for other kinds."""
 
     name: str
     """Name that the contender has stored in its znode, or else the name of `owner`; "" if it has neither."""
@@ -92,6 +95,9 @@ class Tenure(NamedTuple):
     owner: Actor
     """Session or lease that owns the znode."""
 
+    joined: datetime
+    """Time at which the znode was created. A contender has waited from `joined` until `since`."""
+
     since: datetime | None
     """Time at which the contender became the holder; None if that was before the history begins."""
 
@@ -103,6 +109,21 @@ class Tenure(NamedTuple):
 
     ended_by: Actor | None
     """Session that has ended the tenure; None while it lasts, and after an expiry."""
+
+    @property
+    def recipe(self) -> Recipe:
+        """The path and the kind."""
+        return Recipe(self.path, self.kind)
+
+    @property
+    def waited(self) -> timedelta | None:
+        """Time from `joined` until `since`; None if `since` is unknown."""
+        return None if self.since is None else self.since - self.joined
+
+    @property
+    def is_loss(self) -> bool:
+        """Whether the tenure has ended against the will of its holder."""
+        return self.reason not in (None, DeletionReason.RELEASED, DeletionReason.SESSION_CLOSED)
 
 
 class Gap(NamedTuple):

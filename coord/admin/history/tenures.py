@@ -1,103 +1,135 @@
-"""The past holders of locks, from the lifetimes of ephemeral znodes.
+"""The past holders of locks, from the creations and deletions of ephemeral znodes.
 
-The znodes that exist come from a scan, and the deleted znodes from the history. Contenders are ordered by the zxids of
-their creation, because sequence numbers begin again when the lock's znode is deleted.
+The znodes that exist come from a scan, and the deleted znodes from the history, which is read from the newest change to
+the oldest. When the creations of all known contenders of a lock have been read, the lock was free at that point. These
+contenders are then replayed and forgotten, so memory does not grow with the number of short locks.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
-from coord.admin import recognition as names
-from coord.admin.history.holders import Lifetime, Place, places_of
+from coord.admin.history.holders import EphemeralZnode, PastHolder, find_holders
 from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
 from coord.admin.history.results import History, PastChange, Tenure, time_of
 from coord.admin.history.scanning import all_paths, scan
-from coord.admin.recognition import CURATOR_PERMITS, CURATOR_QUEUE, HoldingKind
+from coord.admin.recognition import KINDS_WITH_CONTENDERS, decode_name, recognize_ephemeral
 from coord_client._operations.pages import read_lease
 from coord_client._runtime.concurrency import for_each
-from coord_protocol.errors import NoAuth, NoLease
+from coord_protocol.errors import NoLease
 from coord_protocol.extensions import Actor, DeletionReason, HistoryScope
-from coord_protocol.paths import join, parent_of, split
+from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
+from coord_protocol.turns import parse_contender
 
 MAX_NAME_BYTES: Final = 4096  # of a znode's data, which is read only for the name of a contender
 
+_NO_OWNER: Final = Actor(0, "", "", "")
+"""Owner of a persistent znode with the name of a contender. Such a znode blocks its lock, but no client holds it."""
 
-class Lifetimes(dict[tuple[str, int], Lifetime]):
+
+class EphemeralZnodes(dict[tuple[str, int], EphemeralZnode]):
     """Ephemeral znodes by path and token."""
 
     def add(self, change: PastChange) -> None:
         """Note a change. The changes of one znode must come from the newest to the oldest."""
-        znode = change.old or change.new
-        if znode is None or change.owner is None or change.type == EventType.NONE:
+        version = change.old or change.new
+        if version is None or change.owner is None or change.type == EventType.NONE:
             return
-        data, stat = znode.data or b"", znode.stat
-        new = Lifetime(change.path, change.owner, data, stat.czxid, stat.ctime)
-        lifetime = self.setdefault((change.path, stat.czxid), new)
-        lifetime.data = data  # the oldest data has the name: Curator's `Revoker` overwrites it
+        key = change.path, version.stat.czxid
+        if key not in self:
+            self[key] = EphemeralZnode(change.path, change.owner, b"", version.stat.czxid, version.stat.ctime)
+
+        znode = self[key]
+        # The oldest data has the name, because Curator's `Revoker` overwrites it.
+        znode.data = (version.data or b"")[:MAX_NAME_BYTES]
         if change.type == EventType.CREATED:
-            lifetime.creation = change
+            znode.creation = change
         elif change.type == EventType.DELETED:
-            lifetime.deletion = change
-        elif change.zxid == lifetime.end and change.new and not change.new.stat.data_length:
-            lifetime.is_timed_out = True  # see `loss_mark`
+            znode.deletion = change
+        elif znode.deletion and change.zxid == znode.deletion.zxid and change.new and not change.new.stat.data_length:
+            znode.is_timed_out = True  # see `loss_mark`
 
 
-class HolderQuery:
-    """One call of `ClusterHistory.holders`."""
+class BusyPeriod(NamedTuple):
+    """The contenders of one lock between two moments at which it was free, or else one other ephemeral znode."""
 
-    def __init__(self, reader: HistoryReader, path: str, since: Bound | None, *, recursive: bool) -> None:
+    holders: list[PastHolder]
+
+    waiters: list[EphemeralZnode]
+    """Contenders that have given up, or that are still waiting."""
+
+
+@dataclass(slots=True)
+class _OpenPeriod:
+    """A busy period whose beginning has not been read yet."""
+
+    znodes: EphemeralZnodes = field(default_factory=EphemeralZnodes)
+
+    creations: int = 0
+    """Number of `znodes` whose creation has been read."""
+
+
+class BusyPeriodReader:
+    """Reads the changes of `selection` once, and passes each busy period after `since` to `take_period`.
+
+    A busy period is passed as it was at `until`. `take_change` gets the changes between both moments, the newest first.
+    """
+
+    def __init__(
+        self,
+        reader: HistoryReader,
+        selection: Selection,
+        *,
+        since: Bound | None,
+        until: Bound | None = None,
+        take_period: Callable[[BusyPeriod], object],
+        take_change: Callable[[PastChange], object] | None = None,
+    ) -> None:
         self._reader = reader
         self._client = reader.client
-        self._path = path
+        self._selection = selection
         self._since = since
-        self._is_recursive = recursive
-        self._lifetimes = Lifetimes()
-        self._semaphores: set[str] = set()
+        self._until = until
+        self._take_period = take_period
+        self._take_change = take_change
         self._coverage = Coverage()
-        self._newest = 0
-        """Zxid up to which the changes were read."""
+        self._open: dict[str, _OpenPeriod] = {}
+        """The open periods by `_period_key`."""
+        self._unread_zxid = 0
+        """Newest zxid whose changes have not been read."""
 
-    async def run(self, start: int, until: Bound | None) -> History[Tenure]:
-        """Return the tenures. `start` is the present zxid."""
-        await self._read_lifetimes(start)
-        await self._find_semaphores()
-        holders = [each for each in self._holders() if self._is_recursive or each.path == self._path]
-        wanted = {holder.lifetime for holder in holders}
-        if self._since is not None:
-            await self._read_beginnings(holders)
-        holders = [each for each in self._holders() if each.lifetime in wanted and not _begins_after(each, until)]
-        holders.sort(key=lambda holder: (holder.begin.zxid if holder.begin else 0, holder.lifetime.token))
-        zxid = self._newest
-        if until is not None:
-            begins = (holder.begin.zxid for holder in holders if holder.begin)
-            zxid = max(begins, default=0) if until.ms else until.zxid
-        return History([tenure_of(holder) for holder in holders], *self._coverage, zxid)
+    async def run(self, start: int) -> tuple[Coverage, int]:
+        """Return the coverage, and the zxid up to which the changes were read. `start` is the present zxid."""
+        await self._scan()
+        newest = self._client.session.lineage.zxid
+        self._unread_zxid = start
 
-    async def _read_lifetimes(self, start: int) -> None:
-        """Read the ephemeral znodes that have existed at any time since the beginning of the period."""
-        permits, queue = join(self._path, CURATOR_PERMITS), join(self._path, CURATOR_QUEUE)
-        await for_each([self._path] if self._is_recursive else [self._path, permits, queue], self._scan)
-        self._newest = self._client.session.lineage.zxid
-        await self._read_period(self._path, start)
-        if not self._is_recursive:
-            with suppress(NoAuth):  # the scan has noted it
-                await self._read_period(permits, start)
-                if any(parent_of(path) == permits for path, _ in self._lifetimes):
-                    await self._read_period(queue, start)
+        # The changes during the scan are needed whatever their times are.
+        for zxid, since in ((newest, Bound(start)), (start, self._since)):
+            coverage = await self._reader.read(self._selection, self._add_change, newest=zxid, since=since)
+            self._coverage = self._coverage.merged(coverage)
 
-    async def _scan(self, root: str) -> None:
-        def is_contender(path: str) -> bool:
-            parent, name = split(path)
-            return parent == root and bool(names.role_of(path, b"") or names.is_permit(name) or names.is_uuid(name))
+        for period in self._open.values():
+            in_period = list(period.znodes.values())
+            if self._since is not None:
+                await self._read_beginning(period.znodes)
+            self._finish(in_period, list(period.znodes.values()))
+        return self._coverage, newest
+
+    async def _scan(self) -> None:
+        """Read the ephemeral znodes and the contenders that exist now."""
+        root = self._selection.path
+
+        def is_own_part(path: str) -> bool:
+            return parent_of(path) == root and recognize_ephemeral(path) is not None
 
         refused: list[str] = []
-        znodes = await scan(
-            self._client, root, follows=all_paths if self._is_recursive else is_contender, refused=refused
-        )
+        follows = all_paths if self._selection.scope is HistoryScope.SUBTREE else is_own_part
+        present = await scan(self._client, root, follows=follows, refused=refused)
         self._coverage = self._coverage.merged(Coverage(is_filtered=bool(refused)))
         owners: dict[int, Actor] = {}
 
@@ -106,98 +138,162 @@ class HolderQuery:
                 info = await read_lease(self._client.session, lease_id, with_znodes=False)
                 owners[lease_id] = Actor(lease_id, info.kind, info.name, info.address)
 
-        await for_each({znode.stat.ephemeral_owner for znode in znodes.values()} - {0}, read_owner)
-        for path, znode in znodes.items():
-            if owner := owners.get(znode.stat.ephemeral_owner):
-                token = znode.stat.czxid
-                self._lifetimes[path, token] = Lifetime(path, owner, znode.data or b"", token, znode.stat.ctime)
+        await for_each({znode.stat.ephemeral_owner for znode in present.values()} - {0}, read_owner)
+        for path, (data, stat, _) in present.items():
+            owner = owners.get(stat.ephemeral_owner)
+            if not stat.ephemeral_owner and parse_contender(path):
+                owner = _NO_OWNER
+            if owner is not None:
+                period = self._open.setdefault(_period_key(path), _OpenPeriod())
+                period.znodes[path, stat.czxid] = EphemeralZnode(path, owner, data or b"", stat.czxid, stat.ctime)
 
-    async def _read_period(self, root: str, start: int) -> None:
-        selection = _ephemerals(root, HistoryScope.SUBTREE if self._is_recursive else HistoryScope.CHILDREN)
-        # The changes during the scan are needed whatever their times are.
-        for newest, since in ((self._newest, Bound(start)), (start, self._since)):
-            coverage = await self._reader.read(selection, self._lifetimes.add, newest=newest, since=since)
-            self._coverage = self._coverage.merged(coverage)
+    def _add_change(self, change: PastChange) -> None:
+        self._unread_zxid = min(self._unread_zxid, change.zxid - 1)
+        if self._take_change is not None and not _is_after(change, self._until):
+            self._take_change(change)
+        if change.owner is None or change.type is EventType.NONE:
+            return
 
-    async def _read_beginnings(self, holders: Iterable[Place]) -> None:
-        """Read the changes from before the period that the holders' tenures depend on."""
+        key = _period_key(change.path)
+        period = self._open.setdefault(key, _OpenPeriod())
+        period.znodes.add(change)
+        if change.type is EventType.CREATED:
+            period.creations += 1
+        if period.creations == len(period.znodes):
+            del self._open[key]
+            znodes = list(period.znodes.values())
+            self._finish(znodes, znodes)
+
+    async def _read_beginning(self, znodes: EphemeralZnodes) -> None:
+        """Read the changes from before `since` that the tenures in an open period depend on."""
         oldest: dict[Selection, int] = {}
-        for holder in holders:
-            lifetime = holder.lifetime
-            if holder.may_have_waited and not holder.begin:
-                # The znodes of a job and of Curator's semaphore are two levels below the recipe's path.
-                is_nested = holder.kind in (HoldingKind.SEMAPHORE, HoldingKind.JOB)
-                scope = HistoryScope.SUBTREE if is_nested else HistoryScope.CHILDREN
-                selection = _ephemerals(holder.path, scope)
-            elif _may_be_released(lifetime) and not lifetime.creation:
-                selection = _ephemerals(lifetime.path, HistoryScope.ZNODE)
+        for znode, part, grant in find_holders(znodes.values()):
+            if part.recipe.kind in KINDS_WITH_CONTENDERS and not grant:
+                selection = _select_ephemerals(parent_of(znode.path), HistoryScope.CHILDREN)
+            elif _may_be_released(znode) and not znode.creation:
+                selection = _select_ephemerals(znode.path, HistoryScope.ZNODE)
             else:
                 continue
-            oldest[selection] = min(oldest.get(selection, lifetime.token), lifetime.token)
+            oldest[selection] = min(oldest.get(selection, znode.token), znode.token)
+
         for selection, token in oldest.items():
-            coverage = await self._reader.read(
-                selection, self._lifetimes.add, newest=self._newest, since=Bound(token - 1)
-            )
+            coverage = await self._reader.read(selection, znodes.add, newest=self._unread_zxid, since=Bound(token - 1))
             self._coverage = self._coverage.merged(coverage._replace(gap=None))
 
-    async def _find_semaphores(self) -> None:
-        """Find the parents whose data is a number of permits. Other recipes name their znodes like permits."""
+    def _finish(self, reported: list[EphemeralZnode], znodes: list[EphemeralZnode]) -> None:
+        """Replay `znodes`, and pass on those that are in `reported`. The other znodes have ended before `since`."""
+        for znode in znodes:
+            if znode.deletion is not None and _is_after(znode.deletion, self._until):
+                znode.deletion = None
+        owned = {znode for znode in reported if znode.owner != _NO_OWNER and not _is_created_after(znode, self._until)}
 
-        async def check(path: str) -> None:
-            versions = list((await scan(self._client, path, follows=None, refused=[])).values())
-            if not versions:  # an empty container is deleted
-                changes: list[PastChange] = []
-                selection = Selection(path, HistoryScope.ZNODE, max_data_bytes=MAX_NAME_BYTES)
-                with suppress(NoAuth):
-                    await self._reader.read(selection, changes.append, newest=self._newest, since=None, limit=1)
-                versions = [version for change in changes for version in (change.old, change.new) if version]
-            if any(names.is_permit_count(version.data or b"") for version in versions):
-                self._semaphores.add(path)
-
-        await for_each({parent_of(path) for path, _ in self._lifetimes if names.is_permit(split(path)[1])}, check)
-
-    def _holders(self) -> list[Place]:
-        ordered = sorted(self._lifetimes.values(), key=lambda each: (each.token, names.number_of(each.path)))
-        return [place for place in places_of(ordered, self._semaphores) if place.has_held]
+        holders = [holder for holder in find_holders(znodes) if holder.znode in owned]
+        owned -= {holder.znode for holder in holders}
+        waiters = [znode for znode in reported if znode in owned and not znode.part.is_bookkeeping]
+        self._take_period(BusyPeriod(holders, waiters))
 
 
-def _ephemerals(path: str, scope: HistoryScope) -> Selection:
+async def read_tenures(
+    reader: HistoryReader, path: str, *, start: int, since: Bound | None, until: Bound | None, recursive: bool
+) -> History[Tenure]:
+    """Return the result of `ClusterHistory.holders`. `start` is the present zxid."""
+    holders: list[PastHolder] = []
+
+    def take_period(period: BusyPeriod) -> None:
+        for holder in period.holders:
+            if (recursive or _is_holder_of(holder, path)) and not _begins_after(holder, until):
+                holders.append(holder)
+
+    selection = _select_ephemerals(path, HistoryScope.SUBTREE if recursive else HistoryScope.CHILDREN)
+    coverage, newest = await BusyPeriodReader(reader, selection, since=since, take_period=take_period).run(start)
+    holders.sort(key=lambda holder: (holder.grant.zxid if holder.grant else 0, holder.znode.token))
+
+    if until is None:
+        zxid = newest
+    elif until.ms:
+        zxid = max((holder.grant.zxid for holder in holders if holder.grant), default=0)
+    else:
+        zxid = until.zxid
+    return History([make_tenure(holder) for holder in holders], *coverage, zxid)
+
+
+def _period_key(znode: str) -> str:
+    """Return the path of the lock for a contender, and the znode's own path for other ephemeral znodes."""
+    if parse_contender(znode) is None:
+        return znode
+    return parent_of(znode)
+
+
+def _select_ephemerals(path: str, scope: HistoryScope) -> Selection:
     return Selection(path, scope, only_ephemeral=True, max_data_bytes=MAX_NAME_BYTES)
 
 
-def _begins_after(holder: Place, until: Bound | None) -> bool:
-    if until is None:
-        return False
-    begin, lifetime = holder.begin, holder.lifetime
-    zxid, time = (begin.zxid, begin.time) if begin else (lifetime.token, time_of(lifetime.created_ms))
-    return zxid > until.zxid and (not until.ms or time > time_of(until.ms))
+def _is_holder_of(holder: PastHolder, path: str) -> bool:
+    """Return whether `path` is the holder's recipe, or the item or partition that it holds."""
+    if holder.part.recipe.path == path:
+        return True
+    return holder.part.recipe.path != holder.znode.path and parent_of(holder.znode.path) == path
 
 
-def _may_be_released(lifetime: Lifetime) -> bool:
+def _is_after(change: PastChange, until: Bound | None) -> bool:
+    return until is not None and until.is_before(change.zxid, change.time)
+
+
+def _is_created_after(znode: EphemeralZnode, until: Bound | None) -> bool:
+    return until is not None and until.is_before(znode.token, time_of(znode.created_ms))
+
+
+def _begins_after(holder: PastHolder, until: Bound | None) -> bool:
+    if holder.grant is None:
+        return _is_created_after(holder.znode, until)
+    return _is_after(holder.grant, until)
+
+
+def _may_be_released(znode: EphemeralZnode) -> bool:
     """Return whether a client has deleted a lease's znode. The server does not know which session holds a lease."""
-    deletion = lifetime.deletion
-    return lifetime.owner.kind == "lease" and deletion is not None and deletion.reason == DeletionReason.DELETED
+    deletion = znode.deletion
+    return znode.owner.kind == "lease" and deletion is not None and deletion.reason == DeletionReason.DELETED
 
 
-def tenure_of(holder: Place) -> Tenure:
-    """Return the tenure of a znode's owner, given that it has held."""
-    lifetime, begin = holder.lifetime, holder.begin
-    creation, deletion = lifetime.creation, lifetime.deletion
-    since = begin.time if begin else None if holder.may_have_waited else time_of(lifetime.created_ms)
-    until, reason, ended_by = (deletion.time, deletion.reason, deletion.author) if deletion else (None, None, None)
-    if _may_be_released(lifetime) and creation and creation.author and ended_by and creation.author.id == ended_by.id:
-        reason = DeletionReason.RELEASED
-    if lifetime.is_timed_out and reason is DeletionReason.RELEASED and holder.path != lifetime.path:
-        reason = DeletionReason.TIMED_OUT
+def make_tenure(holder: PastHolder) -> Tenure:
+    """Return the tenure of a holder."""
+    znode, part, grant = holder
+    is_plain = part.recipe.path == znode.path
+    joined = time_of(znode.created_ms)
+    if grant is not None:
+        since = grant.time
+    elif part.recipe.kind in KINDS_WITH_CONTENDERS:
+        since = None
+    else:
+        since = joined
+
+    stored_name = "" if is_plain else decode_name(znode.data)
+    deletion = znode.deletion
     return Tenure(
-        holder.path,
-        holder.kind,
-        holder.identifier or lifetime.owner.name,
-        lifetime.token,
-        lifetime.path,
-        lifetime.owner,
-        since,
-        until,
-        reason,
-        ended_by,
+        path=part.recipe.path,
+        kind=part.recipe.kind,
+        part=part.name,
+        name=stored_name or znode.owner.name,
+        token=znode.token,
+        znode=znode.path,
+        owner=znode.owner,
+        joined=joined,
+        since=since,
+        until=None if deletion is None else deletion.time,
+        reason=_find_reason(znode, is_plain=is_plain),
+        ended_by=None if deletion is None else deletion.author,
     )
+
+
+def _find_reason(znode: EphemeralZnode, *, is_plain: bool) -> DeletionReason | None:
+    """Return why a tenure has ended, which the server's reason for the deletion tells only in part."""
+    if znode.deletion is None:
+        return None
+    reason = znode.deletion.reason
+    creator = znode.creation.author if znode.creation else None
+    deleter = znode.deletion.author
+    if _may_be_released(znode) and creator and deleter and creator.id == deleter.id:
+        reason = DeletionReason.RELEASED
+    if reason is DeletionReason.RELEASED and znode.is_timed_out and not is_plain:
+        reason = DeletionReason.TIMED_OUT
+    return reason

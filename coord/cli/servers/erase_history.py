@@ -6,6 +6,7 @@ This is a command without arguments, and not an option of `coord history PATH`, 
 import click
 
 from coord.admin import Admin
+from coord.admin.operators import require_operator
 from coord.cli.common.cluster import ClusterOptions, cluster_options
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 
@@ -27,6 +28,7 @@ def erase_history(cluster: ClusterOptions, *, yes: bool) -> None:
         raise click.UsageError(f"this erases the history of all znodes; name the servers without {cluster.chroot}")
     require_terminal_or_yes(yes)
     if not yes:
+        cluster.read(require_operator)
         click.confirm(f"Erase the history of ALL znodes on all members of {cluster.servers}?", abort=True, err=True)
     cluster.write(lambda client: Admin(client).erase_history())
     click.echo("erased the history of all znodes; the log, snapshots and backups keep their copies", err=True)

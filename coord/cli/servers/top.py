@@ -5,11 +5,11 @@ import json
 import re
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 import trio
-from rich.console import Console
+from rich.console import Console, RenderableType
 
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.exit_codes import ExitCode, Failure
@@ -17,35 +17,32 @@ from coord.cli.common.parameters import Duration
 from coord.cli.common.shortening import CUT
 from coord.cli.common.survey import describe_problems, exit_code_without_status
 from coord.cli.common.znode_documents import format_id, iso_time
-from coord.cli.tui.app import App, sample_once
-from coord.cli.tui.frame import RULE, Frame
-from coord.cli.tui.holdings import Holding, QueuedZnode
-from coord.cli.tui.model import ClusterView, Topic
-from coord.cli.tui.screen import Page, Screen, Sort, rows_of
+from coord.cli.common.znode_paths import znode_path
+from coord.cli.tui.app import run_top
+from coord.cli.tui.data.rows import Owner, Row
+from coord.cli.tui.data.snapshot import read_snapshot
+from coord.cli.tui.data.trouble import DEFAULT_SLOW, TroubleRules, flag_trouble
+from coord.cli.tui.data.view import ClusterView, Topic
+from coord.cli.tui.listing import list_rows
+from coord.cli.tui.screen import render_report
+from coord.cli.tui.state import Page, Sort, UiState
 from coord.cli.tui.terminal import Terminal
-from coord.cli.tui.trouble import DEFAULT_SLOW, with_trouble
-from coord.cli.tui.view import ScreenSize, view
 
-SVG_TITLE = "coord top"
-WIDTHS_IN_PIPE = (120, 240, 1920)  # cells; the first width that cuts nothing is used
-_WEB_FONTS = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would load its fonts from the network
+SVG_TITLE: Final = "coord top"
+PIPE_WIDTHS: Final = (120, 240, 1920)  # cells; the first width that cuts nothing is used
+_WEB_FONTS: Final = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would load its fonts from the network
 
 
 @click.command(name="top")
-@click.option(
-    "--once", is_flag=True, help="Print one frame with all rows, and exit. Each member of a group also gets a row."
-)
+@click.option("--once", is_flag=True, help="Print one frame with all rows, and exit.")
 @click.option("--json", "as_json", is_flag=True, help="Print the holders and the recent losses as JSON, and exit.")
 @click.option(
     "--svg", type=click.Path(dir_okay=False, writable=True, path_type=Path),
     help="Save the last frame as an SVG image when you quit, or with --once the only one.",
 )  # fmt: skip
+@click.option("--interval", type=Duration(min=0.1), default=1.0, show_default=True, help="Seconds between updates.")
 @click.option(
-    "--interval", type=Duration(min=0.1), default=1.0, show_default=True,
-    help="Seconds between updates.",
-)  # fmt: skip
-@click.option(
-    "--filter", "wanted", default="", help="List only entries with this text in their path or in their holder's name."
+    "--filter", "filter_text", default="", help="List only rows with this text in their path or in their holder's name."
 )
 @click.option(
     "--sort", type=click.Choice([str(sort) for sort in Sort]), default=str(Sort.TROUBLE), show_default=True,
@@ -53,7 +50,12 @@ _WEB_FONTS = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would 
 )  # fmt: skip
 @click.option(
     "--slow", type=Duration(min=0, min_open=True), default=DEFAULT_SLOW, show_default=True,
-    help="Seconds after which a wait for a lock, a held job or a due job counts as trouble.",
+    help="Seconds after which holding a lock, waiting for a lock, or a held or due job counts as trouble.",
+)  # fmt: skip
+@click.option(
+    "--election", "elections", type=znode_path(), multiple=True,
+    help="Treat the locks at and below this path as elections, whose long holds are normal. Use it for the elections of"
+    " kazoo and Curator, which look like locks. Can be repeated.",
 )  # fmt: skip
 @connection_options
 def top(
@@ -63,13 +65,15 @@ def top(
     as_json: bool,
     svg: Path | None,
     interval: float,
-    slow: float,
-    wanted: str,
+    filter_text: str,
     sort: str,
+    slow: float,
+    elections: tuple[str, ...],
 ) -> None:
     """Watch a cluster: locks, queues and other recipes with their holders, members, rates, events and the tree.
 
-    Trouble comes first: a holder whose time runs low, a nearly full quota, dead letters, an old job, a long wait.
+    Trouble comes first: a holder whose time runs low, a stuck lock, a nearly full quota, dead letters, an old job, or a
+    long wait. The other locks are sorted by age, the oldest first.
 
     The keys 1 to 4 show the holders, the events, the tree and the members. Enter opens the selected row, for example
     the timeline of a lock, and Escape returns. / filters, s sorts, p pauses, ? shows help, q quits. Operators can
@@ -83,110 +87,118 @@ def top(
         )
     if as_json and svg is not None:
         raise click.UsageError("--json draws no frame; leave out --svg")
-    screen = Screen(Page(filter=wanted), sort=Sort(sort), zone=None)
-    if as_json:
-        click.echo(json.dumps(_document(_sample(cluster, 0.0, slow), screen)))
-        return
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # a terminal without Unicode shows question marks
-    console = Console(highlight=False)
-    frame: Frame | None
-    if once:
-        frame = _frame_of_now(_sample(cluster, interval, slow), screen, console)
-        if svg is None and sys.stdout.isatty():
-            console.print(frame, end="", crop=False)
-        elif svg is None:
-            console.out(_trimmed(frame))
+
+    state = UiState(Page(filter_text=filter_text), sort=Sort(sort), zone=None)
+    rules = TroubleRules(slow, elections)
+    if as_json:
+        view = _read_view(cluster, 0.0, rules)
+        click.echo(json.dumps(_make_document(view, state)))
+    elif once:
+        view = _read_view(cluster, interval, rules)
+        _print_report(render_report(view, state), svg)
     else:
-        frame = _watch(cluster, interval, slow, screen, console)
-    if svg is not None and frame is not None:
-        _save(frame, svg)
+        _watch(cluster, state, rules, interval, svg)
 
 
-def _sample(cluster: ClusterOptions, interval: float, slow: float) -> ClusterView:
-    model, answers = trio.run(sample_once, cluster, interval)
-    if not model.answering:
-        message = "\n".join(
-            [f"no server of {cluster.servers} reports its status; check --servers", *describe_problems(answers)]
-        )
-        raise Failure(message, exit_code_without_status(answers))
-    return with_trouble(model, slow)
-
-
-def _document(model: ClusterView, screen: Screen) -> dict[str, Any]:
-    """Return the list of holders for JSON. Raises `Failure` if it is unknown, because it must not look empty."""
-    if model.are_holdings_old:
-        raise Failure("no server can list the holders; `coord status` shows why", ExitCode.UNREACHABLE)
-    return {
-        "time": iso_time(model.wall_ms),
-        "why_incomplete": model.why_incomplete or None,
-        "holdings": [_holding_document(model, holding) for holding in rows_of(model.holdings, screen)],
-        "losses": [
-            {"time": iso_time(event.at_ms), "path": event.path, "text": event.text, "why": event.why}
-            for event in model.events
-            if event.topic is Topic.LOSS and screen.page.filter in event.text
-        ],
-        "gaps": [{"time": iso_time(each.at_ms), "why": each.why} for each in model.events if each.topic is Topic.GAP],
-    }
-
-
-def _holding_document(model: ClusterView, holding: Holding) -> dict[str, Any]:
-    def holder(each: QueuedZnode) -> dict[str, Any]:
-        since = model.holds_since(holding, each)
-        return _contender_document(model, each) | {
-            "held_since": None if since is None else iso_time(since),
-            "held_ms": None if since is None else max(model.wall_ms - since, 0),
-        }
-
-    return {
-        "kind": holding.label,
-        "path": holding.path or None,
-        "summary": holding.summary.text or None,
-        "trouble": {kind.name.lower(): text for kind, text in holding.trouble.items()},
-        "permits": holding.permits or None,
-        "holders": list(map(holder, holding.holders)),
-        "waiting": [_contender_document(model, each) for each in holding.waiting],
-    }
-
-
-def _contender_document(model: ClusterView, contender: QueuedZnode) -> dict[str, Any]:
-    lease, detail = contender.lease, model.details.get(contender.znode)
-    return {
-        "name": contender.name,
-        "part": contender.part or None,
-        "znode": contender.znode or None,
-        "token": None if detail is None else detail.token,
-        "created": None if detail is None else iso_time(detail.created_ms),
-        "owner": {"id": format_id(lease.lease_id), "kind": lease.kind, "name": lease.name, "address": lease.address},
-        "ttl_ms": lease.ttl_ms,
-        "remaining_ms": lease.remaining_ms,
-    }
-
-
-def _frame_of_now(model: ClusterView, screen: Screen, console: Console) -> Frame:
-    if sys.stdout.isatty():
-        return view(model, screen, ScreenSize(console.width, None))
-    frames = (view(model, screen, ScreenSize(width, None)) for width in WIDTHS_IN_PIPE)
-    return next(frame for frame in frames if CUT not in frame.text or frame.width == WIDTHS_IN_PIPE[-1])
-
-
-def _trimmed(frame: Frame) -> str:
-    """Return the text of a frame without the padding and the rules that only fill its width."""
-    title, *lines = frame.text.split("\n")
-    lines = [line[: max(len(line.rstrip(RULE)), WIDTHS_IN_PIPE[0])] for line in lines]
-    return "\n".join([re.sub(" {4,}", "   ", title), *lines])
-
-
-def _watch(cluster: ClusterOptions, interval: float, slow: float, screen: Screen, console: Console) -> Frame | None:
+def _watch(cluster: ClusterOptions, state: UiState, rules: TroubleRules, interval: float, svg: Path | None) -> None:
+    console = Console(force_interactive=True)
     if not (sys.stdin.isatty() and console.is_terminal) or console.is_dumb_terminal or console.legacy_windows:
         raise click.UsageError("coord top needs a terminal with escape sequences; --once prints one frame")
-    return trio.run(App(cluster, interval, slow, screen, Terminal(console, sys.stdin.fileno())).run)
+    terminal = Terminal(console, sys.stdin.fileno())
+    last_screen = trio.run(run_top, cluster, terminal, state, rules, interval)
+    if svg is not None:
+        _save_image(last_screen, svg, console.width, console.height)
 
 
-def _save(frame: Frame, path: Path) -> None:
-    console = Console(record=True, file=io.StringIO(), width=frame.width, force_terminal=True, color_system="truecolor")
-    console.print(frame, end="", crop=False)
+def _read_view(cluster: ClusterOptions, interval: float, rules: TroubleRules) -> ClusterView:
+    view, answers = trio.run(read_snapshot, cluster, interval)
+    if not view.answering:
+        summary = f"no server of {cluster.servers} reports its status; check --servers"
+        raise Failure("\n".join([summary, *describe_problems(answers)]), exit_code_without_status(answers))
+    return flag_trouble(view, rules)
+
+
+def _print_report(report: RenderableType, svg: Path | None) -> None:
+    console = Console()
+    if svg is not None:
+        _save_image(report, svg, console.width if sys.stdout.isatty() else PIPE_WIDTHS[0])
+    elif sys.stdout.isatty():
+        console.print(report)
+    else:
+        click.echo(_format_for_pipe(report))
+
+
+def _format_for_pipe(report: RenderableType) -> str:
+    """Return a report as plain text in which nothing is cut, without the blanks and rules that only fill its width."""
+    for width in PIPE_WIDTHS:
+        output = io.StringIO()
+        Console(file=output, width=width, color_system=None, force_terminal=False).print(report)
+        if CUT not in output.getvalue():
+            break
+    title, *lines = output.getvalue().splitlines()
+    title = re.sub(" {4,}", "   ", title)
+    return "\n".join([title, *(line.rstrip(" ─") for line in lines)])
+
+
+def _save_image(screen: RenderableType, path: Path, width: int, height: int | None = None) -> None:
+    console = Console(
+        record=True, file=io.StringIO(), width=width, height=height, force_terminal=True, color_system="truecolor"
+    )
+    console.print(screen)
     try:
         path.write_text(_WEB_FONTS.sub("", console.export_svg(title=SVG_TITLE)), encoding="utf-8")
     except OSError as error:
         raise click.ClickException(f"{path}: {error.strerror}; give --svg a file that can be written") from error
+
+
+def _make_document(view: ClusterView, state: UiState) -> dict[str, Any]:
+    """Return the list of holders for JSON. Raises `Failure` if it is unknown, because it must not look empty."""
+    if view.are_rows_old:
+        raise Failure("no server can list the holders; `coord status` shows why", ExitCode.UNREACHABLE)
+    losses = [event for event in view.events if event.topic is Topic.LOSS and state.page.filter_text in event.text]
+    gaps = [event for event in view.events if event.topic is Topic.GAP]
+    return {
+        "time": iso_time(view.wall_ms),
+        "why_incomplete": view.why_incomplete or None,
+        "holdings": [_make_row_document(view, row) for row in list_rows(view, state)],
+        "losses": [
+            {"time": iso_time(loss.at_ms), "path": loss.path, "text": loss.text, "why": loss.why} for loss in losses
+        ],
+        "gaps": [{"time": iso_time(gap.at_ms), "why": gap.why} for gap in gaps],
+    }
+
+
+def _make_row_document(view: ClusterView, row: Row) -> dict[str, Any]:
+    return {
+        "kind": row.label,
+        "path": row.path or None,
+        "summary": row.summary.text or None,
+        "trouble": {kind.name.lower(): text for kind, text in row.trouble.items()},
+        "permits": row.permits or None,
+        "holders": [_make_holder_document(view, holder) for holder in row.holders],
+        "waiting": [_make_owner_document(waiter) for waiter in row.waiters],
+    }
+
+
+def _make_holder_document(view: ClusterView, holder: Owner) -> dict[str, Any]:
+    document = _make_owner_document(holder)
+    hold = view.find_hold(holder)
+    if hold is None or not hold.is_exact:
+        return {**document, "held_since": None, "held_ms": None}
+    return {**document, "held_since": iso_time(hold.since_ms), "held_ms": max(view.wall_ms - hold.since_ms, 0)}
+
+
+def _make_owner_document(owner: Owner) -> dict[str, Any]:
+    lease = owner.lease
+    return {
+        "name": owner.name,
+        "part": owner.part_name or None,
+        "znode": owner.znode or None,
+        "token": None if owner.info is None else owner.info.token,
+        "created": None if owner.info is None else iso_time(owner.info.created_ms),
+        "owner": {"id": format_id(lease.lease_id), "kind": lease.kind, "name": lease.name, "address": lease.address},
+        "ttl_ms": lease.ttl_ms,
+        "remaining_ms": lease.remaining_ms,
+    }

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from coord.admin.recognition import Container, recipe_of
+from coord.admin.recognition import RecipeKind, recognize_persistent
 from coord.cli.subtrees.document import Content, tree_order
 from coord.cli.subtrees.reading import StoredZnode
 from coord.cli.subtrees.writing import creation, in_batches
@@ -39,10 +39,10 @@ def plan_live(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content]) 
     items: list[Item] = []
     for path in sorted(wanted, key=tree_order):
         content = wanted[path]
-        recipe = recipe_of(path, EventType.CREATED, content.data or b"")
+        recipe = recognize_persistent(path, EventType.CREATED, content.data or b"")
         if items and is_within(path, items[-1][0][0]):
             items[-1].append((path, content))
-        elif recipe and recipe.kind is Container.QUEUE and (parent := parent_of(path)) in usual:
+        elif recipe and recipe.kind is RecipeKind.QUEUE and (parent := parent_of(path)) in usual:
             items.append([(path, content)])
             usual[parent] = usual[parent]._replace(next_sequence=None)
         else:

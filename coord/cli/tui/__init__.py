@@ -1,22 +1,22 @@
 """`coord top`: a terminal screen that shows the cluster, its locks and its tree, and their past.
 
-    poll        queries all members once a second, each in its own long-lived session
-    reading     reads the znodes that contain the names of holders
-    history     follows the servers' history of changes, for the events about holders
-    inspection  reads the timeline or the summary of a recipe, a directory, or the versions of a znode
-    revocation  revokes a session or a lease
-    holdings    turns the list of sessions and leases into locks, queues and other recipes
-    events      merges the events that the members report, and turns past holders into events
-    samples     turns consecutive samples into rates, and returns the model
-    trouble     decides which holdings are in trouble
-    model       the data to show, as plain dataclasses
-    screen      the user's choices (page, sorting, filter, selection), and the effect of each key
-    view        (model, screen, size) → frame. Its parts: members, subtrees, listing, details, timeline,
-                event_list, tree, question; lower layers: frame, layout, styles
-    keys        decodes the terminal's bytes into keys
-    terminal    the real terminal: reads keys, writes frames, and restores the terminal at the end
-    app         connects all parts
+Data flows in one direction:
 
-All modules except `poll`, `reading`, `history`, `inspection`, `revocation`, `terminal` and `app` are pure: they have
-no I/O and no clock.
+    servers → data/ → ClusterView ─┐
+                                   ├→ screen → rich renderable → terminal
+    keys → bindings → UiState ─────┘
+
+    app         the trio tasks that poll, read keys and redraw
+    data/       reads the cluster, and produces an immutable `ClusterView`; it does not use rich
+    state       `UiState`: the current page, the selection, the filter and the sort order
+    listing     the rows that each page lists, and the position of the selection among them
+    bindings    the table of keys, and their effects on the state
+    screen      puts the header, the current page and the footer together
+    pages/      one module for each page: (view, state) → renderable
+    widgets/    the rich renderables that the pages share
+    revocation  revokes a session or a lease for an operator
+    keys        decodes the terminal's bytes into keys
+    terminal    reads the keyboard, and draws with rich's `Live`
+
+Only `app`, `data`, `revocation` and `terminal` do I/O, so the other modules are tested without a server or a terminal.
 """

@@ -1,127 +1,149 @@
-"""List of all holdings: recipes with their queues, znodes, and leases. Only the visible lines are rendered."""
+"""The rows that each page lists, in their order, and the position of the selection among them."""
 
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Sequence
+from dataclasses import replace
+from math import inf
+from typing import Any, Final, assert_never
 
-from coord.admin import HoldingKind
-from coord.admin.recognition import Container
-from coord.cli.common.formatting import count, duration
-from coord.cli.tui.frame import DOT, IN_TROUBLE, RULE, SELECTED, Line
-from coord.cli.tui.holdings import Holding, QueuedZnode, Trouble, single_znode
-from coord.cli.tui.layout import MEDIUM, WIDE, Column, list_title, table, visible
-from coord.cli.tui.model import ClusterView
-from coord.cli.tui.screen import Screen, Sort, position_in, rows_of
-from coord.cli.tui.styles import LABEL, TROUBLE, URGENT
+from coord.admin import RecipeKind
+from coord.cli.tui.data.rows import Row
+from coord.cli.tui.data.view import ClusterEvent, ClusterView, Directory, Topic, identify_tenure
+from coord.cli.tui.state import Page, PageKind, Selection, Sort, UiState
 
-MIN_STATUS: Final = 9  # cells, as in "2 waiting"; beyond that, names take precedence over a healthy status
-MAX_NAMED: Final = 3  # contenders that the last column names; the details list all
+MAX_LISTED_HAND_OVERS: Final = 5  # in the list of events, unless the user asks for more
 
-_ABBREVIATIONS: Final = {
-    "election": "elect",
-    "semaphore": "sem",
-    "session": "sess",
-    "partitions": "parts",
-    "service": "svc",
+_KIND_ORDER: Final = {
+    RecipeKind.ELECTION: 0,
+    RecipeKind.QUEUE: 0,
+    RecipeKind.PARTITIONS: 0,
+    RecipeKind.JOB: 0,
+    RecipeKind.LOCK: 1,  # locks come and go, so they follow the few recipes that stay
+    RecipeKind.SEMAPHORE: 1,
+    RecipeKind.LEASE: 2,
+    RecipeKind.ZNODE: 3,
+    RecipeKind.SESSION: 4,
 }
 
 
-def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: int, room: int | None) -> list[Line]:
-    """Return the rows around the selected one that fit into `room` lines, or all rows if `room` is None."""
-    position = position_in([holding.id for holding in rows], screen.page)
-    shown = [rows[each] for each in visible(len(rows), position, room)]
-    selected = rows[position] if rows and room is not None else None  # `--once` has no selection
-    if room is None:
-        shown = [line for holding in shown for line in _with_members(holding)]
-
-    def style(holding: Holding) -> str:
-        colour = URGENT if Trouble.EXPIRING in holding.trouble else TROUBLE if holding.trouble else ""
-        return f"bold {colour}".strip() if holding is selected else colour
-
-    lines = [_title(model, screen, rows, width), *table(_columns(model, shown, selected, width), shown, width, style)]
-    if not rows and model.members:
-        empty = "the present holders are unknown" if model.are_holdings_old else "nothing is held"
-        lines.append([(f"  {'nothing matches the filter' if screen.page.filter else empty}", LABEL)])
-    return lines[:room]
+def list_rows(view: ClusterView, state: UiState) -> list[Row]:
+    """Return the rows of the list of holders, filtered and sorted."""
+    rows = [row for row in view.rows if state.shows_all or row.kind is not RecipeKind.SESSION]
+    if filter_text := state.page.filter_text:
+        rows = [row for row in rows if _matches(row, filter_text)]
+    return sorted(rows, key=lambda row: (_sort_key(view, row, state.sort), not row.path, row.subject))
 
 
-def _with_members(holding: Holding) -> list[Holding]:
-    """Return the holding and, for a group, a row for each member."""
-    members = holding.holders if holding.kind is HoldingKind.GROUP else ()
-    return [holding, *map(single_znode, members)]
+def _matches(row: Row, filter_text: str) -> bool:
+    if filter_text in row.path:
+        return True
+    return any(filter_text in holder.name or filter_text in holder.lease.name for holder in row.holders)
 
 
-def _columns(
-    model: ClusterView, shown: Sequence[Holding], selected: Holding | None, width: int
-) -> list[Column[Holding]]:
-    """Return the columns. Their choice depends only on the width, so no column appears when a holder changes."""
-
-    def mark(holding: Holding) -> str:
-        return (SELECTED if holding is selected else " ") + (IN_TROUBLE if holding.trouble else "")
-
-    def of_first(cell: Callable[[Holding, QueuedZnode], str]) -> Callable[[Holding], str]:
-        return lambda holding: cell(holding, holding.holders[0]) if holding.holders else ""
-
-    for_trouble = max((len(_status(holding)) for holding in shown if holding.trouble), default=0)
-    kind: Column[Holding] = Column("kind", lambda holding: holding.label, 10, style=LABEL)
-    held = Column("held", of_first(lambda holding, each: held_for(model, holding, each)), 7, to_right=True, style=LABEL)
-    ttl = Column("ttl", of_first(lambda _, each: duration(each.lease.ttl_ms / 1000)), 6, to_right=True, style=LABEL)
-    if width < MEDIUM:
-        kind = Column("kind", lambda holding: _ABBREVIATIONS.get(holding.label, holding.label), 5, rank=2, style=LABEL)
-    return [
-        Column("", mark, 2),
-        kind,
-        Column("path", lambda holding: holding.path or RULE, 10, share=5, is_name=True),
-        Column("holder", _holder, 10, share=5, is_name=True),
-        *([held] if width >= MEDIUM else []),
-        Column("left", _left, 6, to_right=True),
-        *([ttl] if width >= WIDE else []),
-        Column("status", _status, max(min(for_trouble, width // 4), MIN_STATUS), share=1, rank=1, style=LABEL),
-        *([Column("details", _remarks, 7, share=1, style=LABEL)] if width >= WIDE else []),
-    ]
+def _sort_key(view: ClusterView, row: Row, sort: Sort) -> Any:
+    match sort:
+        case Sort.TROUBLE:
+            is_lock = row.kind in (RecipeKind.LOCK, RecipeKind.SEMAPHORE)
+            age = view.longest_hold(row) if is_lock else 0.0
+            return min(row.trouble, default=inf), _KIND_ORDER[row.kind], -age
+        case Sort.REMAINING:
+            return inf if row.remaining_ms is None else row.remaining_ms
+        case Sort.HOLDER:
+            return row.holders[0].name if row.holders else ""
+        case Sort.PATH:
+            return not row.path
+        case Sort.WAITING:
+            return -len(row.waiters), _KIND_ORDER[row.kind]
+        case _:
+            assert_never(sort)
 
 
-def _title(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: int) -> Line:
-    listed = len(rows_of(model.holdings, Screen(shows_all=screen.shows_all))) if screen.page.filter else len(rows)
-    in_trouble = sum(bool(holding.trouble) for holding in rows)
-    facts = [f"{count(in_trouble)} in trouble"] if in_trouble else []
-    facts += [] if screen.sort is Sort.TROUBLE else [f"by {screen.sort}"]
-    what = "LAST KNOWN" if model.are_holdings_old else "HELD"
-    return list_title(what, model.why_incomplete, len(rows), listed, f" {DOT} ".join(facts), screen.page.filter, width)
+def list_events(view: ClusterView, state: UiState) -> list[ClusterEvent]:
+    """Return the events of the events page, the newest first.
+
+    No filter hides a gap. A gap concerns all earlier events, so of several consecutive gaps only the newest is listed.
+    """
+    events: list[ClusterEvent] = []
+    filter_text = state.page.filter_text
+    hand_overs = 0
+    for event in reversed(view.events):
+        if event.topic is Topic.GAP:
+            is_listed = not events or events[-1].topic is not Topic.GAP
+        elif filter_text or state.shows_all:
+            is_listed = filter_text in f"{event.text}: {event.why}"
+        elif event.topic is Topic.HAND_OVER:
+            hand_overs += 1
+            is_listed = hand_overs <= MAX_LISTED_HAND_OVERS
+        else:
+            is_listed = True
+        if is_listed:
+            events.append(event)
+    return events
 
 
-def held_for(model: ClusterView, holding: Holding, holder: QueuedZnode) -> str:
-    """Return how long `holder` has held. If the history does not know it, the age of its znode is an upper bound."""
-    if (since := model.holds_since(holding, holder)) is not None:
-        return duration(max(model.wall_ms - since, 0) / 1000)
-    return f"≤{duration(model.age_of(holder))}" if holder.znode in model.details else ""
+def list_names(directory: Directory, page: Page) -> list[str]:
+    """Return the names of the children on a page of the tree; nothing before the directory is read."""
+    if directory.path != page.subject:
+        return []
+    return [name for name in directory.names if page.filter_text in name]
 
 
-def _holder_names(holding: Holding) -> list[str]:
-    names = [holder.name for holder in holding.holders]
-    return list(dict.fromkeys(names)) if isinstance(holding.kind, Container) else names  # one worker holds many parts
+def find_opened_row(view: ClusterView, page: Page) -> Row | None:
+    """Return the row whose details a page shows; None for other pages, and if nothing is held there now."""
+    if page.kind is not PageKind.DETAILS:
+        return None
+    rows = [row for row in view.rows if row.subject == page.subject and row.quota is None]
+    of_same_kind = [row for row in rows if row.kind is page.recipe_kind]
+    return next(iter(of_same_kind or rows), None)
 
 
-def _holder(holding: Holding) -> str:
-    names = _holder_names(holding)
-    return "".join(names[:1]) + (f" +{len(names) - 1}" if len(names) > 1 else "")
+def list_row_ids(view: ClusterView, state: UiState) -> list[str]:
+    """Return an id for each row of the current page that can be selected. A row keeps its id in later views."""
+    page = state.page
+    match page.kind:
+        case PageKind.HOLDERS:
+            return [row.id for row in list_rows(view, state)]
+        case PageKind.EVENTS:
+            return [event.id for event in list_events(view, state)]
+        case PageKind.TREE:
+            return list_names(view.page.directory, page)
+        case PageKind.DETAILS:
+            row = find_opened_row(view, page)
+            znodes = [] if row is None else [owner.znode for owner in row.owners]
+            items = [item.info.name for item in view.list_items(page.subject)]
+            tenures = [identify_tenure(tenure) for tenure in view.list_past_holders(page.subject)]
+            return [*znodes, *items, *tenures]
+        case PageKind.VALUE:
+            versions = view.page.versions
+            return [str(line) for line in range(len(versions.value) + len(versions.changes))]
+        case PageKind.MEMBERS | PageKind.HELP:
+            return []
+        case _:
+            assert_never(page.kind)
 
 
-def _left(holding: Holding) -> str:
-    return "" if (lease := holding.first_to_expire) is None else duration(lease.remaining_ms / 1000)
+def locate_selection(row_ids: Sequence[str], selection: Selection) -> int:
+    """Return the position of the selected row, or of the row that has taken its place; 0 without rows.
+
+    >>> locate_selection(["a", "c", "d"], Selection("d", 3)), locate_selection(["a", "c", "d"], Selection("b", 1))
+    (2, 1)
+    """
+    if selection.row_id in row_ids:
+        return row_ids.index(selection.row_id)
+    return max(min(selection.position, len(row_ids) - 1), 0)
 
 
-def _status(holding: Holding) -> str:
-    waiting = f"{count(len(holding.waiting))} waiting" if holding.waiting else ""
-    return ", ".join(holding.trouble.values()) or holding.summary.text or waiting
+def find_selected_id(view: ClusterView, state: UiState) -> str | None:
+    """Return the id of the selected row of the current page; None if the page has no rows."""
+    row_ids = list_row_ids(view, state)
+    return row_ids[locate_selection(row_ids, state.page.selection)] if row_ids else None
 
 
-def _remarks(holding: Holding) -> str:
-    """Return what the status leaves out: the state behind the trouble, the next contenders, or the other holders."""
-    if holding.trouble and holding.summary.text:
-        return holding.summary.text
-    is_queued = holding.waiting and not isinstance(holding.kind, Container)
-    word, names = (
-        ("next", [each.name for each in holding.waiting]) if is_queued else ("also", _holder_names(holding)[1:])
-    )
-    more = f" +{count(len(names) - MAX_NAMED)}" if len(names) > MAX_NAMED else ""
-    return f"{word} {', '.join(names[:MAX_NAMED])}{more}" if names else ""
+def follow_selection(view: ClusterView, state: UiState) -> UiState:
+    """Record where the selected row is in a new view. If that row is gone, select the row at its position."""
+    if state.page.selection.row_id is None:
+        return state
+    row_ids = list_row_ids(view, state)
+    if not row_ids:
+        return state  # the page's data may not be read yet
+    position = locate_selection(row_ids, state.page.selection)
+    return replace(state, page=replace(state.page, selection=Selection(row_ids[position], position)))

@@ -1,4 +1,4 @@
-"""Revokes a session or a lease for the operator, through the sessions that `poll` has opened."""
+"""Revokes a session or a lease for the operator, through the sessions that the pollers have opened."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -6,23 +6,41 @@ from typing import Final
 import trio
 
 from coord.admin import Admin
+from coord.admin.operators import require_operator
 from coord.cli.common.exit_codes import AS_SUPERUSER
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoLease, NotOperator
 from coord_protocol.extensions import LeaseInfo
 
-END_TIMEOUT: Final = 10.0  # seconds; longer than an election takes
+REVOKE_TIMEOUT: Final = 10.0  # seconds; longer than an election takes
+CHECK_TIMEOUT: Final = 2.0  # seconds; the user waits for this check
 
 NOT_OPERATOR: Final = f"only for operators; {AS_SUPERUSER}, or be a server's user or root on its machine"
 
 
-async def end(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> str:
-    """End a session or lease of the cluster `cluster_id`, and return the outcome as a message."""
+async def explain_missing_rights(clients: Sequence[Client]) -> str:
+    """Return why this process cannot revoke anything; "" if it can."""
+    reason = "no server answers; try again later"
+    with trio.move_on_after(CHECK_TIMEOUT):
+        for client in clients:
+            try:
+                await require_operator(client)
+            except NotOperator:
+                reason = NOT_OPERATOR
+            except CoordError:
+                continue
+            else:
+                return ""
+    return f"cannot revoke: {reason}"
+
+
+async def revoke(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> str:
+    """Revoke a session or lease of the cluster `cluster_id`, and return the outcome as a message."""
     what = f"{lease.kind} {lease.lease_id:#x}"
     if any(client.session_id == lease.lease_id for client in clients):
         return f"{what} belongs to this coord top; quit to close it"
     reason = "no server of its cluster answers; try again later"
-    with trio.move_on_after(END_TIMEOUT):
+    with trio.move_on_after(REVOKE_TIMEOUT):
         # Each client is connected to one server. Try them all, because only a server on this machine accepts an
         # operator without a password.
         for client in clients:
@@ -40,7 +58,7 @@ async def end(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> s
                     return f"{what} may have been revoked; check the list: {error}"
                 reason = str(error)
         return f"{what} was not revoked: {reason}"
-    return f"{what} may have been revoked; check the list: no answer in {END_TIMEOUT:g} s"
+    return f"{what} may have been revoked; check the list: no answer in {REVOKE_TIMEOUT:g} s"
 
 
 async def _is_in_cluster(client: Client, cluster_id: str) -> bool:

@@ -55,17 +55,13 @@ from coord.core.frontend.turn.clock import TurnClock
 from coord.core.limits import Limit
 from coord.core.state.log import commands
 from coord.core.state.znodes.znode import APPS_PATH
-from coord_protocol.errors import Code
+from coord_protocol.errors import HOW_TO_BECOME_OPERATOR, Code
 from coord_protocol.frames import LENGTH, REQUEST_HEADER
 from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, WriteNumber, split_numbered
 
 LONG_MULTI_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024
 """Length in bytes above which a multi is decoded in steps. Decoding a shorter multi takes up to 5 ms."""
 
-HOW_TO_BECOME_OPERATOR: Final = (
-    "run it on the server's machine as the server's user or as root, or use the credentials digest:super:PASSWORD;"
-    " if you have used them, the password is wrong or the server has no super digest"
-)
 
 _unpack_header = REQUEST_HEADER.unpack_from  # see `_unpack_length` in `coord.core.frontend.flow.intake`
 

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import timedelta
 from typing import Any, NamedTuple
 
 import anyio
@@ -9,7 +10,7 @@ import pytest
 from anyio.abc import TaskGroup
 from kazoo.client import KazooClient
 
-from coord.admin import Admin, DeletionReason, HoldingKind, Tenure
+from coord.admin import Admin, DeletionReason, RecipeKind, Tenure
 from coord_client import Client, Held, Item, connect
 from coord_client.recipes.holding import Lockable
 from coord_protocol.paths import OVERFLOW_SEQUENCE
@@ -74,9 +75,12 @@ async def test_holder_begins_when_its_predecessor_ends_and_waiters_are_left_out(
         first, second = tenures = await at.holders()
 
         assert ends(tenures) == [("job a", EXPIRED), ("job c", None)]
-        assert (first.path, first.kind, first.token, first.ended_by) == (PATH, HoldingKind.LOCK, token, None)
+        assert (first.path, first.kind, first.token, first.ended_by) == (PATH, RecipeKind.LOCK, token, None)
         assert (first.owner.name, second.owner.name) == ("a", "c")
         assert (second.since, second.until) == (first.until, None)
+        assert first.waited == timedelta(0)
+        assert second.waited is not None
+        assert second.waited > timedelta(seconds=2)
 
 
 @on_both_backends
@@ -129,7 +133,7 @@ async def test_candidate_that_a_hand_over_skips_has_not_led() -> None:
         tenures = await at.holders()
 
         assert ends(tenures) == [("a", RELEASED), ("c", None)]
-        assert {tenure.kind for tenure in tenures} == {HoldingKind.ELECTION}
+        assert {tenure.kind for tenure in tenures} == {RecipeKind.ELECTION}
 
 
 @on_both_backends
@@ -207,6 +211,16 @@ async def test_order_continues_beyond_the_overflow_of_sequence_numbers() -> None
 
 
 @on_both_backends
+async def test_waiter_behind_a_persistent_contender_is_no_holder() -> None:
+    async with scene() as at:
+        await at.observer.create(f"{PATH}/lock-", sequence=True, make_parents=True)
+        await at.queue(at.clients["a"].lock(PATH))
+
+        assert await at.holders() == []
+        assert await at.holders("/", recursive=True, since=at.server.zxid) == []
+
+
+@on_both_backends
 async def test_znode_of_a_lease_is_released_only_by_its_creator() -> None:
     async with scene() as at:
         client, other = at.clients["a"], at.clients["b"]
@@ -223,7 +237,7 @@ async def test_znode_of_a_lease_is_released_only_by_its_creator() -> None:
         tenures = await at.holders(since=created)
 
         assert ends(tenures) == [("nightly", RELEASED), ("nightly", DELETED), ("nightly", EXPIRED)]
-        assert (tenures[-1].kind, tenures[-1].token, tenures[-1].owner.id) == (HoldingKind.LEASE, stat.czxid, lease.id)
+        assert (tenures[-1].kind, tenures[-1].token, tenures[-1].owner.id) == (RecipeKind.LEASE, stat.czxid, lease.id)
 
 
 @on_both_backends
@@ -282,11 +296,13 @@ async def test_holders_of_kazoo_have_their_identifiers(coord_address: str) -> No
     async with connect(f"{coord_address}/kazoo") as client:
         tenures = (await Admin(client).history.holders("/", recursive=True)).items
 
-    assert [(each.path, each.kind, each.name, each.reason) for each in tenures] == [
+    *locks, semaphore_queue, permit = tenures
+    assert (semaphore_queue.path, semaphore_queue.kind) == ("/slots-__lock__", "lock")
+    assert (permit.path, permit.kind) == (permit.znode, "znode")
+    assert [(tenure.path, tenure.kind, tenure.name, tenure.reason) for tenure in locks] == [
         ("/lock", "lock", "first", RELEASED),
         ("/election", "lock", "leader", RELEASED),
         ("/shared", "lock", "reader", DeletionReason.SESSION_CLOSED),
-        ("/slots", "semaphore", "loader", DeletionReason.SESSION_CLOSED),
     ]
 
 
@@ -294,25 +310,20 @@ async def test_holders_of_kazoo_have_their_identifiers(coord_address: str) -> No
 @in_every_way(extensions=True, ways=["trio"])
 async def test_holders_of_curator_follow_each_other(world: ClientWorld) -> None:
     async with world.connect() as client:
-        for recipe, kind, queue in (
-            ("mutex", "lock", ""),
-            ("latch", "election", ""),
-            ("semaphore", "semaphore", "/leases"),
-        ):
-            since = client.position()
-            async with curators(world, recipe) as first, curators(world, recipe) as second:
-                await first.acquire()
-                async with anyio.create_task_group() as tasks:
-                    tasks.start_soon(second.acquire)
-                    await standing(client, 2, PATH + queue)
-                    assert len((await Admin(client).history.holders(PATH, since=since)).items) == 1
-                    await first.release()
-                await second.release()
-                await standing(client, 0, PATH + queue)
+        since = client.position()
+        async with curators(world, "mutex") as first, curators(world, "mutex") as second:
+            await first.acquire()
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(second.acquire)
+                await standing(client, 2, PATH)
+                assert len((await Admin(client).history.holders(PATH, since=since)).items) == 1
+                await first.release()
+            await second.release()
+            await standing(client, 0, PATH)
 
-            one, two = (await Admin(client).history.holders(PATH, since=since)).items
+        one, two = (await Admin(client).history.holders(PATH, since=since)).items
 
-            assert [(each.path, each.kind, each.reason) for each in (one, two)] == [(PATH, kind, RELEASED)] * 2
-            assert one.until is not None
-            assert two.since is not None
-            assert two.since >= one.until
+        assert [(tenure.path, tenure.kind, tenure.reason) for tenure in (one, two)] == [(PATH, "lock", RELEASED)] * 2
+        assert one.until is not None
+        assert two.since is not None
+        assert two.since >= one.until

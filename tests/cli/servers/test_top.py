@@ -131,7 +131,8 @@ async def test_one_sample_says_that_it_lacks_queues_and_a_pipe_gets_no_padding(c
 
     assert "incomplete: too many queues" in result.stdout
     assert long in result.stdout
-    assert max(len(line) for line in result.stdout.splitlines() if long not in line and "holder" not in line) <= 120
+    assert not any(line.endswith((" ", "─")) for line in result.stdout.splitlines())
+    assert len(result.stdout.splitlines()[0]) <= 120
 
 
 def test_top_names_servers_that_do_not_answer() -> None:

@@ -22,10 +22,10 @@ from coord_client import connect
 from tests.cli.tui.pods import FROZEN, PODS, SESSION_TIMEOUT, add_bad_jobs
 from tests.cli.tui.tmux import terminal
 
-COLUMNS, LINES = 126, 26
+COLUMNS, LINES = 132, 28
 BAD_JOBS_AT, POD_DIES_AT, PICTURE_AT = 8.0, 30.0, 78.0  # seconds
 MAX_ZNODES = 230  # a little more than the pods need below /webhooks
-TROUBLE = ("time runs low", "% full", "74 dead", "job held", "job waits", "waiting for")
+TROUBLE = ("time runs low", "% full", "74 dead", "job held", "job waits", "long hold")
 
 
 @asynccontextmanager

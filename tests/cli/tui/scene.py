@@ -2,32 +2,35 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from coord.admin import Actor, DeletionReason, HoldingKind, Tenure
+from coord.admin import Actor, DeletionReason, RecipeKind, Tenure
 from coord.cli.common.znode_documents import ms_of
-from coord.cli.tui.events import gap_event, tenure_events
-from coord.cli.tui.model import (
+from coord.cli.tui.data.events import make_gap_event, make_tenure_events
+from coord.cli.tui.data.rows import ZnodeInfo
+from coord.cli.tui.data.samples import Samples
+from coord.cli.tui.data.trouble import TroubleRules, flag_trouble
+from coord.cli.tui.data.view import (
     NO_HISTORY,
     ClusterView,
-    Detail,
     Directory,
     Entry,
+    Gap,
     MemberView,
+    PageData,
     Sample,
     ServerAnswer,
     Timeline,
     Versions,
     ZnodeLine,
 )
-from coord.cli.tui.samples import Samples
-from coord.cli.tui.trouble import with_trouble
 from coord.core.status import (
     ChainStatus,
     DurationStatistics,
     EventKind,
     HistoryStatus,
+    LockCounts,
     MemberStatus,
     Part,
     RequestCounts,
@@ -42,7 +45,7 @@ from coord_protocol.turns import Mark
 from tests import statuses
 
 NOON_MS: Final = 43_200_000  # on 1 January 1970, in UTC
-SLOW: Final = 660.0  # seconds; some contenders of `model` have waited longer, and some have not
+SLOW: Final = 660.0  # seconds; some contenders of `model` are older, and some are younger
 ADDRESSES: Final = {1: "10.0.0.1:2181", 2: "10.0.0.2:2181", 3: "10.0.0.3:2181"}
 
 
@@ -81,6 +84,7 @@ def status(
         uptime_s=3600.0 + at,
         wall_ms=NOON_MS + round(at * 1000),
         history=HistoryStatus(now_ms=NOON_MS + round(at * 1000)),
+        locks=LockCounts(acquisitions=round(300 * at), timeouts=round(at) // 5),
         requests=RequestCounts(received=received, sent=received, outstanding=0),
         latency=DurationStatistics(samples=writes, total_ms=write_ms, p50_ms=0.8 + member / 10, p99_ms=4.0 + member),
         disk=DurationStatistics(p50_ms=0.2 * member, p99_ms=2.0 * member),
@@ -119,6 +123,8 @@ def curator(path: str, number: int, pattern: str = "-lock-") -> str:
     return f"{path}/_c_6a1f1e62-0a5c-4c3b-8a53-{number:012x}{pattern}{number:010d}"
 
 
+PERMIT: Final = "-permits=2__lock__"
+
 LEASES: Final = [
     lease_info(0x21, "w1", "/pool/workers/w1", candidate("/pool/leader", 3), remaining=9.2),
     lease_info(0x22, "w2", "/pool/workers/w2", candidate("/pool/leader", 4), remaining=8.8),
@@ -130,9 +136,9 @@ LEASES: Final = [
     lease_info(0x28, "reader 2", kazoo("/catalogue", 9, "__rlock__"), remaining=7.5),
     lease_info(0x29, "writer", kazoo("/catalogue", 10), remaining=9.9),
     lease_info(0x2A, "watcher of nothing", remaining=9.0),
-    lease_info(0x2B, "loader 1", f"/downloads/{1:032x}"),
-    lease_info(0x2C, "loader 2", f"/downloads/{2:032x}"),
-    lease_info(0x2D, "loader 3", kazoo("/downloads-__lock__", 3)),
+    lease_info(0x2B, "loader 1", kazoo("/downloads", 1, PERMIT)),
+    lease_info(0x2C, "loader 2", kazoo("/downloads", 2, PERMIT)),
+    lease_info(0x2D, "loader 3", kazoo("/downloads", 3, PERMIT)),
     lease_info(0x30, "maintenance window", remaining=512.0, ttl=900.0, kind="lease"),
     lease_info(0x31, "api-7", "/services/api/10.0.2.7:8080", remaining=2.9, ttl=15.0, kind="lease"),
 ]
@@ -152,7 +158,11 @@ def tenure(
         None if each is None else datetime.fromtimestamp(NOON_MS / 1000 + each, UTC) for each in (since_s, until_s)
     )
     znode, owner = candidate("/pool/leader", number), Actor(number, "session", "web", "10.0.1.9")
-    return Tenure("/pool/leader", HoldingKind.ELECTION, name, 47_998 + number, znode, owner, since, until, reason, None)
+    joined = (since or datetime.fromtimestamp(0, UTC)) - timedelta(seconds=number)
+    token = 47_998 + number
+    return Tenure(
+        "/pool/leader", RecipeKind.ELECTION, "", name, token, znode, owner, joined, since, until, reason, None
+    )
 
 
 TENURES: Final = [
@@ -161,7 +171,7 @@ TENURES: Final = [
     tenure("w4", 1, -100, -58, DeletionReason.EXPIRED),
     tenure("w2", 0, None, -100, DeletionReason.SESSION_CLOSED),
 ]
-GAP: Final = (NOON_MS - 110_000, NO_HISTORY)
+GAP: Final = Gap(NOON_MS - 110_000, NO_HISTORY)
 
 
 def entry(data: bytes = b"", children: int = 0, summary: str = "") -> Entry:
@@ -222,20 +232,22 @@ def model(*, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] 
             for member, answer in enumerate(sample.answers, 1)
         ]
         details = {
-            znode: Detail(48_000 + number, NOON_MS - 60_000 * (number + 1), name.encode(), len(name))
+            znode: ZnodeInfo(48_000 + number, NOON_MS - 60_000 * (number + 1), name.encode(), len(name))
             for number, (znode, name) in enumerate((key, each.name) for each in LEASES for key in each.znodes)
         }
         everybody_is_lost = all(answer.why_silent for answer in answers)
         held = None if everybody_is_lost else LEASES if leases is None else leases
         seen = history.observe(Sample(sample.at, answers, held, details))
-    past = tenure_events(TENURES)
+    past = make_tenure_events(TENURES)
     return replace(
-        with_trouble(seen, SLOW),
-        events=sorted([*seen.events, *past, gap_event(*GAP)]),
+        flag_trouble(seen, TroubleRules(SLOW)),
+        events=sorted([*seen.events, *past, make_gap_event(*GAP)]),
         held_since={each.znode: ms_of(each.since) for each in TENURES if each.since},
-        timeline=Timeline("/pool/leader", TENURES, GAP, 48_213),
-        directory=Directory("/", entry(children=len(ENTRIES)).stat, list(ENTRIES), ENTRIES),
-        versions=Versions("/config", (9, 0), ["pool: 20", "host: db2"], CHANGES),
+        page=PageData(
+            Timeline("/pool/leader", TENURES, GAP, 48_213),
+            Directory("/", entry(children=len(ENTRIES)).stat, list(ENTRIES), ENTRIES),
+            Versions("/config", (9, 0), ["pool: 20", "host: db2"], CHANGES),
+        ),
     )
 
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 from kazoo.client import KazooClient
 
-from coord.cli.tui.model import OWN_NAME
+from coord.cli.tui.data.view import OWN_NAME
 from coord.testing.local.cluster import running
 from coord_client import connect
 from tests.cli.tui.tmux import PROMPT, Terminal, terminal, watching
@@ -55,7 +55,7 @@ async def test_shows_lock_shared_by_kazoo_and_coord_clients(tmp_path: Path) -> N
                 await window.press("s")
                 await window.until_shown("by remaining", LOCK)
                 await window.press("?")
-                await window.until_shown("esc goes back")
+                await window.until_shown("choose a page")
                 await window.press("?", "p")
                 await window.until_shown("PAUSED", LOCK)
 

@@ -10,14 +10,14 @@ import trio
 from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
-from coord.cli.tui import reading
-from coord.cli.tui.holdings import Holding
-from coord.cli.tui.model import ClusterView, Sample
-from coord.cli.tui.reading import MAX_DATA_BYTES, DetailReader
-from coord.cli.tui.samples import Samples
-from coord.cli.tui.screen import Page, Screen
-from coord.cli.tui.view import ScreenSize, view
+from coord.cli.tui.data import znode_cache
+from coord.cli.tui.data.rows import Row
+from coord.cli.tui.data.samples import Samples
+from coord.cli.tui.data.view import ClusterView, Sample
+from coord.cli.tui.data.znode_cache import MAX_DATA_BYTES, ZnodeCache
+from coord.cli.tui.state import Page, UiState
 from coord_client import Client, connect
+from tests.cli.tui.rendering import render
 from tests.e2e.clusters import TEST_TIMEOUT
 
 
@@ -30,25 +30,23 @@ def kazoo(coord_address: str) -> Iterator[KazooClient]:
     client.close()
 
 
-async def observed(client: Client, reader: DetailReader | None = None) -> ClusterView:
-    reader = reader or DetailReader()
+async def observed(client: Client, reader: ZnodeCache | None = None) -> ClusterView:
+    reader = reader or ZnodeCache()
     leases = await client.leases.list()
     await reader.update(client, leases, ())
-    return Samples().observe(Sample(0.0, [], leases, reader.details))
+    return Samples().observe(Sample(0.0, [], leases, reader.infos))
 
 
 def summary(model: ClusterView) -> dict[str, str]:
-    return {
-        each.path: " ".join([each.kind, *(one.name for one in each.holders)]) for each in model.holdings if each.path
-    }
+    return {each.path: " ".join([each.kind, *(one.name for one in each.holders)]) for each in model.rows if each.path}
 
 
-async def until_znodes(client: Client, number: int) -> Holding:
+async def until_znodes(client: Client, number: int) -> Row:
     """Wait for this number of ephemeral znodes, and return the only holding that has any."""
     with trio.fail_after(TEST_TIMEOUT):
         while sum(len(lease.znodes) for lease in await client.leases.list()) != number:
             await trio.sleep(0.02)
-    (holding,) = [holding for holding in (await observed(client)).holdings if holding.path]
+    (holding,) = [holding for holding in (await observed(client)).rows if holding.path]
     return holding
 
 
@@ -86,9 +84,6 @@ async def test_own_name_of_a_contender_precedes_the_name_of_its_session(coord_ad
 async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address: str, kazoo: KazooClient) -> None:
     kazoo.Lock("/reports/nightly", "billing-7d9f8c6b54-x2x9q").acquire()
     kazoo.ReadLock("/r", "reader").acquire()
-    kazoo.Semaphore("/s", "loader", max_leases=3).acquire()
-    kazoo.Party("/p", "guest").join()
-    kazoo.ShallowParty("/q", "shallow").join()
 
     async with connect(coord_address) as client:
         model = await observed(client)
@@ -96,22 +91,19 @@ async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address
     assert summary(model) == {
         "/reports/nightly": "lock billing-7d9f8c6b54-x2x9q",
         "/r": "lock reader",
-        "/s": "semaphore loader",
-        "/p": "group guest",
-        "/q": "group shallow",
     }
-    words = view(model, Screen(Page(filter="billing")), ScreenSize(80, 24)).text.split()
+    words = render(model, UiState(Page(filter_text="billing")), (80, 24)).split()
     assert "lock /reports/nightly billing-7d9f8c6b54-x2x9q" in " ".join(words)
 
 
-async def test_first_in_the_queue_of_a_semaphore_waits(coord_address: str, kazoo: KazooClient) -> None:
-    kazoo.Semaphore("/s", "first", max_leases=1).acquire()
-    kazoo.Lock("/s-__lock__", "second").acquire()  # the state of a client that waits for a permit
-    async with connect(coord_address) as client:
-        holding = await until_znodes(client, 2)
+async def test_semaphores_and_parties_of_kazoo_are_plain_znodes(coord_address: str, kazoo: KazooClient) -> None:
+    kazoo.Semaphore("/s", "loader", max_leases=3).acquire()
+    kazoo.Party("/p", "guest").join()
 
-    assert (holding.path, holding.permits, len(holding.holders)) == ("/s", 1, 1)
-    assert [each.name for each in holding.contenders] == ["first", "second"]
+    async with connect(coord_address) as client:
+        rows = (await observed(client)).rows
+
+    assert sorted((row.path[:3], row.kind) for row in rows if row.path) == [("/p/", "znode"), ("/s/", "znode")]
 
 
 async def test_first_contenders_of_our_semaphore_hold_its_permits(coord_address: str) -> None:
@@ -123,7 +115,7 @@ async def test_first_contenders_of_our_semaphore_hold_its_permits(coord_address:
         nursery.cancel_scope.cancel()
 
     assert (holding.path, holding.kind, holding.permits, len(holding.holders)) == ("/s", "semaphore", 2, 2)
-    assert [each.name for each in holding.contenders] == ["a", "b", "c"]
+    assert [each.name for each in holding.owners] == ["a", "b", "c"]
 
 
 @asynccontextmanager
@@ -142,20 +134,15 @@ async def curator(servers: str, kind: str) -> AsyncIterator[None]:
 
 @pytest.mark.needs("java", "curator", "ci group")
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("recipe", "kind", "znodes"), [("mutex", "lock", 2), ("latch", "election", 2), ("semaphore", "semaphore", 3)]
-)
-async def test_recipes_of_curator(coord_address: str, recipe: str, kind: str, znodes: int) -> None:
-    async with connect(coord_address) as client, curator(coord_address, recipe):
-        with trio.fail_after(TEST_TIMEOUT):
-            while not any(each.kind == kind and not each.waiting for each in (await observed(client)).holdings):
-                await trio.sleep(0.1)
-        async with curator(coord_address, recipe):
-            holding = await until_znodes(client, znodes)
+async def test_mutex_of_curator_is_a_lock(coord_address: str) -> None:
+    async with connect(coord_address) as client, curator(coord_address, "mutex"):
+        await until_znodes(client, 1)
+        async with curator(coord_address, "mutex"):
+            holding = await until_znodes(client, 2)
 
-    assert (holding.path, holding.kind, len(holding.holders), len(holding.waiting)) == ("/c", kind, 1, 1)
-    assert holding.holders[0].lease.lease_id < holding.waiting[0].lease.lease_id
-    assert holding.holders[0].identifier
+    assert (holding.path, holding.kind, len(holding.holders), len(holding.waiters)) == ("/c", "lock", 1, 1)
+    assert holding.holders[0].lease.lease_id < holding.waiters[0].lease.lease_id
+    assert holding.holders[0].stored_name
 
 
 async def test_long_binary_and_forbidden_data_is_no_name(coord_address: str, kazoo: KazooClient) -> None:
@@ -172,7 +159,7 @@ async def test_long_binary_and_forbidden_data_is_no_name(coord_address: str, kaz
 
 async def test_name_is_read_again_only_for_another_owner(coord_address: str, kazoo: KazooClient) -> None:
     """Sequence numbers start again in a new parent, so another session can create the same znode."""
-    reader, znode = DetailReader(), "/a/lock-0000000000"
+    reader, znode = ZnodeCache(), "/a/lock-0000000000"
     async with connect(coord_address) as client:
         for name in ("old", "new"):
             kazoo.create(znode, name.encode(), ephemeral=True, makepath=True)
@@ -180,15 +167,19 @@ async def test_name_is_read_again_only_for_another_owner(coord_address: str, kaz
             kazoo.set(znode, b"changed")
             assert summary(await observed(client, reader)) == {"/a": f"lock {name}"}
             kazoo.restart()
-        assert (await observed(client, reader)).details == {}
+        await observed(client, reader)
+        assert reader.infos == {}
 
 
-async def test_reads_per_sample_are_limited_and_start_with_holders(
+async def test_reads_per_sample_are_limited_and_start_with_the_oldest_locks(
     coord_address: str, kazoo: KazooClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "MAX_ZNODES_PER_SAMPLE", 2)
-    znodes = [kazoo.create(f"/{name}/lock-", ephemeral=True, sequence=True, makepath=True) for name in "aab"]
-    reader = DetailReader()
+    monkeypatch.setattr(znode_cache, "MAX_ZNODES_PER_SAMPLE", 2)
+    plain = kazoo.create("/online", ephemeral=True)
+    locks = [kazoo.create(f"/{name}/lock-", ephemeral=True, sequence=True, makepath=True) for name in "cba"]
+    reader = ZnodeCache()
     async with connect(coord_address) as client:
-        assert set((await observed(client, reader)).details) == {znodes[0], znodes[2]}
-        assert set((await observed(client, reader)).details) == set(znodes)
+        await observed(client, reader)
+        assert set(reader.infos) == set(locks[:2])
+        await observed(client, reader)
+        assert set(reader.infos) == {plain, *locks}

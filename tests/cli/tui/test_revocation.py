@@ -10,10 +10,10 @@ from kazoo.security import make_digest_acl_credential
 
 import coord
 from coord.admin import Admin
-from coord.cli.tui.revocation import end
-from coord.cli.tui.screen import Screen
-from coord.cli.tui.view import ScreenSize, view
+from coord.cli.tui.revocation import explain_missing_rights, revoke
+from coord.cli.tui.state import UiState
 from coord_client import Client, LeaseInfo, connect
+from tests.cli.tui.rendering import render
 from tests.cli.tui.scene import model
 from tests.cli.tui.tmux import terminal, watching
 
@@ -40,17 +40,17 @@ async def test_lease_is_revoked_once(coord_address: str) -> None:
     async with connect(coord_address) as client:
         lease, cluster_id = await granted(client)
 
-        assert await end([client], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"
+        assert await revoke([client], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"
         assert await client.leases.list("lease") == []
-        assert await end([client], lease, cluster_id) == f"lease {lease.lease_id:#x} has already ended"
+        assert await revoke([client], lease, cluster_id) == f"lease {lease.lease_id:#x} has already ended"
 
 
 async def test_own_session_and_id_of_another_cluster_are_refused(coord_address: str) -> None:
     async with connect(coord_address) as client:
         lease, cluster_id = await granted(client)
 
-        assert "was not revoked: no server of its cluster" in await end([client], lease, "another")
-        assert "quit to close it" in await end([client], await client.leases.get(client.session_id), cluster_id)
+        assert "was not revoked: no server of its cluster" in await revoke([client], lease, "another")
+        assert "quit to close it" in await revoke([client], await client.leases.get(client.session_id), cluster_id)
         assert len(await client.leases.list()) == 2
 
 
@@ -58,13 +58,42 @@ async def test_missing_rights_give_the_remedy_unless_another_client_has_them(rem
     async with connect(remote_address) as client, connect(remote_address, auth=[("digest", "super:secret")]) as other:
         lease, cluster_id = await granted(client)
 
-        notice = await end([client], lease, cluster_id)
+        notice = await revoke([client], lease, cluster_id)
 
         assert "was not revoked: only for operators" in notice
-        shown = view(model(), Screen(notice=notice), ScreenSize(40, 10)).text
+        shown = render(model(), UiState(notice=notice), (40, 10))
         assert "COORD_AUTH=digest:super:PASSWORD" in shown
         assert "--profile" in shown
-        assert await end([client, other], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"
+        assert await revoke([client, other], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"
+
+
+async def test_rights_are_known_without_revoking_anything(remote_address: str) -> None:
+    async with connect(remote_address) as client, connect(remote_address, auth=[("digest", "super:secret")]) as other:
+        assert "only for operators" in await explain_missing_rights([client])
+        assert await explain_missing_rights([client, other]) == ""
+        assert "no server answers" in await explain_missing_rights([])
+
+
+async def test_process_on_the_machine_of_a_server_has_the_rights(coord_address: str) -> None:
+    async with connect(coord_address) as client:
+        assert await explain_missing_rights([client]) == ""
+
+
+@pytest.mark.needs("tmux", "ps")
+@pytest.mark.e2e
+async def test_user_without_rights_gets_the_remedy_instead_of_the_question(remote_address: str) -> None:
+    async with (
+        connect(remote_address) as client,
+        client.lock("/report"),
+        terminal() as window,
+        watching(remote_address, window),
+    ):
+        await window.until_shown("/report")
+        await window.press("x")
+
+        screen = await window.until_shown("cannot revoke: only for operators")
+
+    assert "type yes" not in screen
 
 
 @pytest.mark.needs("tmux", "ps")

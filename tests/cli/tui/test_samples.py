@@ -3,9 +3,9 @@
 from dataclasses import replace
 from typing import Any
 
-from coord.cli.tui.model import ClusterEvent, ClusterView, Sample, ServerAnswer, Topic
-from coord.cli.tui.samples import NEVER_SEEN, Samples
-from coord.core.status import EventKind
+from coord.cli.tui.data.samples import NEVER_SEEN, Samples
+from coord.cli.tui.data.view import ClusterEvent, ClusterView, Sample, ServerAnswer, Topic
+from coord.core.status import EventKind, LockCounts
 from tests.cli.tui.scene import ADDRESSES, LEASES, NOON_MS, event, model, samples, status
 
 
@@ -144,8 +144,8 @@ def test_last_holdings_are_kept_without_answers() -> None:
 
     model = samples.observe(Sample(1.0, [answer(1)], None))
 
-    assert model.holdings
-    assert model.are_holdings_old
+    assert model.rows
+    assert model.are_rows_old
 
 
 # Events.
@@ -191,3 +191,23 @@ def test_events_remain_after_their_member_has_died() -> None:
 
 def test_sample_data_has_all_members_answering() -> None:
     assert model().answering == len(samples()[0].answers) == 3
+
+
+def with_locks(at: float, acquisitions: int, timeouts: int) -> list[ServerAnswer]:
+    counts = LockCounts(acquisitions=acquisitions, timeouts=timeouts)
+    return [ServerAnswer(ADDRESSES[member], replace(status(member, at), locks=counts)) for member in ADDRESSES]
+
+
+def test_lock_rates_count_each_lock_once_and_keep_a_timeout_for_a_minute() -> None:
+    rounds = [with_locks(0, 0, 0), with_locks(10, 100, 1), with_locks(30, 700, 1)]
+
+    view = seen(*rounds)
+
+    assert (view.locks_per_second, view.timeouts_per_minute) == (30, 2)
+    assert seen(*rounds, with_locks(65, 700, 1)).timeouts_per_minute == 0
+
+
+def test_lock_counters_that_start_again_give_no_rate() -> None:
+    view = seen(with_locks(0, 500, 5), with_locks(1, 3, 0))
+
+    assert (view.locks_per_second, view.timeouts_per_minute) == (None, None)

@@ -1,4 +1,4 @@
-"""Tests that the terminal is always restored, and that only changed lines are written."""
+"""Tests that the terminal is always restored, and that drawing does not flicker."""
 
 import os
 import pty
@@ -11,8 +11,7 @@ import pytest
 import trio
 from rich.console import Console
 
-from coord.cli.tui.frame import Frame
-from coord.cli.tui.terminal import WRAP_OFF, WRAP_ON, Terminal
+from coord.cli.tui.terminal import Terminal
 
 END = b"\x04 that was all"
 
@@ -41,14 +40,10 @@ class Window:
 def window() -> Iterator[Window]:
     person, program = pty.openpty()
     with os.fdopen(os.dup(program), "w", encoding="utf-8") as output:
-        console = Console(file=output, force_terminal=True, color_system="standard", width=20, legacy_windows=False)
+        console = Console(file=output, force_terminal=True, force_interactive=True, legacy_windows=False, _environ={})
         yield Window(Terminal(console, program), program, person)
     os.close(person)
     os.close(program)
-
-
-def lines(*texts: str) -> Frame:
-    return Frame([[(text, "")] for text in texts], 20, len(texts))
 
 
 def test_terminal_is_restored_after_exception(window: Window) -> None:
@@ -74,33 +69,25 @@ def test_second_take_keeps_original_settings(window: Window) -> None:
     assert window.settings() == before
 
 
-def test_only_changed_lines_are_written(window: Window) -> None:
-    window.terminal.draw(lines("first", "second", "third"))
-    window.written()
+def test_frame_overwrites_the_previous_frame_without_clearing_or_scrolling(window: Window) -> None:
+    termios.tcsetwinsize(window.program, (2, 10))
+    with window.terminal.taken():
+        window.terminal.draw("first\nsecond")
+        window.written()
 
-    window.terminal.draw(lines("first", "changed", "third"))
+        window.terminal.draw("changed")
 
-    assert window.written() == f"{WRAP_OFF}\x1b[2;1H{'changed':<20}{WRAP_ON}"
-
-
-def test_all_lines_are_written_after_forget(window: Window) -> None:
-    window.terminal.draw(lines("first", "second"))
-    window.written()
-
-    window.terminal.invalidate()
-    window.terminal.draw(lines("first", "second"))
-
-    assert "first" in window.written()
+        assert window.written() == f"\x1b[H{'changed':10}\r\n{'':10}"
 
 
 async def test_single_escape_is_returned_as_key(window: Window) -> None:
     with window.terminal.taken():
         os.write(window.person, b"\x1b")
         with trio.fail_after(5):
-            assert await window.terminal.pressed() == []
-            assert await window.terminal.pressed() == ["esc"]
+            assert await window.terminal.read_keys() == []
+            assert await window.terminal.read_keys() == ["esc"]
         os.write(window.person, b"\x1b[Aq")
-        assert await window.terminal.pressed() == ["up", "q"]
+        assert await window.terminal.read_keys() == ["up", "q"]
 
 
 async def test_closed_terminal_ends_input() -> None:
@@ -109,6 +96,6 @@ async def test_closed_terminal_ends_input() -> None:
     os.close(person)
 
     with trio.fail_after(5):
-        assert await terminal.pressed() is None
+        assert await terminal.read_keys() is None
 
     os.close(program)

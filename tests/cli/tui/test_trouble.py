@@ -1,5 +1,7 @@
 """Tests of what the screen calls trouble, and that a healthy screen is quiet."""
 
+import re
+from collections.abc import Mapping
 from dataclasses import replace
 from random import Random
 
@@ -7,16 +9,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from rich.cells import cell_len
+from rich.style import Style
 
 from coord.cli.common.survey import NO_ANSWER, OTHER_CLUSTER
-from coord.cli.tui.frame import shortened_apart
-from coord.cli.tui.model import ClusterEvent, ClusterView, Detail, Sample, ServerAnswer, Topic
-from coord.cli.tui.samples import Samples
-from coord.cli.tui.screen import Screen, rows_of
-from coord.cli.tui.styles import TROUBLE, URGENT
-from coord.cli.tui.trouble import DEFAULT_SLOW, with_trouble
-from coord.cli.tui.view import ScreenSize, view
+from coord.cli.tui.data.rows import ZnodeInfo
+from coord.cli.tui.data.samples import Samples
+from coord.cli.tui.data.trouble import TroubleRules, flag_trouble
+from coord.cli.tui.data.view import ClusterEvent, ClusterView, Sample, ServerAnswer, Topic
+from coord.cli.tui.listing import list_rows
+from coord.cli.tui.state import UiState
+from coord.cli.tui.widgets.names import shorten_names
+from coord.cli.tui.widgets.styles import TROUBLE, URGENT
 from coord_protocol.extensions import LeaseInfo
+from coord_protocol.turns import Mark
+from tests.cli.tui.rendering import render, render_segments
 from tests.cli.tui.scene import ADDRESSES, NOON_MS, candidate, kazoo, lease_info, status
 
 DAY_MS = 86_400_000
@@ -26,24 +32,30 @@ CLAIM = "/jobs/items/item-100-000000000{0}/claim-{0}"
 def seen(*leases: LeaseInfo, age_ms: int = DAY_MS, others: tuple[ServerAnswer, ...] = ()) -> ClusterView:
     """Return a healthy cluster, in which each znode has this age."""
     answers = [ServerAnswer(address, status(member)) for member, address in ADDRESSES.items()]
-    details = {znode: Detail(1, NOON_MS - age_ms, b"", 0) for lease in leases for znode in lease.znodes}
-    return with_trouble(Samples().observe(Sample(0.0, [*answers, *others], leases, details)), DEFAULT_SLOW)
+    details = {znode: ZnodeInfo(1, NOON_MS - age_ms, b"", 0) for lease in leases for znode in lease.znodes}
+    return flag_trouble(Samples().observe(Sample(0.0, [*answers, *others], leases, details)), TroubleRules())
 
 
 def trouble(model: ClusterView) -> list[tuple[str, list[str]]]:
-    return [(row.path, list(row.trouble.values())) for row in rows_of(model.holdings, Screen())]
+    return [(row.path, list(row.trouble.values())) for row in list_rows(model, UiState())]
+
+
+def with_ages(ages: Mapping[str, float], rules: TroubleRules = TroubleRules()) -> ClusterView:  # noqa: B008  (frozen)
+    """Return a cluster with these znodes and their ages in seconds. Each znode has a session of its own."""
+    leases = [lease_info(number, f"w{number}", znode) for number, znode in enumerate(ages, 1)]
+    infos = {znode: ZnodeInfo(1, NOON_MS - round(age * 1000), b"", 0) for znode, age in ages.items()}
+    answers = [ServerAnswer(address, status(member)) for member, address in ADDRESSES.items()]
+    return flag_trouble(Samples().observe(Sample(0.0, answers, leases, infos)), rules)
 
 
 def test_healthy_screen_has_no_loud_colour_and_two_lines_for_the_cluster() -> None:
-    model = seen(
-        *(lease_info(n, f"w{n}", candidate("/scheduler", n), kazoo("/kazoo/leader", n), remaining=4) for n in (1, 2)),
-        lease_info(3, "alone", kazoo("/lock", 1)),
-    )
+    model = with_ages({candidate("/scheduler", 1): 86_400, candidate("/scheduler", 2): 86_400, kazoo("/lock", 1): 5})
 
-    frame = view(model, Screen(), ScreenSize(80, 24))
+    lines = render_segments(model, UiState(), (80, 24))
 
-    assert not {style for line in frame.lines for _, style in line} & {TROUBLE, URGENT}
-    assert frame.text.split("\n")[2].startswith("HELD 3 ─")
+    colours = {segment.style.color for line in lines for segment in line if segment.style}
+    assert not colours & {Style.parse(TROUBLE).color, Style.parse(URGENT).color}
+    assert render(model, UiState(), (80, 24)).split("\n")[2].startswith("HELD 2 ─")
 
 
 def test_trouble_comes_first_and_names_its_holder() -> None:
@@ -54,14 +66,58 @@ def test_trouble_comes_first_and_names_its_holder() -> None:
     )
 
     assert trouble(model) == [
-        ("/shared", ["time runs low"]),
+        ("/shared", ["time runs low", "long hold"]),
+        ("/waited", ["long hold, 1 waiting"]),
         ("/jobs", ["job held 1d"]),
-        ("/waited", ["1 waiting for 1d"]),
         ("/a", []),
     ]
-    assert "▶! lock /shared frozen +1 3.0 s time runs low" in " ".join(
-        view(model, Screen(), ScreenSize(80, 24)).text.split()
+    assert "▶! lock /shared frozen +1 ≤1d00h time runs low" in " ".join(render(model, UiState(), (80, 24)).split())
+
+
+@pytest.mark.parametrize("path", ["/accounts/7", "/locks/leaderboard", "/billing/electricity", "/jobs"])
+@pytest.mark.parametrize("marker", ["__lock__", "__rlock__", "-permits=2__lock__"])
+def test_long_hold_is_trouble_at_any_path_even_without_a_waiter(path: str, marker: str) -> None:
+    """The waiters of a stuck lock keep timing out. At /jobs, the lock shares its path with a queue."""
+    model = with_ages({kazoo(path, 0, marker): 61, CLAIM.format(1): 1})
+
+    assert trouble(model) == [(path, ["long hold"]), ("/jobs", [])]
+
+
+def test_hung_periodic_job_is_trouble_but_an_owned_partition_is_not() -> None:
+    model = with_ages(
+        {f"/report/lock/{Mark.JOB}__lock__{0:010}": 61, f"/shards/owners/1/{Mark.PARTITION}__lock__{0:010}": 61}
     )
+
+    assert trouble(model) == [("/report", ["long hold"]), ("/shards", [])]
+
+
+def test_hold_counts_from_the_grant_and_a_long_wait_is_trouble_of_its_own() -> None:
+    holder = kazoo("/hot", 5)
+    model = replace(with_ages({holder: 100, kazoo("/hot", 6): 90}), held_since={holder: NOON_MS - 1000})
+
+    assert trouble(flag_trouble(model, TroubleRules())) == [("/hot", ["1 waiting for 1m"])]
+
+
+def test_operator_can_declare_the_locks_of_a_subtree_to_be_elections() -> None:
+    ages = {kazoo("/spark/leader", 1): 999, kazoo("/spark/leader", 2): 999, kazoo("/sparkle", 1): 999}
+
+    model = with_ages(ages, TroubleRules(elections=["/spark"]))
+
+    assert trouble(model) == [("/sparkle", ["long hold"]), ("/spark/leader", [])]
+
+
+@pytest.mark.parametrize("width", [40, 80, 120, 200])
+def test_locks_are_sorted_by_age_which_every_width_shows(width: int) -> None:
+    model = with_ages({kazoo("/a", 0): 1, kazoo("/b", 0): 70, kazoo("/c", 0): 30, kazoo("/d", 0): 125})
+
+    text = render(model, UiState(), (width, 24))
+
+    assert re.findall(r"(/\w) +w\d +(\d+m\d+s|[\d.]+ s)", text) == [
+        ("/d", "2m05s"),
+        ("/b", "1m10s"),
+        ("/c", "30.0 s"),
+        ("/a", "1.0 s"),
+    ]
 
 
 def test_short_wait_and_young_job_are_no_trouble() -> None:
@@ -88,14 +144,14 @@ def test_rows_keep_their_order_while_times_and_queues_change() -> None:
     ],
 )
 def test_address_of_a_replaced_member_is_no_failure(former: ServerAnswer, answer: str) -> None:
-    assert f"{answer} answer" in view(seen(others=(former,)), Screen(), ScreenSize(80, 24)).text
+    assert f"{answer} answer" in render(seen(others=(former,)), UiState(), (80, 24))
 
 
 def test_event_keeps_the_number_of_its_item() -> None:
     text = "webhooks-worker-7d9f8b6c5d-x2k4p lost /webhooks/deliveries item-100-0000001234"
     event = ClusterEvent(NOON_MS, 0, Topic.LOSS, text, "session expired", "/webhooks/deliveries")
 
-    last = view(replace(seen(), events=[event]), Screen(), ScreenSize(80, None)).text.split("\n")[-1]
+    last = render(replace(seen(), events=[event]), UiState(), (80, None)).split("\n")[-1]
 
     assert "x2k4p lost" in last
     assert last.endswith("0001234: session expired")
@@ -105,7 +161,7 @@ def test_names_use_the_free_width() -> None:
     name, path = "webhooks-worker-7d9f8b6c5d-x2k4p-" * 2, "/long" * 12
     model = replace(seen(lease_info(1, name, path)), events=())
 
-    assert {name, path} <= set(view(model, Screen(), ScreenSize(200, 24)).text.split())
+    assert {name, path} <= set(render(model, UiState(), (200, 24)).split())
 
 
 @given(
@@ -113,7 +169,7 @@ def test_names_use_the_free_width() -> None:
     st.integers(10, 40),
 )
 def test_different_names_stay_different(names: set[str], width: int) -> None:
-    short = shortened_apart(names, width)
+    short = shorten_names(frozenset(names), width)
 
     assert len(set(short.values())) == len(names)
     assert all(cell_len(each) <= width for each in short.values())

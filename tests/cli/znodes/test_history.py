@@ -1,6 +1,7 @@
 """`coord history`, `coord admin erase-history` and --at."""
 
 import getpass
+import re
 import socket
 import time
 from collections.abc import Iterator
@@ -96,8 +97,8 @@ def test_subtree_shows_holders_and_the_changes_of_other_znodes(shell: Shell, cli
     document = shell.ask("history", "/app", "--recursive", "--json").document
     versions = shell.ask("history", "/app/lock", "--recursive", "--all", "--json").document
 
-    assert [each["path"] for each in document["holders"]] == ["/app/lock"]
-    assert [each["path"] for each in document["changes"]] == ["/app", "/app/mode"]
+    assert [hold["path"] for hold in document["longest_holds"]] == ["/app/lock"]
+    assert [change["path"] for change in document["changes"]] == ["/app/mode"]
     assert (versions["holders"], versions["changes"][-1]["reason"]) == ([], "released")
 
 
@@ -113,34 +114,33 @@ def test_hint_at_recursive_is_for_znodes_with_present_or_past_children(shell: Sh
     assert shell.ask("history", "/has", "--recursive").stderr == ""
 
 
-def test_routine_hides_neither_a_changed_value_nor_a_loss(shell: Shell, client: Client) -> None:
-    client.create("/app/lock", make_parents=True)
-    client.create("/app/timeout", b"30")
-    since = now(client)
+def test_limit_keeps_a_loss_among_the_holders_of_a_lock(shell: Shell, client: Client) -> None:
+    client.create("/lock")
     with connect(shell.servers, name="ada") as operator:
-        operator.set("/app/timeout", b"3")
-        operator.put("/app/visits", b"0")
-        operator.put("/app/visits", b"1000")
-        operator.delete(client.create("/app/lock/lock-", b"victim", ephemeral=True, sequence=True))
-    for number in range(15):
-        with client.lock("/app/lock"), client.lock(f"/app/orders/{number}"):
-            client.counter("/app/visits").add(1)
-            client.queue("/app/mails").put(b"job")
-            client.put(f"/app/records/{number}", b"{}", make_parents=True)
+        operator.delete(client.create("/lock/lock-", b"victim", ephemeral=True, sequence=True))
+    for _ in range(3):
+        with client.lock("/lock") as last:
+            pass
 
-    cut, whole = (shell.ask("history", "/", "-r", "--since", since, "--json", "-n", n).document for n in ("8", "99"))
+    document = shell.ask("history", "/lock", "--json", "-n", "2").document
 
-    for report in cut, whole:
-        assert ("/app/timeout", "3") in [(each["path"], each["new"]["data"]) for each in report["changes"]]
-        assert [each["name"] for each in report["holders"] if each["reason"] == "deleted"] == ["victim"]
-    assert (len(cut["changes"]), len(cut["holders"]), cut["is_truncated"], whole["is_truncated"]) == (8, 8, True, False)
-    assert [each["new"]["data"] for each in whole["changes"] if each["path"] == "/app/visits"] == ["0", "1000", "1015"]
-    assert {each["path"]: each["counts"] for each in whole["routine"]} == {
-        "/app/lock": {"holders": 16, "lost": 1},
-        "/app/mails": {"added": 15},
-        "/app/visits": {"changes": 17},
-    }
-    assert shell.ask("history", "/app/lock", "--json", "-n", "1").document["holders"][0]["name"] == "victim"
+    assert [holder["name"] for holder in document["holders"]] == ["victim", "deployer"]
+    assert document["holders"][1]["token"] == last.token
+    assert document["is_truncated"]
+
+
+def test_lock_shows_how_long_each_holder_has_waited(shell: Shell, client: Client) -> None:
+    lock = client.lock("/lock")
+    lock.acquire()
+    client.create("/lock/lock-", b"patient", ephemeral=True, sequence=True)
+    time.sleep(0.3)
+    lock.release()
+
+    first, second = shell.ask("history", "/lock", "--json").document["holders"]
+
+    assert first["waited"] == 0
+    assert 0.29 < second["waited"] < 30
+    assert re.search(rf"patient +{second['waited']:.1f} s ", shell.ask("history", "/lock").text)
 
 
 def test_own_znodes_that_look_like_inner_znodes_are_listed(shell: Shell, client: Client) -> None:
@@ -332,21 +332,20 @@ def test_consumers_of_an_item_are_listed_as_its_holders(shell: Shell, client: Cl
         raise ValueError("the first attempt fails")
 
     with queue.take() as second:
-        for arguments in ["/jobs"], ["/jobs", "--recursive"]:
-            holders = shell.ask("history", *arguments, "--json").document["holders"]
+        holders = shell.ask("history", "/jobs", "--json").document["holders"]
 
-            assert [(f"{each['path']}/items/{each['part']}", each["kind"], each["token"]) for each in holders] == [
-                (second.path, "queue", item.token) for item in (first, second)
-            ]
+    assert [(f"{holder['path']}/items/{holder['part']}", holder["kind"], holder["token"]) for holder in holders] == [
+        (second.path, "queue", item.token) for item in (first, second)
+    ]
 
 
 def test_entries_of_a_queue_of_kazoo_are_counted(shell: Shell, client: Client) -> None:
     first, _ = (client.create("/jobs/entry-100-", sequence=True, make_parents=True) for _ in range(2))
     client.delete(first)
 
-    routine = shell.ask("history", "/jobs", "-r", "--json").document["routine"]
+    counts = shell.ask("history", "/jobs", "-r", "--json").document["counts"]
 
-    assert [each["counts"] for each in routine] == [{"added": 2, "removed": 1}]
+    assert counts == [{"path": "/jobs", "kind": "queue", "counts": {"added": 2, "removed": 1}}]
 
 
 def test_deleted_queue_that_was_empty_continues_with_its_numbers(shell: Shell, client: Client) -> None:

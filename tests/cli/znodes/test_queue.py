@@ -260,7 +260,7 @@ def test_history_tells_the_events_of_an_item_apart(shell: Shell, client: Client)
         (name, reason) for reason in ("failed", "given back", "deleted", "dead", "done")
     ]
     counts = {"added": 2, "dead": 1, "done": 1, "dropped": 1, "failed": 1, "given back": 1, "retried": 2}
-    assert [each["counts"] for each in whole["routine"]] == [counts]
+    assert [each["counts"] for each in whole["counts"]] == [counts]
     for text in shell.ask("history", "/jobs").text, shell.ask("history", "/jobs", name).text:
         assert re.search(r"failed.* ValueError: refused", text)
         assert re.search(r"moved to the dead letters.* ValueError: last", text)
@@ -268,13 +268,14 @@ def test_history_tells_the_events_of_an_item_apart(shell: Shell, client: Client)
 
 
 def test_history_does_not_guess_the_end_of_an_attempt(shell: Shell, client: Client, jobs: Queue[bytes]) -> None:
-    """Without the directory `dead`, a move looks like a success. After --until, the changes are not read."""
+    """After --until, the changes are not read."""
     jobs.put(b"job")
     with suppress(ValueError), jobs.take() as item:
         raise ValueError
 
-    for arguments in ["/jobs/items", "-r"], ["/jobs", "--until", str(item.token)]:
-        assert [each["reason"] for each in shell.ask("history", *arguments, "--json").document["holders"]] == ["ended"]
+    holders = shell.ask("history", "/jobs", "--until", str(item.token), "--json").document["holders"]
+
+    assert [holder["reason"] for holder in holders] == ["ended"]
 
 
 def test_dead_letter_is_known_without_a_history(shell: Shell, jobs: Queue[bytes]) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from coord import Cluster
 from coord.cli.common.cluster import ClusterOptions
-from coord.cli.tui.poll import following
+from coord.cli.tui.data.pollers import open_poller
 from coord.testing.local.cluster import running
 from coord_client import connect
 from coord_client.reads import SAME_MEMBER_LIMIT
@@ -92,14 +92,14 @@ def test_doctor_examines_each_member(coord_cluster: Cluster, tmp_path: Path) -> 
 
 def test_top_shows_each_member_once_after_a_reconnection(coord_cluster: Cluster, tmp_path: Path) -> None:
     async def members_shown(address: str) -> list[int]:
-        async with following(ClusterOptions(address)) as poller:
-            await poller.settle()
-            while len(poller.sources) <= len(coord_cluster.members):
-                if (client := poller.sources[0].client) is not None:
-                    await client.session.leave_server("another member is needed")
-                await poller.sample(())
-            await poller.settle()
-            return sorted(each.status.member for each in (await poller.sample(())).answers if each.status)
+        async with open_poller(ClusterOptions(address)) as poller:
+            await poller.discover_members()
+            while len(poller.pollers) <= len(coord_cluster.members):
+                if (opened := poller.pollers[0].session) is not None:
+                    await opened.client.session.leave_server("another member is needed")
+                await poller.take_sample()
+            await poller.discover_members()
+            return sorted(each.status.member for each in (await poller.take_sample()).answers if each.status)
 
     with balancing(leader_first(coord_cluster), tmp_path / "haproxy.cfg") as address:
         assert anyio.run(members_shown, address, backend="trio") == [1, 2, 3]

@@ -1,0 +1,201 @@
+"""Group the znodes of all sessions and leases into rows: one for each recipe, and one for each other znode."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from enum import IntEnum, auto
+from functools import lru_cache
+from types import MappingProxyType
+from typing import NamedTuple
+
+from coord.admin import Actor, RecipeKind
+from coord.admin.recognition import Recipe, RecipePart, choose_part, decode_name, plain_kind, recognize_ephemeral
+from coord.cli.common.client_names import format_client
+from coord.core.state.znodes.quotas import QuotaUse
+from coord_protocol.extensions import LeaseInfo
+from coord_protocol.paths import parent_of
+from coord_protocol.turns import MAX_PERMITS, count_holders, parse_contender
+
+
+class ZnodeInfo(NamedTuple):
+    """The facts about an ephemeral znode that the list of sessions lacks."""
+
+    token: int
+    """Zxid at which the znode was created. It is the fencing token once the contender holds the lock."""
+
+    created_ms: int
+
+    data: bytes
+    """Data of the znode; empty if it is too long or not readable."""
+
+    data_length: int
+    """Length of the data on the server."""
+
+
+class Owner(NamedTuple):
+    """A session or lease with one of its znodes."""
+
+    lease: LeaseInfo
+
+    znode: str = ""
+    """Path of the znode; "" for a session or lease without znodes."""
+
+    info: ZnodeInfo | None = None
+    """None until the znode has been read."""
+
+    part: RecipePart | None = None
+    """None if the znode belongs to no recipe."""
+
+    number: int = 0
+    """Sequence number of a contender; 0 for other znodes."""
+
+    permits: int = 0
+    """Permits of a contender; 0 for other znodes."""
+
+    @property
+    def may_have_waited(self) -> bool:
+        """Whether the znode may be older than its hold. The very first contender of a lock cannot have waited."""
+        return self.number != 0
+
+    @property
+    def stored_name(self) -> str:
+        """Name that the client has stored in the znode of a recipe; otherwise ""."""
+        if self.part is None or self.info is None:
+            return ""
+        return decode_name(self.info.data)
+
+    @property
+    def name(self) -> str:
+        lease = self.lease
+        return format_client(Actor(lease.lease_id, lease.kind, lease.name, lease.address), self.stored_name)
+
+    @property
+    def part_name(self) -> str:
+        """Name of the item or partition; "" for other kinds."""
+        return "" if self.part is None else self.part.name
+
+
+class Trouble(IntEnum):
+    """Kinds of trouble, the most urgent first."""
+
+    EXPIRING = auto()
+    LONG_HOLD = auto()
+    QUOTA = auto()
+    DEAD_LETTERS = auto()
+    OLD_JOB = auto()
+    LONG_WAIT = auto()
+
+
+class Summary(NamedTuple):
+    """State of a queue, a set of partitions, a periodic job or a quota."""
+
+    text: str = ""
+    """Description for the user; "" if the state is unknown."""
+
+    dead_letters: int = 0
+
+    oldest_due_age: float = 0.0
+    """Seconds for which the oldest due item of a queue has waited for a consumer."""
+
+
+class Row(NamedTuple):
+    """One line of the list of holders: a recipe in use, a znode, a lease, a session, or a nearly full quota."""
+
+    path: str
+    """Path of the recipe or znode; "" for a session or lease without znodes."""
+
+    kind: RecipeKind
+    holders: Sequence[Owner] = ()
+
+    waiters: Sequence[Owner] = ()
+    """Contenders that wait, in the order of the queue."""
+
+    permits: int = 0
+    """Maximum number of holders of a semaphore; 0 for other kinds."""
+
+    summary: Summary = Summary()
+
+    trouble: Mapping[Trouble, str] = MappingProxyType({})
+    """A short text for each kind of trouble, the most urgent first."""
+
+    quota: QuotaUse | None = None
+    """The quota of the znode, if the row is about that quota."""
+
+    @property
+    def label(self) -> str:
+        """The kind, as the list shows it."""
+        return "quota" if self.quota else self.kind
+
+    @property
+    def subject(self) -> str:
+        """The path, or the kind and the id of a session or lease without znodes."""
+        return self.path or f"{self.kind} {self.holders[0].lease.lease_id:#x}"
+
+    @property
+    def id(self) -> str:
+        """Identifier that is unique in a list, and stays the same in later lists. Two recipes can share a path."""
+        return f"{self.label} {self.subject}"
+
+    @property
+    def owners(self) -> list[Owner]:
+        return [*self.holders, *self.waiters]
+
+    @property
+    def remaining_ms(self) -> int | None:
+        """Time until the first holder expires unless it renews; None without holders."""
+        return min((holder.lease.remaining_ms for holder in self.holders), default=None)
+
+
+def build_rows(leases: Iterable[LeaseInfo], infos: Mapping[str, ZnodeInfo]) -> list[Row]:
+    """Return the rows for all sessions and leases, in no particular order. `infos` has the znodes that were read."""
+    rows = []
+    claims: defaultdict[Recipe, list[Owner]] = defaultdict(list)
+    queues: defaultdict[str, list[Owner]] = defaultdict(list)
+    for lease in leases:
+        if not lease.znodes:
+            rows.append(Row("", RecipeKind(lease.kind), [Owner(lease)]))
+        for znode in lease.znodes:
+            part, number, permits = _parse_path(znode)
+            owner = Owner(lease, znode, infos.get(znode), part, number, permits)
+            if part is None:
+                rows.append(Row(znode, plain_kind(lease.kind), [owner]))
+            elif part.recipe.kind is RecipeKind.QUEUE:
+                claims[part.recipe].append(owner)
+            else:
+                queues[parent_of(znode)].append(owner)
+
+    rows += [Row(*recipe, holders=owners) for recipe, owners in claims.items()]
+
+    partitions: defaultdict[str, list[Row]] = defaultdict(list)
+    for _, queue in sorted(queues.items()):
+        row = _build_lock_row(queue)
+        if row.kind is RecipeKind.PARTITIONS:
+            partitions[row.path].append(row)
+        else:
+            rows.append(row)
+    for path, locks in partitions.items():
+        holders = [holder for lock in locks for holder in lock.holders]
+        waiters = [waiter for lock in locks for waiter in lock.waiters]
+        rows.append(Row(path, RecipeKind.PARTITIONS, holders, waiters))
+    return rows
+
+
+@lru_cache(maxsize=10_000)  # most znodes are in many samples, and parsing takes half the time of `build_rows`
+def _parse_path(znode: str) -> tuple[RecipePart | None, int, int]:
+    """Return the fields `part`, `number` and `permits` of a znode's `Owner`."""
+    number, permits = parse_contender(znode) or (0, 0)
+    return recognize_ephemeral(znode), number, permits
+
+
+def _build_lock_row(contenders: Sequence[Owner]) -> Row:
+    """Return the row for the contenders of one lock."""
+    part = choose_part([owner.part for owner in contenders if owner.part is not None])
+    if part.is_bookkeeping:
+        return Row(*part.recipe)
+
+    queue = sorted(contenders, key=lambda owner: (owner.number, owner.znode))
+    permits = [owner.permits for owner in queue]
+    held = count_holders(permits)
+    row = Row(*part.recipe, holders=queue[:held], waiters=queue[held:])
+    if row.kind is RecipeKind.SEMAPHORE and permits[0] <= MAX_PERMITS:
+        return row._replace(permits=permits[0])
+    return row

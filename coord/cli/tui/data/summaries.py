@@ -1,0 +1,137 @@
+"""Reads what the list of sessions cannot show: the state of queues, partitions and periodic jobs, and the quotas."""
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import zip_longest
+from typing import Final, TypeVar
+
+import msgspec
+import trio
+
+from coord.admin import RecipeKind
+from coord.admin.queues import read_queue
+from coord.admin.quotas import read_quotas
+from coord.admin.recognition import Recipe
+from coord.cli.common.chroot import within_chroot
+from coord.cli.common.formatting import count, duration
+from coord.cli.tui.data.rows import Row, Summary
+from coord.cli.tui.data.view import ClusterView
+from coord_client import Client
+from coord_protocol.errors import NoAuth, NoNode
+from coord_protocol.paths import join
+
+T = TypeVar("T")
+
+MAX_IDLE_RECIPES: Final = 200
+QUERY_TIMEOUT: Final = 5.0  # seconds
+
+KINDS_WITH_SUMMARY: Final = frozenset({RecipeKind.QUEUE, RecipeKind.PARTITIONS, RecipeKind.JOB})
+"""Kinds that are listed even while they have no holder."""
+
+
+class Summaries:
+    """The summaries of all known recipes. Each update refreshes as many of them as its time allows."""
+
+    def __init__(self) -> None:
+        self._by_recipe: dict[Recipe, Summary] = {}
+        """The least recently read summary comes first."""
+        self._full_quotas: list[Row] = []
+
+    def notice(self, recipe: Recipe) -> None:
+        """Remember a recipe that the history has shown, so that it is listed although it has no holder now."""
+        if recipe.kind in KINDS_WITH_SUMMARY and len(self._by_recipe) < MAX_IDLE_RECIPES:
+            self._by_recipe.setdefault(recipe, Summary())
+
+    def add_to(self, rows: Sequence[Row]) -> list[Row]:
+        """Return the rows with their summaries, and with a row for each idle recipe and each nearly full quota."""
+        by_recipe = {Recipe(row.path, row.kind): row for row in rows if row.kind in KINDS_WITH_SUMMARY}
+        for recipe, summary in self._by_recipe.items():
+            if summary.text:
+                by_recipe[recipe] = by_recipe.get(recipe, Row(*recipe))._replace(summary=summary)
+        others = [row for row in rows if row.kind not in KINDS_WITH_SUMMARY]
+        return [*others, *by_recipe.values(), *self._full_quotas]
+
+    async def update_quotas(self, client: Client, chroot: str) -> None:
+        with trio.fail_after(QUERY_TIMEOUT):
+            listing = await read_quotas(client)
+        self._full_quotas = []
+        for use in listing.quotas:
+            if use.is_nearly_full:
+                (path,) = within_chroot([use.path], chroot) or ["/"]  # a quota above the chroot limits all of it
+                self._full_quotas.append(Row(path, RecipeKind.ZNODE, summary=Summary(str(use.fullest)), quota=use))
+
+    async def update_recipes(self, client: Client, view: ClusterView, seconds: float) -> None:
+        """Read summaries for about `seconds`."""
+        deadline = trio.current_time() + seconds
+        holders = {Recipe(row.path, row.kind): len(row.holders) for row in view.rows if row.kind in KINDS_WITH_SUMMARY}
+        # The servers name the queues that have items, including those that no consumer has ever used.
+        queue_paths = within_chroot({path for status in view.statuses for path in status.queues}, view.chroot)
+        in_use = holders.keys() | {Recipe(path, RecipeKind.QUEUE) for path in queue_paths}
+        new_recipes = sorted(in_use - self._by_recipe.keys())
+
+        # New and known recipes alternate, so that neither group starves.
+        pairs = zip_longest(new_recipes, list(self._by_recipe))
+        for recipe in [recipe for pair in pairs for recipe in pair if recipe is not None]:
+            summary = Summary()
+            with trio.fail_after(QUERY_TIMEOUT), suppress(NoAuth):
+                summary = await read_summary(client, recipe, holders.get(recipe, 0), view.wall_ms)
+            self._by_recipe.pop(recipe, None)
+            is_needed = recipe in holders or summary.dead_letters or summary.oldest_due_age
+            if summary.text and (is_needed or len(self._by_recipe) < MAX_IDLE_RECIPES):
+                self._by_recipe[recipe] = summary
+            if trio.current_time() >= deadline:
+                return
+
+
+async def read_summary(client: Client, recipe: Recipe, holders: int, now_ms: int) -> Summary:
+    """Describe a recipe that has this number of `holders`. The text is "" if its znodes are deleted or invalid."""
+    with suppress(NoNode):
+        match recipe.kind:
+            case RecipeKind.QUEUE:
+                return await _summarize_queue(client, recipe.path)
+            case RecipeKind.PARTITIONS:
+                return await _summarize_partitions(client, recipe.path, holders)
+            case RecipeKind.JOB:
+                return await _summarize_job(client, recipe.path, now_ms)
+    return Summary()
+
+
+async def _summarize_queue(client: Client, path: str) -> Summary:
+    try:
+        queue = await read_queue(client, path, {})
+    except NoNode:  # the items of kazoo's queue are its children
+        _, stat = await client.get(path)
+        return Summary(_format_number(stat.num_children, "item"))
+    numbers = [f"{count(number)} {state}" for state, number in queue.counts.items() if number]
+    return Summary(", ".join(numbers) or "empty", queue.counts["dead"], (queue.oldest_due_ms or 0) / 1000)
+
+
+async def _summarize_partitions(client: Client, path: str, holders: int) -> Summary:
+    data, _ = await client.get(join(path, "assignment"))
+    assignment = _decode_json(data, dict[str, list[object]])
+    if assignment is None:
+        return Summary()
+    total = sum(len(partitions) for partitions in assignment.values())
+    stat = await client.exists(join(path, "workers"))
+    workers = 0 if stat is None else stat.num_children
+    return Summary(f"{count(holders)} of {count(total)} owned, {_format_number(workers, 'worker')}")
+
+
+async def _summarize_job(client: Client, path: str, now_ms: int) -> Summary:
+    data, stat = await client.get(path)
+    if _decode_json(data, dict[str, object]) is None:
+        return Summary()
+    return Summary(f"ran {duration(max(now_ms - stat.mtime, 0) / 1000)} ago")
+
+
+def _decode_json(data: bytes, shape: type[T]) -> T | None:
+    """Return JSON data that has this shape, or else None. Any client can write the znodes of a recipe."""
+    try:
+        return msgspec.convert(json.loads(data), shape)
+    except (ValueError, RecursionError, msgspec.ValidationError):
+        return None
+
+
+def _format_number(number: int, noun: str) -> str:
+    return f"1 {noun}" if number == 1 else f"{count(number)} {noun}s"

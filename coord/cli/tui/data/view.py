@@ -1,0 +1,361 @@
+"""The state of a cluster at one moment, as plain data.
+
+`at` and `since` are seconds on the monotonic clock of the machine that runs `coord top`. Points in time whose names end
+in `_ms` are milliseconds since 1970 in the cluster's time.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from coord.admin import Tenure
+from coord.admin.queues import ListedItem, QueueListing
+from coord.admin.recognition import Recipe
+from coord.cli.common.diagnosis import Diagnosis
+from coord.cli.tui.data.rows import Owner, Row, ZnodeInfo
+from coord.core.status import ServerStatus
+from coord_client import Stat
+from coord_protocol.extensions import LeaseInfo
+
+OWN_NAME: Final = "coord top"
+"""Name of the sessions that `coord top` opens."""
+
+LATE: Final = "late"
+"""`why_silent` of a server whose answer is overdue."""
+
+NO_HISTORY: Final = "the servers' history lacks the earlier changes"
+NOT_LOADED: Final = "earlier changes are left out; see `coord history`"
+"""Reasons for a gap."""
+
+HIDDEN: Final = "ACLs hide some"
+"""Reason for an incomplete list. It is no trouble: each application of a shared cluster sees only its own part."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerAnswer:
+    """A server's last answer, or the reason why it does not answer."""
+
+    address: str
+    status: ServerStatus | None = None
+    """Newest status that the server has sent. It is outdated if `why_silent` is set."""
+
+    why_silent: str = ""
+    """Reason why the server does not answer now; empty if it does."""
+
+    since: float = 0.0
+    """Time at which the server stopped answering."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """Result of one query of all servers."""
+
+    at: float
+    answers: Sequence[ServerAnswer]
+    """One answer for each known server."""
+
+    leases: Sequence[LeaseInfo] | None
+    """All sessions and leases; None if no server could return them."""
+
+    infos: Mapping[str, ZnodeInfo] = field(default_factory=dict)
+    """The ephemeral znodes by path, as far as they have been read."""
+
+    is_cut_short: bool = False
+    """Whether `leases` lacks leases or znodes, because reading all of them would have taken too long."""
+
+    is_filtered: bool = False
+    """Whether ACLs have hidden a part of a session or lease."""
+
+    chroot: str = ""
+
+
+class Topic(StrEnum):
+    """Kind of an event."""
+
+    MEMBER = "member"
+    """An event that a member has reported, such as an election."""
+
+    HAND_OVER = "hand-over"
+    """A holder has acquired or released something."""
+
+    LOSS = "loss"
+    """A holder has lost something against its will."""
+
+    GAP = "gap"
+    """Earlier events are missing."""
+
+
+class ClusterEvent(NamedTuple):
+    """One line of the list of events. The order of the tuples is the order of the events."""
+
+    at_ms: int
+    order: int
+    """Order among the events of one millisecond. The end of a tenure precedes the beginning of the next tenure."""
+
+    topic: Topic
+    text: str
+    why: str
+    """Cause of the event; "" if unknown."""
+
+    path: str = ""
+    """Path of the lock or znode; "" for other events."""
+
+    is_trouble: bool = False
+
+    @property
+    def id(self) -> str:
+        return f"{self.at_ms} {self.order} {self.text}"
+
+
+class Gap(NamedTuple):
+    """The time before which the past is missing, and the reason."""
+
+    at_ms: int
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class Timeline:
+    """The past and present holders of one recipe or znode."""
+
+    path: str = ""
+    tenures: Sequence[Tenure] = ()
+    """Tenures, the newest first."""
+
+    gap: Gap | None = None
+
+    zxid: int | None = None
+    """Zxid up to which the tenures were read; None before the first read."""
+
+    is_filtered: bool = False
+
+    queue: QueueListing | None = None
+    """The first items in each state, if the path is a queue."""
+
+
+class Entry(NamedTuple):
+    """One child in a `Directory`."""
+
+    stat: Stat | None
+    """None if the znode is not readable."""
+
+    data: bytes = b""
+    """Data of the znode; empty if it is too long."""
+
+    recipe: Recipe | None = None
+    """The recipe that the znode's persistent children show."""
+
+    summary: str = ""
+    """Description of that recipe; "" for other znodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Directory:
+    """The children of one znode."""
+
+    path: str = ""
+    stat: Stat | None = None
+    """None before the first read."""
+
+    names: Sequence[str] = ()
+    """Sorted names of the children; only the newest if there are very many."""
+
+    entries: Mapping[str, Entry] = field(default_factory=dict)
+    """The children around the selected one, by name."""
+
+
+class ZnodeLine(NamedTuple):
+    """One line of a znode's history: a change with its time, or a line of that change's diff."""
+
+    text: str
+    at_ms: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Versions:
+    """The value of one znode and its newest changes, as lines."""
+
+    path: str = ""
+    version: tuple[int, int] | None = None
+    """The znode's mzxid and aversion; None before the first read."""
+
+    value: Sequence[str] = ()
+    changes: Sequence[ZnodeLine] = ()
+
+
+Series = Sequence[float | None]
+"""One value for each sample, the newest last; None without data."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberView:
+    """One line of the list of members."""
+
+    number: int | None
+    """Member id; None for a server that has never answered and that no other member knows."""
+
+    address: str
+    why_silent: str = ""
+    """Reason why the server does not answer; "" if it answers."""
+
+    silent_seconds: float = 0.0
+    """Seconds since the server stopped answering; 0 if it answers."""
+
+    status: ServerStatus | None = None
+    """The server's current status. If the server does not answer, this is None, and the fields below have their
+    defaults."""
+
+    lag: int = 0
+    """Number of entries that this member has not applied, but that are known to be committed."""
+
+    round_trip_ms: float | None = None
+    """Round-trip time to the leader, measured by the leader."""
+
+    requests: Series = ()
+    """Requests per second."""
+
+
+class Hold(NamedTuple):
+    """The beginning of a hold."""
+
+    since_ms: int
+
+    is_exact: bool
+    """If False, `since_ms` is the time at which the holder has joined the queue, so the hold may be shorter."""
+
+
+@dataclass(frozen=True, slots=True)
+class PageData:
+    """The data that is read only while a page shows it."""
+
+    timeline: Timeline = Timeline()
+    directory: Directory = Directory()
+    versions: Versions = Versions()
+
+    problem: str = ""
+    """Reason why the last read has failed; otherwise ""."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """State of the cluster at one moment."""
+
+    wall_ms: int
+    """The cluster's time; 0 if no server has ever answered."""
+
+    cluster_id: str = ""
+    version: str = ""
+    leader: int | None = None
+    diagnosis: Diagnosis | None = None
+    """Diagnosis of a cluster whose servers answer, but that needs a repair; otherwise None."""
+
+    term: int = 0
+    members: Sequence[MemberView] = ()
+    former_addresses: Sequence[str] = ()
+    """Addresses that were asked, but belong to no member any more."""
+
+    chroot: str = ""
+    """Path on the servers to which all paths of the model are relative, except the paths in the members' statuses."""
+
+    sessions: int = 0
+    leases: int = 0
+    ephemerals: int = 0
+    znodes: int = 0
+    watches: int = 0
+    rows: Sequence[Row] = ()
+    """Locks, other recipes, znodes, leases and sessions, in no particular order."""
+
+    are_rows_old: bool = False
+    """Whether `rows` is from an earlier sample, because no server has returned the current list."""
+
+    why_incomplete: str = ""
+    """Reason why rows or contenders are missing; "" if the list is complete."""
+
+    locks_per_second: float | None = None
+    """Acquisitions of locks between the last two samples; None without two samples."""
+
+    timeouts_per_minute: float | None = None
+    """Rate of lock timeouts during the last minute. They are too rare for a rate between two samples."""
+
+    requests: Series = ()
+    """Requests per second of all members together."""
+
+    latency_ms: Series = ()
+    """Mean latency of the writes between each two samples; None for an interval without writes."""
+
+    events: Sequence[ClusterEvent] = ()
+    """Recent events, the oldest first."""
+
+    why_events_missing: str = ""
+    """Reason why the events about holders are not up to date, or incomplete; otherwise ""."""
+
+    held_since: Mapping[str, int | None] = field(default_factory=dict)
+    """Time in ms at which each holder became the holder, by its znode; None if the history does not know it."""
+
+    losses: Sequence[Tenure] = ()
+    """Recent tenures of all recipes that have ended against the will of their holders, the newest first."""
+
+    page: PageData = PageData()
+
+    def seconds_since(self, at_ms: int) -> float:
+        """Return the seconds that have passed since a point in the cluster's time; 0 if it is in the future."""
+        return max(self.wall_ms - at_ms, 0) / 1000
+
+    def age(self, owner: Owner) -> float:
+        """Return the seconds for which a znode has existed; 0 if it is not read yet."""
+        return 0.0 if owner.info is None else self.seconds_since(owner.info.created_ms)
+
+    def find_hold(self, holder: Owner) -> Hold | None:
+        """Return since when a holder holds; None if its znode is not read yet."""
+        if holder.info is None:
+            return None
+        created_ms = holder.info.created_ms
+        if (since_ms := self.held_since.get(holder.znode)) is not None:
+            # Either time may belong to an earlier znode with the same path.
+            return Hold(max(since_ms, created_ms), is_exact=True)
+        return Hold(created_ms, is_exact=not holder.may_have_waited)
+
+    def hold_seconds(self, holder: Owner) -> float:
+        """Return the seconds for which a holder holds, at most; 0 if its znode is not read yet."""
+        hold = self.find_hold(holder)
+        return 0.0 if hold is None else self.seconds_since(hold.since_ms)
+
+    def longest_hold(self, row: Row) -> float:
+        """Return the seconds of a row's oldest hold."""
+        return max(map(self.hold_seconds, row.holders), default=0.0)
+
+    def list_items(self, path: str) -> Sequence[ListedItem]:
+        """Return the listed items of the queue `path`; nothing for other paths, and before the first read."""
+        timeline = self.page.timeline
+        if timeline.path != path or timeline.queue is None:
+            return ()
+        return timeline.queue.items
+
+    def list_past_holders(self, path: str) -> list[Tenure]:
+        """Return the tenures in the timeline of `path`, and then the losses that are too old for the timeline."""
+        timeline = self.page.timeline
+        tenures = timeline.tenures if timeline.path == path else ()
+        listed = {identify_tenure(tenure) for tenure in tenures}
+        older_losses = [loss for loss in self.losses if loss.path == path and identify_tenure(loss) not in listed]
+        return [*tenures, *older_losses]
+
+    @property
+    def statuses(self) -> list[ServerStatus]:
+        """Statuses of the members that answer."""
+        return [member.status for member in self.members if member.status is not None]
+
+    @property
+    def answering(self) -> int:
+        """Number of members that answer."""
+        return sum(not member.why_silent for member in self.members)
+
+    @property
+    def silent_seconds(self) -> float:
+        """Seconds since the last server stopped answering; 0 if any server answers."""
+        return 0.0 if self.answering else min((member.silent_seconds for member in self.members), default=0.0)
+
+
+def identify_tenure(tenure: Tenure) -> str:
+    """Return an identifier that stays the same when the tenure ends."""
+    return f"{tenure.token} {tenure.znode}"

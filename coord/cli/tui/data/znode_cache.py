@@ -1,0 +1,81 @@
+"""Reads the names, fencing tokens and creation times of ephemeral znodes.
+
+Recipes do not change this data, so each znode is read once. The limits bound the load on the server.
+"""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import trio
+
+from coord.cli.tui.data.rows import ZnodeInfo
+from coord_client import Client
+from coord_protocol.errors import CoordError, NoAuth, NoNode
+from coord_protocol.extensions import LeaseInfo
+from coord_protocol.turns import parse_contender
+
+MAX_ZNODES_PER_SAMPLE: Final = 500  # further znodes are read with the following samples
+CONCURRENT_READS: Final = 20
+MAX_DATA_BYTES: Final = 1024  # longer data is not a name, and is not read
+
+
+class _Key(NamedTuple):
+    """A znode with its owner. With another owner, the znode has been created again, possibly with other data."""
+
+    path: str
+    lease_id: int
+
+
+class ZnodeCache:
+    """The `ZnodeInfo` of each ephemeral znode that exists."""
+
+    def __init__(self) -> None:
+        self._known: dict[_Key, ZnodeInfo | None] = {}
+        """None if the znode is deleted, or its ACL forbids the read."""
+
+    @property
+    def infos(self) -> dict[str, ZnodeInfo]:
+        return {key.path: info for key, info in self._known.items() if info is not None}
+
+    async def update(self, client: Client, leases: Sequence[LeaseInfo], urgent_znodes: Collection[str] = ()) -> bool:
+        """Read new znodes, and forget deleted ones. Return whether more znodes are left for the next call.
+
+        If the call is cancelled, the znodes that it has read so far are kept.
+        """
+        known = {}
+        priorities = {}
+        for lease in leases:
+            # A session lists its oldest znodes first, and a stuck lock is among them.
+            for position, path in enumerate(lease.znodes):
+                key = _Key(path, lease.lease_id)
+                if key in self._known:
+                    known[key] = self._known[key]
+                else:
+                    priorities[key] = (path not in urgent_znodes, parse_contender(path) is None, position)
+        self._known = known
+        missing = sorted(priorities, key=priorities.__getitem__)
+
+        unread = iter(missing[:MAX_ZNODES_PER_SAMPLE])
+
+        async def read_unread() -> None:
+            for key in unread:
+                with suppress(CoordError):  # the next sample tries again
+                    self._known[key] = await _read_info(client, key.path)
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(min(CONCURRENT_READS, len(missing))):
+                nursery.start_soon(read_unread)
+        return len(missing) > MAX_ZNODES_PER_SAMPLE
+
+
+async def _read_info(client: Client, path: str) -> ZnodeInfo | None:
+    stat = None
+    data = b""
+    with suppress(NoAuth, NoNode):
+        stat = await client.exists(path)
+        if stat is not None and 0 < stat.data_length <= MAX_DATA_BYTES:
+            data, stat = await client.get(path)
+    if stat is None:
+        return None
+    return ZnodeInfo(stat.czxid, stat.ctime, data[:MAX_DATA_BYTES], stat.data_length)

@@ -1,0 +1,73 @@
+"""Names and paths that stay distinguishable when they are shortened.
+
+rich cuts the end of a long text, which would make the names of all pods of one deployment identical.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from itertools import zip_longest
+from typing import Final
+
+from rich.cells import cell_len
+from rich.console import Console, ConsoleOptions, RenderResult
+from rich.measure import Measurement
+
+from coord.cli.common.shortening import shortened
+from coord.cli.tui.widgets.text import make_line
+from coord_protocol.printable import printable
+
+CONTEXT: Final = 2  # characters that a shortened name keeps before its first difference from similar names
+WIDTH_STEP: Final = 4  # cells; a column grows in such steps, so that it rarely moves when its names change
+
+
+@dataclass(frozen=True, slots=True)
+class Name:
+    """A name that is cut in the middle if it is too long."""
+
+    text: str
+
+    neighbours: frozenset[str] = frozenset()
+    """The other names in the same column, from which this name must stay different."""
+
+    style: str = ""
+
+    def __rich_measure__(self, console: Console, options: ConsoleOptions) -> Measurement:
+        width = cell_len(printable(self.text))
+        return Measurement(1, width + -width % WIDTH_STEP)
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        short_names = shorten_names(self.neighbours | {self.text}, options.max_width)
+        yield make_line(short_names[self.text], style=self.style)
+
+
+@lru_cache(maxsize=16)  # each cell of a column asks for the same result
+def shorten_names(names: frozenset[str], width: int) -> Mapping[str, str]:
+    """Return a short form of each name. Different names stay different: by their first difference, or by a number.
+
+    >>> sorted(shorten_names(frozenset(["/customers/acme/invoice-lock", "/customers/zeta/invoice-lock"]), 18).values())
+    ['/cu…s/acme/i…-lock', '/cu…s/zeta/i…-lock']
+    """
+    short_names = {name: shortened(name, width, is_name=True) for name in names}
+
+    for group in _find_collisions(short_names):
+        difference = next(index for index, letters in enumerate(zip_longest(*group)) if len(set(letters)) > 1)
+        start = max(difference - CONTEXT, 0)
+        head = shortened(group[0][:start], width // 4)
+        for name in group:
+            short_names[name] = head + shortened(name[start:], width - cell_len(head), is_name=True)
+
+    still_alike = [name for group in _find_collisions(short_names) for name in group]
+    for number, name in enumerate(still_alike, 1):
+        suffix = f"#{number}"
+        short_names[name] = shortened(name, width - len(suffix), is_name=True) + suffix
+    return short_names
+
+
+def _find_collisions(short_names: Mapping[str, str]) -> list[list[str]]:
+    """Return each group of names that have the same short form."""
+    groups = defaultdict(list)
+    for name in sorted(short_names):
+        groups[short_names[name]].append(name)
+    return [group for group in groups.values() if len(group) > 1]

@@ -1,0 +1,247 @@
+"""Reduce the past of a subtree to what an operator must see. No I/O.
+
+The rule is fixed. A summary lists the losses, the locks with the longest holds and the longest waits, the removals of
+subtrees, and the rare changes. It only counts everything else.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from heapq import nlargest
+from typing import Final, NamedTuple
+
+from coord.admin import DeletionReason, PastChange, RecipeKind, Tenure
+from coord.admin.history.items import ItemEvent, ItemEventKind, item_events
+from coord.admin.history.results import time_of
+from coord.admin.history.tenures import BusyPeriod, make_tenure
+from coord.admin.recognition import LOCK_KINDS, Recipe, is_entry, recognize_ephemeral, recognize_persistent
+from coord.cli.znodes.history.changes import ChangeTree, RemovalFinder, is_cleanup, is_empty_creation
+from coord_client import EventType
+from coord_protocol.paths import is_within, parent_of, split
+
+SLOW_LOCKS: Final = 5
+"""Number of locks that are listed for their holds, and for their waits."""
+
+
+class Hold(NamedTuple):
+    """A tenure with its length."""
+
+    tenure: Tenure
+
+    seconds: float
+    """Length up to the end of the period. If the grant is older than the history, the wait for it is included."""
+
+
+@dataclass(slots=True)
+class LockUsage:
+    """The acquisitions and the waits of one lock, or of all locks. Times are in seconds."""
+
+    acquisitions: int = 0
+    gave_up: int = 0
+    still_waiting: int = 0
+    longest_wait: float = 0
+    total_wait: float = 0
+
+    def add_wait(self, seconds: float) -> None:
+        self.longest_wait = max(self.longest_wait, seconds)
+        self.total_wait += seconds
+
+
+@dataclass(slots=True)
+class Loss:
+    """All that one session or lease has lost for one reason."""
+
+    example: Hold
+    """The longest hold of a lock; without a lock, the longest other hold."""
+
+    count: int = 0
+
+
+class Count(NamedTuple):
+    """The events of one recipe, busy znode or busy directory that are not listed."""
+
+    recipe: Recipe
+
+    numbers: dict[str, int]
+    """Numbers by their labels, such as "added"."""
+
+
+class QueueEvents:
+    """Counts what has happened to the items of queues. Changes come newest first."""
+
+    def __init__(self) -> None:
+        self.counts: defaultdict[Recipe, Counter[str]] = defaultdict(Counter)
+        self.ends: dict[str, ItemEvent | None] = {}
+        """The event that has ended a claim, by the claim's path. Only the keys that the caller has added are set."""
+        self._transaction: list[PastChange] = []
+
+    def add(self, queue: Recipe, change: PastChange) -> None:
+        """Count a change of one of the queue's inner znodes. Call `flush` after the last change."""
+        if is_entry(split(change.path)[1]):  # kazoo's consumers take an entry by deleting it
+            label = "added" if change.type is EventType.CREATED else "removed"
+            self.counts[queue][label] += 1
+            return
+        if self._transaction and self._transaction[-1].zxid != change.zxid:
+            self.flush()
+        self._transaction.append(change)
+
+    def flush(self) -> None:
+        """Count the events of a transaction whose changes have all been added."""
+        for event in item_events(self._transaction):
+            if event.kind in (ItemEventKind.TAKEN, ItemEventKind.LOST):
+                continue  # these are known from the holders
+            self.counts[Recipe(event.item.queue, RecipeKind.QUEUE)][event.kind] += 1
+            if event.ended_claim in self.ends:
+                self.ends[event.ended_claim] = event
+        self._transaction.clear()
+
+    def take_counts(self) -> list[Count]:
+        """Return the counts of each queue, after the last change."""
+        self.flush()
+        return [Count(queue, dict(sorted(numbers.items()))) for queue, numbers in self.counts.items()]
+
+
+def recognize_change(change: PastChange) -> Recipe | None:
+    """Return the recipe whose work a change is; None for any other change."""
+    if change.owner is None:
+        version = change.new or change.old
+        data = version.data if version else None
+        return recognize_persistent(change.path, change.type, data or b"")
+
+    is_emptied = change.type is EventType.DATA_CHANGED and change.new and not change.new.stat.data_length
+    if change.type in (EventType.CREATED, EventType.DELETED) or is_emptied:  # see `loss_mark`
+        part = recognize_ephemeral(change.path)
+        return part.recipe if part else None
+    return None
+
+
+class HistorySummary:
+    """Collects the past of the subtree `root`. Holds and waits that still last are counted up to `end`."""
+
+    def __init__(self, root: str, end: datetime) -> None:
+        self._root = root
+        self._end = end
+        self.locks: defaultdict[Recipe, LockUsage] = defaultdict(LockUsage)
+        self._longest_holds: dict[Recipe, Hold] = {}
+        self._losses: dict[tuple[int, DeletionReason | None], Loss] = {}
+        self._holders: Counter[Recipe] = Counter()
+        """Number of holders of each election and each set of partitions."""
+        self._queues = QueueEvents()
+        self._changes = ChangeTree(root)
+        self.removal_finder = RemovalFinder()
+        self._directories: set[str] = set()
+        """Ancestors of the inner znodes of recipes, until their creation has been read."""
+
+    def add_period(self, period: BusyPeriod) -> None:
+        """Add holders and waiters."""
+        for holder in period.holders:
+            self._add_tenure(make_tenure(holder))
+
+        for waiter in period.waiters:
+            # A candidate of kazoo has no mark, so the holder shows better whether this is an election.
+            part = period.holders[0].part if period.holders else waiter.part
+            if part.recipe.kind not in LOCK_KINDS:
+                continue
+            usage = self.locks[part.recipe]
+            if waiter.deletion is None:
+                usage.still_waiting += 1
+                left = self._end
+            else:
+                usage.gave_up += 1
+                left = waiter.deletion.time
+            usage.add_wait(_seconds_between(time_of(waiter.created_ms), left))
+
+    def _add_tenure(self, tenure: Tenure) -> None:
+        hold = Hold(tenure, _seconds_between(tenure.since or tenure.joined, tenure.until or self._end))
+        if tenure.is_loss:
+            loss = self._losses.setdefault((tenure.owner.id, tenure.reason), Loss(hold))
+            loss.example = max(loss.example, hold, key=_rank_example)
+            loss.count += 1
+
+        if tenure.kind in (RecipeKind.ELECTION, RecipeKind.PARTITIONS):
+            self._holders[tenure.recipe] += 1
+        elif tenure.kind in LOCK_KINDS:
+            usage = self.locks[tenure.recipe]
+            usage.acquisitions += 1
+            if tenure.waited is not None:
+                usage.add_wait(tenure.waited.total_seconds())
+            if not tenure.is_loss:
+                _keep_longest(self._longest_holds, hold)
+
+    def add_change(self, change: PastChange) -> None:
+        """Add the next older change."""
+        self.removal_finder.add(change)
+
+        recipe = recognize_change(change)
+        if recipe is not None and is_within(recipe.path, self._root):  # else the user has asked for its inner znodes
+            self._note_directories(change.path)
+            if recipe.kind is RecipeKind.QUEUE:
+                self._queues.add(recipe, change)
+        elif is_empty_creation(change) and change.path in self._directories:
+            self._directories.remove(change.path)
+        elif not is_cleanup(change):
+            self._changes.add(change)
+
+    def _note_directories(self, znode: str) -> None:
+        while znode != self._root and parent_of(znode) not in self._directories:
+            znode = parent_of(znode)
+            self._directories.add(znode)
+
+    def find_losses(self) -> list[Loss]:
+        """Return the losses, the oldest first."""
+        return sorted(self._losses.values(), key=lambda loss: loss.example.tenure.until or self._end)
+
+    def find_longest_holds(self) -> list[Hold]:
+        """Return the longest hold of each of the locks with the longest holds, the longest first.
+
+        The locks of one `Loss` take one place, so that one crashed client does not displace all other holders.
+        """
+        holds = dict(self._longest_holds)
+        for loss in self._losses.values():
+            if loss.example.tenure.kind in LOCK_KINDS:
+                _keep_longest(holds, loss.example)
+        return sorted(holds.values(), key=lambda hold: hold.seconds, reverse=True)
+
+    def find_longest_waits(self) -> list[tuple[Recipe, LockUsage]]:
+        """Return the locks with the longest waits, the longest first.
+
+        The sum of a lock's waits decides, so that a contended lock with many short waits is found too.
+        """
+        contended = [(lock, usage) for lock, usage in self.locks.items() if usage.total_wait > 0]
+        return nlargest(SLOW_LOCKS, contended, key=lambda item: item[1].total_wait)
+
+    def find_rare_changes(self) -> list[PastChange]:
+        """Return the changes that are not counted, the oldest first."""
+        changes = [change for znode in self._changes.walk() for change in reversed(znode.changes)]
+        return sorted(changes, key=lambda change: change.zxid)
+
+    def take_counts(self) -> Iterator[Count]:
+        """Yield the counts of all recipes except locks, and those of busy znodes and directories."""
+        yield from self._queues.take_counts()
+        for recipe, holders in self._holders.items():
+            yield Count(recipe, {"holders": holders})
+        for znode in self._changes.walk():
+            if znode.is_busy:
+                yield Count(Recipe(znode.path, RecipeKind.ZNODE), {"changes": znode.own_count})
+            if znode.is_busy_directory:
+                yield Count(Recipe(znode.path, RecipeKind.ZNODE), {"changes below": znode.count_below})
+
+
+def _seconds_between(start: datetime, end: datetime) -> float:
+    return max((end - start).total_seconds(), 0.0)
+
+
+def _rank_example(hold: Hold) -> tuple[bool, bool, float]:
+    """Prefer a lock, and then any other recipe, to a plain znode."""
+    kind = hold.tenure.kind
+    return kind in LOCK_KINDS, kind not in (RecipeKind.ZNODE, RecipeKind.LEASE), hold.seconds
+
+
+def _keep_longest(holds: dict[Recipe, Hold], hold: Hold) -> None:
+    """Add a hold to `holds`, which keeps the longest hold of each of `SLOW_LOCKS` locks."""
+    lock = hold.tenure.recipe
+    if lock not in holds or hold.seconds > holds[lock].seconds:
+        holds[lock] = hold
+    if len(holds) > SLOW_LOCKS:
+        del holds[min(holds, key=lambda recipe: holds[recipe].seconds)]

@@ -1,0 +1,211 @@
+"""Tests of the keys' effects on the screen."""
+
+from dataclasses import replace
+
+import pytest
+
+from coord.admin import DeletionReason
+from coord.cli.tui.bindings import press
+from coord.cli.tui.data.events import make_gap_event, make_tenure_events
+from coord.cli.tui.data.rows import Row
+from coord.cli.tui.data.view import NOT_LOADED, ClusterView, PageData, Timeline, Topic, identify_tenure
+from coord.cli.tui.listing import find_selected_id, follow_selection, list_events, list_rows
+from coord.cli.tui.state import Page, PageKind, Selection, Sort, UiState
+from tests.cli.tui.rendering import AT_ELECTION, MODEL, after, render
+from tests.cli.tui.scene import LEASES, kazoo, lease_info, model, tenure
+
+
+def paths(screen: UiState) -> list[str]:
+    return [holding.path or holding.holders[0].name for holding in list_rows(MODEL, screen)]
+
+
+def selected(screen: UiState) -> Row:
+    return next(holding for holding in MODEL.rows if holding.id == screen.page.selection.row_id)
+
+
+def test_default_order_is_trouble_first() -> None:
+    assert paths(UiState())[:3] == ["/locks/reports/2026-11-25", "/services/api/10.0.2.7:8080", "/downloads"]
+
+
+def test_sort_key_cycles_through_orders() -> None:
+    orders = [after(*["s"] * times, start=UiState(sort=Sort.REMAINING)).sort for times in range(5)]
+
+    assert orders == [Sort.REMAINING, Sort.HOLDER, Sort.PATH, Sort.WAITING, Sort.TROUBLE]
+
+
+@pytest.mark.parametrize(
+    ("sort", "first"),
+    [
+        (Sort.REMAINING, "/locks/reports/2026-11-25"),
+        (Sort.HOLDER, "/billing/invoice-run"),
+        (Sort.PATH, "/billing/invoice-run"),
+    ],
+)
+def test_first_row_of_each_order(sort: Sort, first: str) -> None:
+    assert paths(UiState(sort=sort))[0] == first
+
+
+def test_selection_stops_at_both_ends() -> None:
+    rows = list_rows(MODEL, UiState())
+
+    assert selected(after("up", "k", "page-up")) is rows[0]
+    assert selected(after("end", "down", "j")) is rows[-1]
+    assert selected(after("down", "j", "up")) is rows[1]
+
+
+def test_selection_keeps_its_holding_after_sorting() -> None:
+    chosen = after("down", "down")
+
+    assert after("s", start=chosen).page.selection.row_id == chosen.page.selection.row_id
+
+
+def test_filter_receives_all_keys_until_enter() -> None:
+    screen = after("/", *"pool", "x", "backspace", "enter")
+
+    assert screen.page.filter_text == "pool"
+    assert not screen.is_typing
+    assert all(path.startswith("/pool") for path in paths(screen))
+
+
+def test_filter_matches_holder_names() -> None:
+    assert paths(UiState(Page(filter_text="nightly"))) == ["/locks/reports/2026-11-25"]
+
+
+def test_escape_clears_filter() -> None:
+    assert after("/", "a", "b", "esc") == UiState()
+    assert after("esc", start=UiState(Page(filter_text="ab"))) == UiState()
+
+
+def test_q_is_a_letter_in_the_filter() -> None:
+    assert after("/", "q").page.filter_text == "q"
+    assert after("q").is_done
+
+
+def test_enter_shows_details_and_escape_returns() -> None:
+    looking = after("down", "enter")
+
+    assert looking.page.subject == "/services/api/10.0.2.7:8080"
+    assert after("esc", start=looking).page.subject == ""
+    assert after("s", start=looking) == looking, "there is nothing to sort"
+
+
+def test_events_can_be_filtered_but_gaps_stay() -> None:
+    screen = after("2", "/", *"expired", "enter")
+    with_more_gaps = replace(MODEL, events=[make_gap_event(1, NOT_LOADED), *MODEL.events])
+
+    assert [event.topic for event in list_events(with_more_gaps, screen)] == [Topic.LOSS, Topic.GAP]
+
+
+def test_hand_overs_do_not_bury_a_loss_in_the_events_or_in_the_timeline() -> None:
+    routine = [tenure("w", n, n, n + 0.5, DeletionReason.RELEASED) for n in range(300, 100, -1)]
+    lost = tenure("victim", 9, -9, -8, DeletionReason.EXPIRED)
+    timeline = Timeline("/pool/leader", routine, None, 1)
+    seen = replace(MODEL, events=sorted(make_tenure_events([*routine, lost])), page=PageData(timeline), losses=[lost])
+
+    for keys in "", "2", "enter":
+        assert "victim" in render(seen, after(*keys.split(), start=AT_ELECTION, seen=seen), (80, 24))
+    assert after("enter", "n", start=AT_ELECTION, seen=seen).page.selection.row_id == identify_tenure(lost)
+    assert len(list_events(seen, after("2", "a", seen=seen))) == len(seen.events)
+
+
+def test_event_leads_to_its_lock_and_escape_restores_each_page() -> None:
+    filtered = after("2", "/", *"w4", "enter", "j")
+    details = after("enter", start=filtered)
+
+    assert details.page == Page(PageKind.DETAILS, "/pool/leader")
+    assert after("esc", start=details) == filtered
+    assert after("esc", "esc", start=filtered) == UiState()
+
+
+def test_newest_event_stays_selected_until_the_user_scrolls() -> None:
+    assert after("2", "j").page.selection.row_id == MODEL.events[-2].id
+    assert after("2", "j", "k").page.selection.row_id is None
+
+
+def test_enter_in_the_tree_opens_the_children_or_the_value() -> None:
+    assert after("3", "enter").page == Page(PageKind.TREE, "/bank")
+    assert after("3", "v").page == Page(PageKind.VALUE, "/bank")
+    assert after("3", "j", "j", "enter").page == Page(PageKind.VALUE, "/config")
+
+
+def with_locks(*numbers: int) -> ClusterView:
+    return model(leases=[lease_info(number, "w", kazoo(f"/order-{number}", 0)) for number in numbers])
+
+
+@pytest.mark.parametrize(
+    ("views", "expected"),
+    [
+        ([(1, 2, 3, 5, 6)], 5),
+        ([(1, 2)], 2),
+        ([(3, 4, 5, 6), (3, 5, 6)], 5),
+        ([(1, 2, 3, 5, 6), (0, 1, 2, 3, 5, 6)], 5),
+        ([(), (1, 2, 3, 5, 6)], 5),
+    ],
+    ids=["next row", "last row", "after it has moved", "follows the new row", "after an empty list"],
+)
+def test_selection_keeps_its_position_when_its_row_disappears(views: list[tuple[int, ...]], expected: int) -> None:
+    view = with_locks(1, 2, 3, 4, 5, 6)
+    state = after("j", "j", "j", seen=view)
+
+    for numbers in views:
+        view = with_locks(*numbers)
+        state = follow_selection(view, state)
+
+    assert find_selected_id(view, state) == f"lock /order-{expected}"
+
+
+def test_selection_among_the_waiters_keeps_its_position_too() -> None:
+    def with_contenders(*numbers: int) -> ClusterView:
+        return model(leases=[lease_info(number, "w", kazoo("/hot", number)) for number in numbers])
+
+    state = after("enter", "j", "j", seen=with_contenders(1, 2, 3, 4))
+
+    assert find_selected_id(with_contenders(1, 2, 4), state) == kazoo("/hot", 4)
+
+
+def test_help_returns_to_the_page_that_it_has_covered() -> None:
+    tree = after("3", "j")
+
+    assert after("?", start=tree).page.kind is PageKind.HELP
+    assert after("?", "?", start=tree) == after("?", "esc", start=tree) == tree
+
+
+def test_lease_without_znodes_can_be_revoked_from_its_details() -> None:
+    start = UiState(Page(filter_text="maintenance"))
+
+    assert confirmed(after("enter", *"xyes", "enter", start=start)) == "maintenance window"
+
+
+def test_past_holder_cannot_be_ended() -> None:
+    assert after("enter", "end", "x", start=AT_ELECTION).confirmation is None
+
+
+def test_idle_sessions_are_shown_on_demand() -> None:
+    assert "watcher of nothing" not in paths(UiState())
+    assert "watcher of nothing" in paths(after("a"))
+
+
+def test_keys_without_rows_do_nothing() -> None:
+    for key in ("down", "enter", "end", "x"):
+        assert press(ClusterView(0), UiState(), key) == UiState()
+
+
+def confirmed(screen: UiState) -> str | None:
+    return screen.confirmation.target.name if screen.confirmation and screen.confirmation.is_confirmed else None
+
+
+def test_question_keeps_its_target_when_the_list_changes() -> None:
+    assert confirmed(after(*"yes", "enter", start=after("x", start=AT_ELECTION), seen=model(leases=LEASES[1:]))) == "w1"
+
+
+@pytest.mark.parametrize("keys", ["x", "x y", "x y e s esc", "x y e s s", "x y e s backspace", "p r o x y"])
+def test_only_the_whole_answer_confirms(keys: str) -> None:
+    assert after(*keys.split(), "enter").confirmation is None
+
+
+def test_one_of_several_holders_or_a_waiting_client_must_be_selected() -> None:
+    choosing = after("x", start=UiState(Page(selection=Selection("semaphore /downloads"))))
+
+    assert choosing.confirmation is None
+    assert confirmed(after(*"jxyes", "enter", start=choosing)) == "loader 1"
+    assert confirmed(after(*"Gxyes", "enter", start=choosing)) == "loader 3"

@@ -1,0 +1,182 @@
+"""Tests of the events and times that `coord top` reads from the history of a real server."""
+
+import time
+from collections.abc import AsyncIterator
+
+import pytest
+import trio
+
+from coord.admin import Admin
+from coord.cli.tui.data import events
+from coord.cli.tui.data import follower as history
+from coord.cli.tui.data.follower import HistoryFollower
+from coord.cli.tui.data.rows import build_rows
+from coord.cli.tui.data.view import ClusterView, Topic
+from coord_client import ACL, Client, connect
+from coord_protocol.records import Permission
+from tests.e2e.clusters import TEST_TIMEOUT
+
+LOCK = "/locks/report"
+
+
+@pytest.fixture
+async def client(coord_address: str) -> AsyncIterator[Client]:
+    async with connect(coord_address, name="web") as connected:
+        yield connected
+
+
+async def updated(follower: HistoryFollower, client: Client, seconds: float = TEST_TIMEOUT) -> ClusterView:
+    model = ClusterView(time.time_ns() // 1_000_000, rows=build_rows(await client.leases.list(), {}))
+    await follower.update([client], model, seconds)
+    return follower.add_to(model)
+
+
+def stories(model: ClusterView) -> list[str]:
+    """Return the holder, the topic and the path of each event."""
+    return [f"{event.text.split()[0]} {event.topic} {event.path}".strip() for event in model.events]
+
+
+async def hold_briefly(client: Client, name: str, path: str = LOCK) -> None:
+    async with client.lock(path, name=name):
+        pass
+
+
+async def test_holders_before_the_start_and_between_two_updates_are_events(client: Client) -> None:
+    follower = HistoryFollower()
+    await hold_briefly(client, "early")
+    await updated(follower, client)
+
+    async with client.lock(LOCK, name="late"):
+        await updated(follower, client)
+    async with client.lock("/s", permits=2, name="loader"):
+        pass
+
+    assert sorted(stories(await updated(follower, client))) == [
+        *[f"early hand-over {LOCK}"] * 2,
+        *[f"late hand-over {LOCK}"] * 2,
+        *["loader hand-over /s"] * 2,
+    ]
+
+
+async def test_loss_names_the_lock_and_the_reason_but_no_waiting_client(client: Client) -> None:
+    await client.ensure_path(LOCK)
+    async with client.lease(60.0) as lease:
+        holder = await lease.create(f"{LOCK}/lock-", b"holder", sequence=True)
+        await client.delete(await client.create(f"{LOCK}/lock-", b"waiter", ephemeral=True, sequence=True))
+        await Admin(client).revoke_lease(lease.id)
+        lease.detach()
+
+    model = await updated(HistoryFollower(), client)
+
+    assert stories(model) == [f"holder hand-over {LOCK}", f"holder loss {LOCK}"]
+    assert "revoked" in model.events[-1].why
+    assert not any(holder in event.text for event in model.events)
+
+
+async def test_consumed_items_cause_no_events(client: Client, coord_address: str) -> None:
+    async with connect(coord_address, name="worker") as worker:
+        await worker.queue("/mails").put(b"hello")
+        async with worker.queue("/mails").take():
+            await worker.create("/online", ephemeral=True)
+
+    assert stories(await updated(HistoryFollower(), client)) == ["worker hand-over /online"]
+
+
+@pytest.mark.parametrize("most", [history.MAX_HAND_OVERS, 0], ids=["within the look back", "before the look back"])
+async def test_holder_holds_since_the_hand_over_and_not_since_it_has_queued(
+    client: Client, monkeypatch: pytest.MonkeyPatch, most: int
+) -> None:
+    monkeypatch.setattr(history, "MAX_HAND_OVERS", most)
+    await client.ensure_path(LOCK)
+    first, second = [await client.create(f"{LOCK}/lock-", ephemeral=True, sequence=True) for _ in range(2)]
+    await trio.sleep(0.05)
+    await client.delete(first)
+    await client.create("/later", ephemeral=True)
+
+    model = await updated(HistoryFollower(), client)
+
+    assert (model.held_since[second] or 0) >= (await client.get(second)).stat.ctime + 40
+
+
+async def test_erased_history_is_a_gap(client: Client) -> None:
+    await hold_briefly(client, "forgotten")
+    await Admin(client).erase_history()
+
+    assert stories(await updated(HistoryFollower(), client)) == ["GAP gap"]
+
+
+async def test_too_many_hand_overs_are_a_gap_and_hide_no_older_loss(
+    client: Client, coord_address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(history, "MAX_HAND_OVERS", 2)
+    monkeypatch.setattr(history, "SLICE", 3)
+    follower = HistoryFollower()
+    await client.ensure_path("/quiet")
+    async with connect(coord_address) as victim:
+        await client.delete(await victim.create("/quiet/lock-", b"victim", ephemeral=True, sequence=True))
+    for name in "abcdefgh":
+        await hold_briefly(client, name)
+
+    first = await updated(follower, client, 0.0)
+    model = await updated(follower, client)
+
+    assert Topic.GAP in {event.topic for event in first.events}, "the first update has not reached the loss"
+    assert {"victim loss /quiet", "GAP gap", f"h hand-over {LOCK}"} <= set(stories(model))
+    assert f"a hand-over {LOCK}" not in stories(model)
+    assert [each.name for each in model.list_past_holders("/quiet")] == ["victim"]
+
+
+async def test_idle_queue_stays_listed_until_it_is_deleted(client: Client) -> None:
+    follower, queue = HistoryFollower(), client.queue("/mails")
+    await queue.put_all([b"1", b"2", b"3"])
+    async with queue.take():
+        pass
+
+    rows = [(each.kind, each.path, each.summary.text) for each in (await updated(follower, client)).rows if each.path]
+    await client.delete("/mails", recursive=True)
+
+    assert rows == [("queue", "/mails", "2 due")]
+    assert not any(each.path for each in (await updated(follower, client)).rows)
+
+
+async def test_update_without_time_reads_only_the_lock_with_a_loss(client: Client, coord_address: str) -> None:
+    follower = HistoryFollower()
+    await hold_briefly(client, "routine", "/a")
+    await client.ensure_path(LOCK)
+    async with connect(coord_address) as victim:
+        await client.delete(await victim.create(f"{LOCK}/lock-", b"victim", ephemeral=True, sequence=True))
+
+    assert {event.path for event in (await updated(follower, client, 0.0)).events} == {LOCK}
+    assert {event.path for event in (await updated(follower, client, 0.0)).events} == {LOCK, "/a"}
+
+
+async def test_hand_overs_displace_no_loss(client: Client, coord_address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(events, "MAX_EVENTS", 2)
+    async with connect(coord_address) as victim:
+        await client.delete(await victim.create("/online", ephemeral=True))
+    for name in "abc":
+        await hold_briefly(client, name)
+
+    model = await updated(HistoryFollower(), client)
+
+    assert sorted(event.topic for event in model.events) == [Topic.GAP, *[Topic.HAND_OVER] * 3, Topic.LOSS]
+
+
+async def test_failed_read_is_named(coord_address: str) -> None:
+    async with connect(coord_address) as closed:
+        follower = HistoryFollower()
+    await follower.update([closed], ClusterView(0), 1.0)
+
+    assert follower.add_to(ClusterView(0)).why_events_missing.startswith("cannot read the quotas")
+
+
+async def test_hidden_changes_and_missing_servers_are_reported(client: Client) -> None:
+    follower = HistoryFollower()
+    assert not (await updated(follower, client)).why_events_missing
+    await follower.update([], ClusterView(0), 1.0)
+    assert follower.add_to(ClusterView(0)).why_events_missing
+    assert not (await updated(follower, client)).why_events_missing
+
+    await client.create("/secret", acl=[ACL(Permission.WRITE, "world", "anyone")], ephemeral=True)
+
+    assert (await updated(follower, client)).why_events_missing
