@@ -7,7 +7,8 @@
     _handle_signals  quits, suspends, or notices a resize
     _redraw          draws the screen after each change
 
-The view and the state are immutable. A task replaces them between two awaits, so the tasks need no locks.
+The view and the state are immutable. A task replaces them between two awaits, so the tasks need no locks. A
+`trio.Event` cannot be cleared, so the task that waits for an event replaces it with a new one.
 """
 
 import math
@@ -39,7 +40,7 @@ from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.paths import join
 
-SIGNALS: Final = existing_signals("SIGWINCH", "SIGTSTP", "SIGCONT", "SIGINT", "SIGTERM", "SIGHUP")
+SIGNALS: Final = existing_signals("SIGWINCH", "SIGTSTP", "SIGCONT", "SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")
 
 BUSY_SHARE: Final = 0.1
 """Share of the time in which a server is asked for the history, or for the data of a page. After a slow query, such as
@@ -76,14 +77,14 @@ class App:
 
         self._state = state
         self._view = ClusterView(wall_ms=0)
-        """The view on the screen. It does not change during a pause."""
+        """The view on the screen. During a pause, only the data of a newly opened page is added to it."""
         self._newest = self._view
         """The view of the newest sample, without the history and the page's data."""
 
         self._sampled = trio.Event()
         self._changed = trio.Event()
         self._page_scope = trio.CancelScope()
-        """Cancelled to read the page's data at once."""
+        """Scope of one iteration of `_refresh_page`. Cancelling it starts the next iteration at once."""
 
     async def run(self) -> RenderableType:
         """Run all tasks until the user quits, and return the last screen."""
@@ -230,8 +231,12 @@ class App:
         before = self._state
         state = press(self._view, before, key)
         if state.confirmation is not None and before.confirmation is None:
-            if problem := await explain_missing_rights(self._cluster.clients):
-                state = replace(state, confirmation=None, notice=problem)
+            problem = await explain_missing_rights(self._cluster.clients)
+            # Other tasks may have changed the state during the check, so `state` is outdated.
+            if problem:
+                state = replace(self._state, notice=problem)
+            else:
+                state = replace(self._state, confirmation=state.confirmation, notice="", is_paused=False)
         elif state.confirmation is not None and state.confirmation.is_confirmed:
             nursery.start_soon(self._revoke, state.confirmation)
             state = replace(state, confirmation=None, notice="waiting for the cluster")
@@ -256,9 +261,12 @@ class App:
                     case "SIGTSTP":
                         self._terminal.restore()
                         os.kill(os.getpid(), signal.SIGSTOP)  # as Ctrl-Z does by default
-                    case "SIGCONT":
+                    case "SIGCONT" if self._terminal.is_in_foreground:
                         self._terminal.take()
                         self._changed.set()
+                    case "SIGCONT":  # after `bg`, stop again: `fg` sends no signal to a running process
+                        if not self._state.is_done:
+                            os.kill(os.getpid(), signal.SIGSTOP)
                     case _:
                         self._set_state(replace(self._state, is_done=True))
 

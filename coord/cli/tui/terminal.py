@@ -5,6 +5,7 @@ on the alternate screen. It overwrites the previous frame in one write and never
 """
 
 import math
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
@@ -30,6 +31,7 @@ class Terminal:
     def __init__(self, console: Console, keyboard: int) -> None:
         """`console` writes to the terminal, and `keyboard` is the file descriptor from which keys are read."""
         self._console = console
+        self._descriptor = keyboard
         self._keyboard = open_keyboard(keyboard)
         self._keys = Keys()
         # With `auto_refresh`, rich would draw from a thread of its own.
@@ -58,6 +60,11 @@ class Terminal:
             self._live.stop()
             self._write(WRAP_ON)
         self._keyboard.restore()
+
+    @property
+    def is_in_foreground(self) -> bool:
+        """Whether the shell has given the terminal to this process. Only for Unix."""
+        return os.tcgetpgrp(self._descriptor) == os.getpgrp()
 
     @property
     def size(self) -> ConsoleDimensions:

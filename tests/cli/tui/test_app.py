@@ -112,7 +112,19 @@ async def test_ctrl_z_and_fg_restore_the_terminal(tmp_path: Path) -> None:
             await assert_quits(window, before)
 
 
-@pytest.mark.parametrize("which", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
+async def test_top_in_the_background_leaves_the_terminal_alone_until_fg(tmp_path: Path) -> None:
+    async with running(tmp_path, 1) as servers, terminal() as window, watching(servers.servers, window):
+        await window.press("C-z")
+        await window.until_prompt()
+        await window.enter("bg; sleep 1; fg")
+
+        await window.until(lambda screen: "1 of 1 answer" in screen and PROMPT not in screen)
+
+        await window.press("q")
+        assert "Traceback" not in await window.until_prompt()
+
+
+@pytest.mark.parametrize("which", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT])
 async def test_signal_ends_program_cleanly(tmp_path: Path, which: signal.Signals) -> None:
     async with running(tmp_path, 1) as servers, terminal() as window:
         before = await window.settings()

@@ -180,3 +180,27 @@ async def test_hidden_changes_and_missing_servers_are_reported(client: Client) -
     await client.create("/secret", acl=[ACL(Permission.WRITE, "world", "anyone")], ephemeral=True)
 
     assert (await updated(follower, client)).why_events_missing
+
+
+async def test_contender_behind_a_persistent_znode_waits_until_that_znode_is_deleted(client: Client) -> None:
+    follower = HistoryFollower()
+    blocker = await client.create(f"{LOCK}/lock-", sequence=True, make_parents=True)
+    await client.create(f"{LOCK}/lock-", ephemeral=True, sequence=True)
+
+    (blocked,) = (await updated(follower, client)).rows
+    await client.delete(blocker)
+    (granted,) = (await updated(follower, client)).rows
+
+    assert (len(blocked.holders), len(blocked.waiters)) == (0, 1)
+    assert (len(granted.holders), len(granted.waiters)) == (1, 0)
+
+
+async def test_waiter_behind_a_hidden_holder_is_not_said_to_have_acquired_the_lock(client: Client) -> None:
+    await client.ensure_path(LOCK)
+    await client.create(f"{LOCK}/lock-", acl=[ACL(Permission.WRITE, "world", "anyone")], ephemeral=True, sequence=True)
+    waiter = await client.create(f"{LOCK}/lock-", b"waiter", ephemeral=True, sequence=True)
+
+    view = await updated(HistoryFollower(), client)
+
+    assert view.held_since.get(waiter) is None
+    assert not any("waiter acquired" in event.text for event in view.events)

@@ -195,3 +195,10 @@ def test_zxids_of_a_restored_cluster_are_not_cut() -> None:
     restored = [replace(each, status=status(number, applied=zxid)) for number, each in enumerate(seen.members, 1)]
 
     assert render(replace(seen, members=restored), after("4"), WIDE).count(f"{zxid}  {zxid}") == 3
+
+
+def test_session_that_an_incomplete_list_lacks_is_not_called_ended() -> None:
+    state = after("x")
+
+    assert "already ended" in render(model(leases=[]), state, USUAL)
+    assert "already ended" not in render(replace(model(leases=[]), why_incomplete="too long"), state, USUAL)

@@ -183,3 +183,14 @@ async def test_reads_per_sample_are_limited_and_start_with_the_oldest_locks(
         assert set(reader.infos) == set(locks[:2])
         await observed(client, reader)
         assert set(reader.infos) == {plain, *locks}
+
+
+async def test_znode_that_its_session_has_created_again_is_read_again(coord_address: str) -> None:
+    cache = ZnodeCache()
+    async with connect(coord_address) as client:
+        for data in b"old", b"new":
+            await client.create("/online", data, ephemeral=True)
+            await observed(client, cache)
+            await client.delete("/online")
+
+    assert cache.infos["/online"].data == b"new"

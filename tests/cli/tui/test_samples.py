@@ -211,3 +211,10 @@ def test_lock_counters_that_start_again_give_no_rate() -> None:
     view = seen(with_locks(0, 500, 5), with_locks(1, 3, 0))
 
     assert (view.locks_per_second, view.timeouts_per_minute) == (None, None)
+
+
+def test_load_balancer_that_switches_members_gives_no_rate() -> None:
+    first = ServerAnswer("balancer:2181", status(1, 0.0, received=900))
+    second = ServerAnswer("balancer:2181", status(2, 1.0, received=5))
+
+    assert seen([first], [second]).requests == (None, None)

@@ -98,6 +98,17 @@ def test_hold_counts_from_the_grant_and_a_long_wait_is_trouble_of_its_own() -> N
     assert trouble(flag_trouble(model, TroubleRules())) == [("/hot", ["1 waiting for 1m"])]
 
 
+def test_waiter_that_has_just_got_the_lock_is_no_long_hold_before_the_history_is_read() -> None:
+    leases = [lease_info(number, "w", kazoo("/hot", number)) for number in (1, 2, 3)]
+    infos = {lease.znodes[0]: ZnodeInfo(1, NOON_MS - 90_000, b"", 0) for lease in leases}
+    samples = Samples()
+    samples.observe(Sample(0.0, [ServerAnswer(ADDRESSES[2], status(2, 0))], leases, infos))
+
+    view = samples.observe(Sample(1.0, [ServerAnswer(ADDRESSES[2], status(2, 1))], leases[1:], infos))
+
+    assert trouble(flag_trouble(view, TroubleRules())) == [("/hot", ["1 waiting for 1m"])]
+
+
 def test_operator_can_declare_the_locks_of_a_subtree_to_be_elections() -> None:
     ages = {kazoo("/spark/leader", 1): 999, kazoo("/spark/leader", 2): 999, kazoo("/sparkle", 1): 999}
 

@@ -85,7 +85,7 @@ async def test_holds_and_waits_count_up_to_the_end_of_the_period() -> None:
         lasting = await summarize(holder, since=since)
         await waiter.delete(f"/lock/{min(await waiter.get_children('/lock'))}")
 
-        earlier = await summarize(holder, until=until)
+        earlier = await summarize(holder, "/lock", until=until)
         ended = await summarize(holder)
 
     assert list_holds(lasting) == [("/lock", 32)]

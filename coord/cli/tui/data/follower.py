@@ -4,7 +4,7 @@ The changes of all ephemeral znodes are read in slices, from the newest to the o
 whether its contender has held the lock or has only waited, so each changed lock is then asked for its holders.
 
 Each update has a time limit, and the next update continues its work. Only routine hand-overs are limited in number, so
-they hide no loss. Each part of the past that is left out becomes a gap event.
+they hide no loss. Each part of the past that is left out becomes a gap event, unless ACLs hide it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -76,6 +76,8 @@ class HistoryFollower:
         self._events = HolderEvents()
         self._losses: dict[str, Tenure] = {}
         self._held_since: dict[str, int | None] = {}
+        self._blocked: set[str] = set()
+        """Znodes that come first in the list of sessions, but wait for a contender that this list lacks."""
         self._summaries = Summaries()
         self._problem = ""
         self._client: Client | None = None
@@ -92,17 +94,26 @@ class HistoryFollower:
             events.add(make_gap_event(max(unread_ms), "earlier changes are not read yet"))
         return replace(
             view,
-            rows=self._summaries.add_to(view.rows),
+            rows=self._summaries.add_to([self._demote_blocked(row) for row in view.rows]),
             events=sorted(events),
             losses=sorted(self._losses.values(), key=lambda tenure: tenure.token, reverse=True),
             held_since=dict(self._held_since),
             why_events_missing=self._problem or (HIDDEN if self.is_filtered else ""),
         )
 
+    def _demote_blocked(self, row: Row) -> Row:
+        """Return the row without the supposed holders that wait, such as those behind a persistent contender."""
+        if not any(holder.znode in self._blocked for holder in row.holders):
+            return row
+        holders = [holder for holder in row.holders if holder.znode not in self._blocked]
+        blocked = [holder for holder in row.holders if holder.znode in self._blocked]
+        return row._replace(holders=holders, waiters=[*blocked, *row.waiters])
+
     async def update(self, clients: Sequence[Client], view: ClusterView, seconds: float) -> None:
         """Read through the first of `clients` for about `seconds`."""
         holder_znodes = {holder.znode for row in view.rows for holder in row.holders}
         self._held_since = {znode: ms for znode, ms in self._held_since.items() if znode in holder_znodes}
+        self._blocked &= holder_znodes
         if not clients:
             self._problem = "no server can read the history"
             return
@@ -214,6 +225,7 @@ class HistoryFollower:
         """Read the holders of the changed locks, beginning with the locks that may have been lost."""
         deadline = trio.current_time() + seconds
         for recipe in sorted(self._changed, key=lambda recipe: not self._changed[recipe].lost):
+            self._changed[recipe] = self._changed.pop(recipe)  # if the query fails, other locks come first next time
             await self._read_holders(client, recipe, self._changed[recipe], view.wall_ms)
             del self._changed[recipe]
             if trio.current_time() >= deadline:
@@ -224,16 +236,21 @@ class HistoryFollower:
         deadline = trio.current_time() + seconds
         unknown = [row for row in view.rows if self._has_unknown_hold(row)]
         for row in sorted(unknown, key=view.longest_hold, reverse=True):
-            await self._read_holders(client, Recipe(row.path, row.kind), _ChangedLock(self._zxid), view.wall_ms)
+            recipe = Recipe(row.path, row.kind)
+            is_complete = await self._read_holders(client, recipe, _ChangedLock(self._zxid), view.wall_ms)
             for holder in row.holders:
-                self._held_since.setdefault(holder.znode, None)
+                if is_complete and holder.znode not in self._held_since:
+                    self._blocked.add(holder.znode)  # it stays unknown, so the next update asks again
+                else:
+                    self._held_since.setdefault(holder.znode, None)
             if trio.current_time() >= deadline:
                 return
 
     def _has_unknown_hold(self, row: Row) -> bool:
         return any(holder.znode not in self._held_since and holder.may_have_waited for holder in row.holders)
 
-    async def _read_holders(self, client: Client, recipe: Recipe, changed: _ChangedLock, now_ms: int) -> None:
+    async def _read_holders(self, client: Client, recipe: Recipe, changed: _ChangedLock, now_ms: int) -> bool:
+        """Read and add the holders of a lock. Return whether all of them could be read."""
         holders = None
         with trio.move_on_after(QUERY_TIMEOUT), suppress(NoAuth):
             holders = await read_holders(client, recipe, changed.since)
@@ -241,15 +258,20 @@ class HistoryFollower:
             self._events.add(make_gap_event(now_ms, f"the holders of {recipe.path} could not be read"))
             for event in make_tenure_events(tenure._replace(since=None) for tenure in changed.lost):
                 self._events.add(event._replace(text=f"{event.text}, or its place in the queue"))
-            return
+            return False
 
         self.is_filtered |= holders.is_filtered
         if holders.gap is not None:
             self._events.add(make_gap_event(ms_of(holders.gap.time), NO_HISTORY))
+        if holders.is_filtered:  # a hidden contender may have held the lock longer than the history shows
+            self._add_tenures(tenure._replace(since=None) for tenure in holders.items)
+            return False
         self._add_tenures(holders.items)
+        return True
 
     def _add_tenures(self, tenures: Iterable[Tenure]) -> None:
         for tenure in tenures:
+            self._blocked.discard(tenure.znode)
             self._held_since[tenure.znode] = None if tenure.since is None else ms_of(tenure.since)
             if tenure.is_loss:
                 self._losses[identify_tenure(tenure)] = tenure

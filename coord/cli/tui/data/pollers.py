@@ -108,9 +108,10 @@ class ServerPoller:
         if is_silent and self.first_attempt_done.is_set():
             return
 
-        with trio.move_on_after(ANSWER_TIMEOUT) as waiting:
+        with trio.move_on_after(ANSWER_TIMEOUT):
             await self._query_done.wait()
-        if waiting.cancelled_caught and self.first_attempt_done.is_set():
+        # The answer may arrive together with the timeout. It must win, because a late server is not queried again.
+        if not self._query_done.is_set() and self.first_attempt_done.is_set():
             self._record(StatusAnswer(self.address, why_no_status=LATE))
 
     async def _run_session(self) -> None:
@@ -124,6 +125,7 @@ class ServerPoller:
                 is_operator = client is not plain_client
                 await self._serve_queries(OpenSession(client, is_operator), may_switch=not is_operator)
 
+            # If `serve` raises `NotOperator`, `as_operator` calls it again with an operator's client, or re-raises.
             try:
                 await as_operator(plain_client, serve)
             except NotOperator:
@@ -185,6 +187,7 @@ async def open_poller(servers: ClusterOptions) -> AsyncIterator["ClusterPoller"]
         yield cluster
         for poller in cluster.pollers:
             poller.stop()
+        # The nursery now waits until the pollers have closed their sessions, but not for a frozen server.
         nursery.cancel_scope.deadline = trio.current_time() + CLOSE_TIMEOUT
 
 

@@ -149,7 +149,7 @@ def build_rows(leases: Iterable[LeaseInfo], infos: Mapping[str, ZnodeInfo]) -> l
     """Return the rows for all sessions and leases, in no particular order. `infos` has the znodes that were read."""
     rows = []
     claims: defaultdict[Recipe, list[Owner]] = defaultdict(list)
-    queues: defaultdict[str, list[Owner]] = defaultdict(list)
+    contenders: defaultdict[str, list[Owner]] = defaultdict(list)
     for lease in leases:
         if not lease.znodes:
             rows.append(Row("", RecipeKind(lease.kind), [Owner(lease)]))
@@ -161,12 +161,12 @@ def build_rows(leases: Iterable[LeaseInfo], infos: Mapping[str, ZnodeInfo]) -> l
             elif part.recipe.kind is RecipeKind.QUEUE:
                 claims[part.recipe].append(owner)
             else:
-                queues[parent_of(znode)].append(owner)
+                contenders[parent_of(znode)].append(owner)
 
-    rows += [Row(*recipe, holders=owners) for recipe, owners in claims.items()]
+    rows += [Row(recipe.path, recipe.kind, holders=owners) for recipe, owners in claims.items()]
 
     partitions: defaultdict[str, list[Row]] = defaultdict(list)
-    for _, queue in sorted(queues.items()):
+    for _, queue in sorted(contenders.items()):
         row = _build_lock_row(queue)
         if row.kind is RecipeKind.PARTITIONS:
             partitions[row.path].append(row)
@@ -190,12 +190,12 @@ def _build_lock_row(contenders: Sequence[Owner]) -> Row:
     """Return the row for the contenders of one lock."""
     part = choose_part([owner.part for owner in contenders if owner.part is not None])
     if part.is_bookkeeping:
-        return Row(*part.recipe)
+        return Row(part.recipe.path, part.recipe.kind)
 
     queue = sorted(contenders, key=lambda owner: (owner.number, owner.znode))
     permits = [owner.permits for owner in queue]
     held = count_holders(permits)
-    row = Row(*part.recipe, holders=queue[:held], waiters=queue[held:])
+    row = Row(part.recipe.path, part.recipe.kind, holders=queue[:held], waiters=queue[held:])
     if row.kind is RecipeKind.SEMAPHORE and permits[0] <= MAX_PERMITS:
         return row._replace(permits=permits[0])
     return row

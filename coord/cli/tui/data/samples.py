@@ -43,11 +43,11 @@ class Rates:
     def add(self, status: ServerStatus | None) -> Activity | None:
         """Record the server's newest status, and return the server's activity since the previous status.
 
-        Returns None if either status is missing, or if the server has restarted in between.
+        Returns None if either status is missing, or if another process has answered.
         """
         last = self.last
         self.last = status
-        if last is None or status is None or status.uptime_s <= last.uptime_s:
+        if last is None or status is None or not _is_same_process(last, status):
             self.requests.append(None)
             return None
         rate = (status.requests.received - last.requests.received) / (status.uptime_s - last.uptime_s)
@@ -64,7 +64,7 @@ class LockRates:
         """Statuses of the last `TIMEOUT_WINDOW` seconds, the oldest first."""
 
     def add(self, status: ServerStatus | None) -> None:
-        """Record the newest status; None if no server answers."""
+        """Record the leader's newest status; None if the leader does not answer."""
         if self._recent and (status is None or not _continues(self._recent[-1], status)):
             self._recent.clear()
         if status is None:
@@ -88,11 +88,15 @@ class LockRates:
         return 60 * (newest.locks.timeouts - oldest.locks.timeouts) / (newest.uptime_s - oldest.uptime_s)
 
 
+def _is_same_process(old: ServerStatus, new: ServerStatus) -> bool:
+    """Return False after a restart, or if a load balancer has switched to another member."""
+    return new.member == old.member and new.uptime_s > old.uptime_s
+
+
 def _continues(old: ServerStatus, new: ServerStatus) -> bool:
     """Return whether the lock counters of two statuses can be compared: the same server has not reset them."""
     return (
-        new.member == old.member
-        and new.uptime_s > old.uptime_s
+        _is_same_process(old, new)
         and new.locks.acquisitions >= old.locks.acquisitions
         and new.locks.timeouts >= old.locks.timeouts
     )
@@ -115,6 +119,7 @@ class Samples:
         self._events = MemberEvents()
         self._lock_rates = LockRates()
         self._rows: Sequence[Row] = ()
+        self._last_seen_waiting: dict[str, int] = {}
         self._wall_ms = 0
 
     def observe(self, sample: Sample) -> ClusterView:
@@ -128,6 +133,7 @@ class Samples:
             self._events.add(status.events)
         if sample.leases is not None:
             self._rows = build_rows(sample.leases, sample.infos)
+            self._note_waiters()
 
         diagnosis = diagnose(statuses)
         known = _find_freshest(sample.answers)
@@ -141,6 +147,7 @@ class Samples:
             chroot=sample.chroot,
             watches=sum(status.watches for status in statuses),
             rows=self._rows,
+            last_seen_waiting=self._last_seen_waiting,
             are_rows_old=sample.leases is None,
             why_incomplete=_why_incomplete(sample),
             locks_per_second=self._lock_rates.locks_per_second(),
@@ -161,6 +168,17 @@ class Samples:
             ephemerals=known.lease_znodes,
             znodes=known.znodes,
         )
+
+    def _note_waiters(self) -> None:
+        """Remember when each contender was last seen waiting, so that its wait is not taken for a long hold."""
+        known = self._last_seen_waiting
+        self._last_seen_waiting = {}
+        for row in self._rows:
+            for holder in row.holders:
+                if holder.znode in known:
+                    self._last_seen_waiting[holder.znode] = known[holder.znode]
+            for waiter in row.waiters:
+                self._last_seen_waiting[waiter.znode] = self._wall_ms
 
     def _add_rates(self, answers: Sequence[ServerAnswer]) -> None:
         activities = []

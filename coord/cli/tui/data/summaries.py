@@ -73,13 +73,17 @@ class Summaries:
         # New and known recipes alternate, so that neither group starves.
         pairs = zip_longest(new_recipes, list(self._by_recipe))
         for recipe in [recipe for pair in pairs for recipe in pair if recipe is not None]:
+            # Move the recipe to the back first, so that a query that keeps failing does not block the other recipes.
+            self._by_recipe[recipe] = self._by_recipe.pop(recipe, Summary())
             summary = Summary()
             with trio.fail_after(QUERY_TIMEOUT), suppress(NoAuth):
                 summary = await read_summary(client, recipe, holders.get(recipe, 0), view.wall_ms)
-            self._by_recipe.pop(recipe, None)
+
             is_needed = recipe in holders or summary.dead_letters or summary.oldest_due_age
-            if summary.text and (is_needed or len(self._by_recipe) < MAX_IDLE_RECIPES):
+            if summary.text and (is_needed or len(self._by_recipe) <= MAX_IDLE_RECIPES):
                 self._by_recipe[recipe] = summary
+            else:
+                del self._by_recipe[recipe]
             if trio.current_time() >= deadline:
                 return
 

@@ -222,7 +222,7 @@ class Hold(NamedTuple):
     since_ms: int
 
     is_exact: bool
-    """If False, `since_ms` is the time at which the holder has joined the queue, so the hold may be shorter."""
+    """If False, `since_ms` is the earliest possible beginning, so the hold may be shorter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -293,6 +293,9 @@ class ClusterView:
     held_since: Mapping[str, int | None] = field(default_factory=dict)
     """Time in ms at which each holder became the holder, by its znode; None if the history does not know it."""
 
+    last_seen_waiting: Mapping[str, int] = field(default_factory=dict)
+    """Time in ms of the last sample in which a contender has waited, by its znode. Its hold has begun later."""
+
     losses: Sequence[Tenure] = ()
     """Recent tenures of all recipes that have ended against the will of their holders, the newest first."""
 
@@ -314,7 +317,8 @@ class ClusterView:
         if (since_ms := self.held_since.get(holder.znode)) is not None:
             # Either time may belong to an earlier znode with the same path.
             return Hold(max(since_ms, created_ms), is_exact=True)
-        return Hold(created_ms, is_exact=not holder.may_have_waited)
+        earliest_ms = max(created_ms, self.last_seen_waiting.get(holder.znode, created_ms))
+        return Hold(earliest_ms, is_exact=not holder.may_have_waited)
 
     def hold_seconds(self, holder: Owner) -> float:
         """Return the seconds for which a holder holds, at most; 0 if its znode is not read yet."""

@@ -1,10 +1,12 @@
 """Reads the names, fencing tokens and creation times of ephemeral znodes.
 
-Recipes do not change this data, so each znode is read once. The limits bound the load on the server.
+Recipes do not change this data, so each znode is read once. A session can also delete a znode and create it again
+between two samples, so a few known znodes are checked in each update. The limits bound the load on the server.
 """
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Final, NamedTuple
 
 import trio
@@ -16,6 +18,7 @@ from coord_protocol.extensions import LeaseInfo
 from coord_protocol.turns import parse_contender
 
 MAX_ZNODES_PER_SAMPLE: Final = 500  # further znodes are read with the following samples
+MAX_CHECKS_PER_SAMPLE: Final = 20
 CONCURRENT_READS: Final = 20
 MAX_DATA_BYTES: Final = 1024  # longer data is not a name, and is not read
 
@@ -32,7 +35,7 @@ class ZnodeCache:
 
     def __init__(self) -> None:
         self._known: dict[_Key, ZnodeInfo | None] = {}
-        """None if the znode is deleted, or its ACL forbids the read."""
+        """The least recently read znode comes first. None if it is deleted, or its ACL forbids the read."""
 
     @property
     def infos(self) -> dict[str, ZnodeInfo]:
@@ -43,37 +46,41 @@ class ZnodeCache:
 
         If the call is cancelled, the znodes that it has read so far are kept.
         """
-        known = {}
+        present = set()
         priorities = {}
         for lease in leases:
             # A session lists its oldest znodes first, and a stuck lock is among them.
             for position, path in enumerate(lease.znodes):
                 key = _Key(path, lease.lease_id)
                 if key in self._known:
-                    known[key] = self._known[key]
+                    present.add(key)
                 else:
                     priorities[key] = (path not in urgent_znodes, parse_contender(path) is None, position)
-        self._known = known
+        self._known = {key: info for key, info in self._known.items() if key in present}
         missing = sorted(priorities, key=priorities.__getitem__)
 
-        unread = iter(missing[:MAX_ZNODES_PER_SAMPLE])
+        unread = iter([*missing[:MAX_ZNODES_PER_SAMPLE], *islice(self._known, MAX_CHECKS_PER_SAMPLE)])
 
         async def read_unread() -> None:
             for key in unread:
                 with suppress(CoordError):  # the next sample tries again
-                    self._known[key] = await _read_info(client, key.path)
+                    info = await _read_info(client, key.path, self._known.get(key))
+                    self._known.pop(key, None)
+                    self._known[key] = info
 
         async with trio.open_nursery() as nursery:
-            for _ in range(min(CONCURRENT_READS, len(missing))):
+            for _ in range(CONCURRENT_READS):
                 nursery.start_soon(read_unread)
         return len(missing) > MAX_ZNODES_PER_SAMPLE
 
 
-async def _read_info(client: Client, path: str) -> ZnodeInfo | None:
+async def _read_info(client: Client, path: str, known: ZnodeInfo | None) -> ZnodeInfo | None:
     stat = None
     data = b""
     with suppress(NoAuth, NoNode):
         stat = await client.exists(path)
+        if stat is not None and known is not None and stat.czxid == known.token:
+            return known
         if stat is not None and 0 < stat.data_length <= MAX_DATA_BYTES:
             data, stat = await client.get(path)
     if stat is None:

@@ -35,7 +35,8 @@ def render_confirmation(view: ClusterView, target: Owner) -> RenderableType:
     leases = (owner.lease for row in view.rows for owner in row.owners)
     current = next((other for other in leases if other.lease_id == lease.lease_id), None)
     if current is None:
-        return Group(*lines, make_line(" it has already ended", style=TROUBLE))
+        reason = "its znodes cannot be listed" if view.why_incomplete else "it has already ended"
+        return Group(*lines, make_line(f" {reason}", style=TROUBLE))
     if target.znode and target.znode not in current.znodes:
         lines.append(make_line(" it no longer has the selected znode", style=TROUBLE))
     lines.append(make_line(" its client may not stop at once"))

@@ -28,7 +28,7 @@ TERMS: Final = {
     "+2": "two more holders; the details list them",
     "held": "time since the client became the holder; ≤ means at most",
     "left": "time until the first holder expires if it stays silent",
-    "timeouts": "failed try-locks, and waiters that gave up",
+    "timeouts": "failed try-locks, and waiters that have left without the lock",
     "GAP ?": "the earlier past is unknown, or left out",
     "lag": "entries that are committed, but not yet applied by the member",
     "rtt": "round-trip time between the leader and the member",

@@ -106,7 +106,9 @@ class HolderList:
 def _make_columns(view: ClusterView, rows: Sequence[Row], screen_width: int) -> list[Column[Row]]:
     # Names take precedence over a healthy status, but not over trouble.
     trouble_widths = [min(len(_format_status(row)), MAX_STATUS_WIDTH) for row in rows if row.trouble]
-    status_width = max([MIN_STATUS_WIDTH, *trouble_widths])
+    status_width: int | None = max([MIN_STATUS_WIDTH, *trouble_widths])
+    if screen_width >= WIDE:
+        status_width = None
 
     kind: Column[Row] = Column("kind", lambda row: row.label, width=10, style=LABEL)
     if screen_width < MEDIUM:
@@ -118,7 +120,7 @@ def _make_columns(view: ClusterView, rows: Sequence[Row], screen_width: int) -> 
         Column("held", partial(_format_longest_hold, view), width=7, justify="right"),
         Column("left", _format_remaining, width=6, min_screen_width=MEDIUM, justify="right", style=LABEL),
         Column("ttl", _format_ttl, width=6, min_screen_width=WIDE, justify="right", style=LABEL),
-        Column("status", _format_status, None if screen_width >= WIDE else status_width, NARROW, style=LABEL),
+        Column("status", _format_status, width=status_width, min_screen_width=NARROW, style=LABEL),
         Column("details", _format_remarks, width=7, min_screen_width=WIDE, style=LABEL),
     ]
 

@@ -87,7 +87,12 @@ def _make_columns(view: ClusterView) -> list[Column[str]]:
         Column("name", format_name, is_name=True),
         Column("what", describe),
         Column("changed", format_age, width=7, min_screen_width=USUAL, justify="right"),
-        Column("value", lambda name: _format_value(directory.entries.get(name, _NOT_READ)), 12, NARROW),
+        Column(
+            "value",
+            lambda name: _format_value(directory.entries.get(name, _NOT_READ)),
+            width=12,
+            min_screen_width=NARROW,
+        ),
     ]
 
 

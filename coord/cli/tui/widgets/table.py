@@ -35,7 +35,7 @@ class Column(Generic[T]):
 
     width: int | None = None
     """Width in cells. With None, the column fits its cells, and shrinks if the screen is too narrow for all columns.
-    The last column also gets all spare width."""
+    For the last column this is a minimum, because that column gets all spare width."""
 
     min_screen_width: int = 0
     """Narrower screens leave the column out."""

@@ -182,7 +182,10 @@ async def _read_end_time(reader: HistoryReader, selection: Selection, until: Bou
         return time_of(min(until.ms, now.ms))
 
     last: list[PastChange] = []
-    await reader.read(selection, last.append, newest=until.zxid, since=None, limit=1)
+    try:  # a stuck subtree has no later change, so the whole tree tells the time
+        await reader.read(selection._replace(path="/"), last.append, newest=until.zxid, since=None, limit=1)
+    except NoAuth:
+        await reader.read(selection, last.append, newest=until.zxid, since=None, limit=1)
     return last[0].time if last else time_of(now.ms)
 
 
