@@ -35,14 +35,14 @@ read-only znode EXTENSIONS_PATH.
     1037 createDelayed     CreateDelayedRequest     CreateResponse; only in a multi
     1038 checkChildren     CheckChildrenRequest     no body; only in a multi
     1039 readChildren      ReadChildrenRequest      ChildrenData
-    1040 turn              TurnRequest              TurnResponse
+    1040 lockStatus        LockStatusRequest        LockStatusResponse
     1041 checkLease        CheckLeaseRequest        no body; only in a multi
     1042 firstContender    FirstContenderRequest    FirstContenderResponse
-    1043 contend           ContendRequest           TurnResponse
+    1043 contend           ContendRequest           LockStatusResponse
     1044 listItems         ListItemsRequest         ListItemsResponse
 
 The records of recall are in `numbering.py`, the records of claim, settle, createDelayed and listItems are in
-`queues.py`, and the records of contend, turn and firstContender are in `turns.py`.
+`queues.py`, and the records of contend, lockStatus and firstContender are in `locks.py`.
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 

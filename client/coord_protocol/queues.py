@@ -44,7 +44,7 @@ MAX_TEXT_LENGTH: Final = 1000
 SHORT_TEXT_BYTES: Final = 200
 """Number of bytes to which the log cuts these texts if a quota or the limit of the state has no room for them."""
 
-LONGEST_RETRY_DELAY_MS: Final = 60_000
+MAX_RETRY_DELAY_MS: Final = 60_000
 
 RESERVATION_MS: Final = 1000
 """Time for which a reserved item waits for a healthy consumer that is idle, unless the claim's `retry_delay_ms` is
@@ -68,7 +68,7 @@ def retry_delay_ms(first_ms: int, attempt: int) -> int:
     >>> [retry_delay_ms(1000, attempt) for attempt in range(1, 9)]
     [0, 1000, 3000, 7000, 15000, 31000, 60000, 60000]
     """
-    return min(first_ms * ((1 << min(attempt - 1, 32)) - 1), max(LONGEST_RETRY_DELAY_MS, first_ms))
+    return min(first_ms * ((1 << min(attempt - 1, 32)) - 1), max(MAX_RETRY_DELAY_MS, first_ms))
 
 
 class Health(IntEnum):

@@ -156,7 +156,7 @@ class EventType(IntEnum):
       never send them.
     - `HISTORY_GREW`: coord's own type, for the watch that a `ReadChangesRequest` sets.
     - `ITEM_FREE`: coord's own type, for the watch that a `ClaimRequest` sets on a queue without a free item.
-    - `TURN`: coord's own type, for the watch that a `TurnRequest` sets for a waiting contender.
+    - `LOCK_GRANTED`: coord's own type, for the watch that a `LockStatusRequest` sets for a waiting contender.
     """
 
     NONE = -1
@@ -169,7 +169,7 @@ class EventType(IntEnum):
     PERSISTENT_WATCH_REMOVED = 7
     HISTORY_GREW = 1000
     ITEM_FREE = 1001
-    TURN = 1002
+    LOCK_GRANTED = 1002
 
 
 SYNC_CONNECTED: Final = 3

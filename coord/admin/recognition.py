@@ -1,6 +1,6 @@
 """Recognize recipes by their znodes. `Admin.history`, `coord history` and `coord top` all use these rules.
 
-Only `coord_protocol.turns` decides what a contender is, so the tools agree with the servers about each lock. That
+Only `coord_protocol.locks` decides what a contender is, so the tools agree with the servers about each lock. That
 includes the locks of kazoo and Curator. Their elections create the same znodes as their locks, and so appear as locks.
 Curator's `LeaderLatch`, and the semaphores, parties and services of both libraries, appear as plain ephemeral znodes.
 
@@ -20,10 +20,10 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from coord_client.recipes.once import CLOCK_DATA
+from coord_protocol.locks import UNLIMITED, Mark, parse_contender, parse_mark
 from coord_protocol.paths import SEQUENCE_DIGITS, split
 from coord_protocol.queues import CLAIM_PREFIX, DEAD, ERROR, ITEMS
 from coord_protocol.records import EventType
-from coord_protocol.turns import UNLIMITED, Mark, parse_contender, parse_mark
 
 INNER_NAMES: Final = (ITEMS, DEAD, "assignment", "clock")
 """Each queue, set of partitions and job has a child with one of these names."""

@@ -4,7 +4,7 @@
     servers      run a server; inspect and operate a running cluster
     recovery     backups and data directories
     znodes       read and change znodes, ACLs, policies, quotas, queues, leases and sessions; their history
-    subtrees     export and import a subtree as JSON
+    export_import  export and import a subtree as JSON
     locks        run another program while holding a lock
     demo         local clusters for trying coord out
     bench        the load generator
@@ -56,8 +56,11 @@ SECTIONS = {
             "znodes.history.command:history",
             "Show the past holders of a lock, or the past values of a znode.",
         ),
-        "export": ("subtrees.commands:export", "Print a subtree as JSON."),
-        "import": ("subtrees.commands:import_", "Make a subtree equal to an exported file, or show the differences."),
+        "export": ("export_import.commands:export", "Print a subtree as JSON."),
+        "import": (
+            "export_import.commands:import_",
+            "Make a subtree equal to an exported file, or show the differences.",
+        ),
         "acl": ("znodes.acl:acl", "Show or replace a znode's ACL; print the digest of a password."),
         "policy": ("znodes.policy:policy", "Choose how a subtree is read and replicated: chain, crdt."),
         "quota": ("znodes.quota:quota", "Limit the znodes and bytes of a subtree."),

@@ -23,7 +23,7 @@ MAX_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1_048_575
 # batches, and members accept entry batches of up to 64 MiB (`coord.core.raft.types.MAX_BATCH_BYTES`).
 LARGEST_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 16 * 1024 * 1024
 
-SHORTEST_OPERATION_BYTES: Final = 16
+MIN_OPERATION_BYTES: Final = 16
 """No operation of a multi, and no valid entry of an ACL, is shorter in a request."""
 
 # Size limit of an entry batch. A batch is sent in one piece, and is split into its commands in one turn.
@@ -128,12 +128,12 @@ class Limits:
         MAX_FRAME_BYTES, "Maximum size of a request in bytes.", "ZooKeeper calls this setting `jute.maxbuffer`."
     )
     max_multi_operations: int = setting(
-        LARGEST_FRAME_BYTES // SHORTEST_OPERATION_BYTES,
+        LARGEST_FRAME_BYTES // MIN_OPERATION_BYTES,
         "Maximum number of operations in a multi.",
         "Each member serves no other request while it applies a multi, so a lower limit protects the latency of other "
         "clients. A create counts once for each entry of its ACL, and an `auth` entry once for each login of the "
         "client. A value above the default has no effect.",
-        default=f"one for each {SHORTEST_OPERATION_BYTES} bytes of `limits.max_frame_bytes`",
+        default=f"one for each {MIN_OPERATION_BYTES} bytes of `limits.max_frame_bytes`",
     )
     max_connections: int = setting(10_000, "Maximum number of client connections.")
     max_connections_per_address: int = setting(
@@ -172,7 +172,7 @@ class Limits:
     @property
     def multi_operations(self) -> int:
         """The limit for the operations of a multi that applies."""
-        return min(self.max_multi_operations, self.max_frame_bytes // SHORTEST_OPERATION_BYTES)
+        return min(self.max_multi_operations, self.max_frame_bytes // MIN_OPERATION_BYTES)
 
 
 @dataclass(frozen=True, slots=True)

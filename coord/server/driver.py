@@ -78,7 +78,7 @@ async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> No
     """Run the replica's turns. All changes of the replica's state happen in this loop."""
     while True:
         batch = await hub.gather(replica.next_deadline(), not replica.is_congested)
-        replica.advance_time(clock.now(), clock.wall_ms())
+        replica.begin_turn(clock.now(), clock.wall_ms())
         for item in batch:
             replica.handle(item)
         ready = replica.take_ready()

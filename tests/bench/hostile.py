@@ -64,7 +64,7 @@ POLICIES: Final = {
 QUOTAS: Final = {"/tenant": 10, "/chain": 10, "/set": 1000}
 """Hard limits for the number of znodes."""
 
-LONGEST_ACL: Final = (*OPEN_ACL_UNSAFE, *(ACL(1, "sasl", f"{number}é".ljust(1024, "x")) for number in range(255)))
+MAX_ACL: Final = (*OPEN_ACL_UNSAFE, *(ACL(1, "sasl", f"{number}é".ljust(1024, "x")) for number in range(255)))
 AUTH_ACL: Final = tuple(ACL(perms, "auth", "") for perms in range(15, 32))
 """With 15 identities, this becomes an ACL of 255 entries."""
 
@@ -311,7 +311,7 @@ def elements_under_a_long_acl(address: Address, share: float) -> Iterator[None]:
     """Give a CRDT set an ACL that counts as 2 MB, and add 999 elements at the same time."""
     with clients(address, 2) as (setter, adder):
         yield
-        setter.send(OpCode.SET_ACL, SetACLRequest("/set", LONGEST_ACL, -1))
+        setter.send(OpCode.SET_ACL, SetACLRequest("/set", MAX_ACL, -1))
         for number in range(999):
             adder.send(*create(f"/set/{number}"))
         for client in [setter, *[adder] * 999]:

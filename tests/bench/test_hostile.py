@@ -4,7 +4,7 @@ import pytest
 
 from tests.bench.hostile import ATTACKS, run
 
-LONGEST_MS = 100.0  # ms of processor time; 20 are usual here. An election begins after a second without heartbeats
+MAX_MS = 100.0  # ms of processor time; 20 are usual here. An election begins after a second without heartbeats
 
 
 @pytest.mark.ci
@@ -16,4 +16,4 @@ def test_attacks_cause_no_election_and_no_long_turn() -> None:
     assert [effect.attack for effect, _ in measured] == [attack.__name__ for attack in ATTACKS]
     assert {effect.attack: effect.elections for effect, _ in measured if effect.elections} == {}
     assert [effect.attack for effect, _ in measured if effect.lost_locks] == []
-    assert {effect.attack: turns.cpu[-1] for effect, turns in measured if turns.cpu[-1] > LONGEST_MS} == {}
+    assert {effect.attack: turns.cpu[-1] for effect, turns in measured if turns.cpu[-1] > MAX_MS} == {}

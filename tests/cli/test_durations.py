@@ -13,8 +13,8 @@ from coord.core.config import Seconds, TimingSettings
 from coord.server.configuration.durations import parse_duration
 from coord.server.configuration.environment import settings_in
 from coord.server.configuration.loading import load_settings
-from coord.server.configuration.plausibility import implausible_settings
 from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.configuration.warnings import implausible_settings
 from tests.cli.commands import Shell
 
 DURATIONS = [field.name for field in fields(TimingSettings) if field.type == Seconds]

@@ -13,7 +13,7 @@ OF_LOCKS: Final = (
     OpCode.CONTEND,
     OpCode.MULTI,
     OpCode.DELETE,
-    OpCode.TURN,
+    OpCode.LOCK_STATUS,
     OpCode.GET_DATA,
     OpCode.RECALL,
     OpCode.PING,

@@ -2,9 +2,9 @@
 
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
+from coord_protocol.locks import ContendRequest, FirstContenderRequest, FirstContenderResponse, LockStatusResponse
 from coord_protocol.records import EventType
 from coord_protocol.requests import CreateMode, OpCode
-from coord_protocol.turns import ContendRequest, FirstContenderRequest, FirstContenderResponse, TurnResponse
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
@@ -20,8 +20,8 @@ def test_waiting_contender_gets_its_turn_at_another_member(kind: Kind, stage: St
     if Exemption.MODES.covers(kind):
         assert code in (Code.BAD_ARGUMENTS, Code.EXTENSION_ERROR)
         return
-    assert not TurnResponse.decode(body).is_holder
+    assert not LockStatusResponse.decode(body).is_holder
     first = FirstContenderResponse.decode(waiting.ask(OpCode.FIRST_CONTENDER, FirstContenderRequest(stage.root))[1])
     assert holder.delete(f"{stage.root}/{first.name}") == Code.OK
     stage.pass_time()
-    assert waiting.take_events() == [(EventType.TURN, prefixes[1])]
+    assert waiting.take_events() == [(EventType.LOCK_GRANTED, prefixes[1])]

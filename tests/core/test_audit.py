@@ -16,6 +16,7 @@ from coord_protocol.extensions import (
     NameSessionRequest,
     RaiseSequenceRequest,
 )
+from coord_protocol.locks import ContendRequest
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import ACL
@@ -29,7 +30,6 @@ from coord_protocol.requests import (
     SetDataRequest,
     SyncRequest,
 )
-from coord_protocol.turns import ContendRequest
 from tests.core.audit_records import take_lines, take_records
 from tests.core.crdt_subtrees import crdt_world, joined
 from tests.core.membership import operator

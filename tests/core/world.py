@@ -311,7 +311,7 @@ class World:
 
     def turn(self, member: MemberId) -> None:
         replica = self.replicas[member]
-        replica.advance_time(self.now, int(self.now * 1000) + self.wall_error_ms)
+        replica.begin_turn(self.now, int(self.now * 1000) + self.wall_error_ms)
         for item in self._inbox.pop(member, []):
             replica.handle(item)
         turn = replica.take_ready()

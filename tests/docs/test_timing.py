@@ -11,7 +11,7 @@ from coord.cli.servers.doctor.servers import Probe, check_servers
 from coord.core.raft.ready import TransferAborted
 from coord.core.replica.inputs import TransferLeadership
 from coord.server.configuration.loading import load_settings
-from coord.server.configuration.plausibility import implausible_settings
+from coord.server.configuration.warnings import implausible_settings
 from coord.testing.local.cluster import running
 from coord_protocol.address import Address
 from coord_protocol.frames import frame

@@ -33,6 +33,7 @@ from coord_protocol.extensions import (
     TransferLeadershipRequest,
 )
 from coord_protocol.jute import Record
+from coord_protocol.locks import ContendRequest, FirstContenderRequest, LockStatusRequest
 from coord_protocol.multi import END, Result, encode_error_result, encode_result
 from coord_protocol.numbering import RecallRequest
 from coord_protocol.queues import ClaimRequest, CreateDelayedRequest, ListItemsRequest, SettleRequest
@@ -75,7 +76,6 @@ from coord_protocol.requests import (
     SyncResponse,
     WhoAmIResponse,
 )
-from coord_protocol.turns import ContendRequest, FirstContenderRequest, TurnRequest
 
 REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CREATE: CreateRequest,
@@ -123,7 +123,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.READ_QUOTAS: ReadQuotasRequest,
     OpCode.LIST_ITEMS: ListItemsRequest,
     OpCode.CONTEND: ContendRequest,
-    OpCode.TURN: TurnRequest,
+    OpCode.LOCK_STATUS: LockStatusRequest,
     OpCode.FIRST_CONTENDER: FirstContenderRequest,
     OpCode.RAISE_SEQUENCE: RaiseSequenceRequest,
     OpCode.READ_CHANGES: ReadChangesRequest,

@@ -9,7 +9,7 @@ from tests.sim.checks.chain import change_shown_by
 CONNECTED = 3
 
 
-@pytest.mark.parametrize(("kind", "path"), [(EventType.ITEM_FREE, "/c"), (EventType.TURN, "/c/next__lock__")])
+@pytest.mark.parametrize(("kind", "path"), [(EventType.ITEM_FREE, "/c"), (EventType.LOCK_GRANTED, "/c/next__lock__")])
 def test_wake_up_shows_the_last_change_of_its_queue_and_not_the_end_of_its_batch(kind: EventType, path: str) -> None:
     world, (head, *_) = start()
     create(head, "/plain")

@@ -26,7 +26,7 @@ def test_leader_that_is_known_only_within_a_turn_ends_the_outage(has_heard_of_a_
     if has_heard_of_a_leader:
         replica.frontend.on_leader(is_known=True)
         replica.frontend.on_leader(is_known=False)
-    replica.advance_time(world.now + 1.2, 0)  # without a turn, in which the server would close the connection
+    replica.begin_turn(world.now + 1.2, 0)  # without a turn, in which the server would close the connection
 
     if has_heard_of_a_leader:
         waits.on_turn_end()
@@ -51,7 +51,7 @@ def test_wait_for_the_disks_lasts_through_a_pause_of_the_process(monkeypatch: py
     world.settle()
     waits.on_turn_end()
 
-    replica.advance_time(world.now + TIMEOUT_MS / 1000 * 0.6, 0)
+    replica.begin_turn(world.now + TIMEOUT_MS / 1000 * 0.6, 0)
     replica.handle(Persisted([turn.persist for turn in turns if turn.persist][-1].token))
     take_ready()
 

@@ -32,8 +32,8 @@ from coord_client._runtime.event_loop import current_task, is_cancelled_by_async
 from coord_client._runtime.platform import call_in_forked_children
 from coord_protocol.errors import LockLost
 
-LONGEST_CLEAN_UP: Final = 1.0  # seconds that a caller waits for a clean-up; then it continues in the background
-SHORTEST_CLEAN_UP: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
+MAX_CLEAN_UP: Final = 1.0  # seconds that a caller waits for a clean-up; then it continues in the background
+MIN_CLEAN_UP: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
 
 _blocks: ContextVar[tuple[Grant, ...]] = ContextVar("coord_client._grants.blocks", default=())
 """The grants of the blocks in which the running code has begun, the outermost first. Some blocks may have ended."""
@@ -163,7 +163,7 @@ def cleaning_up() -> Iterator[None]:
     """
     now = anyio.current_time()
     end = now if is_cancelled_by_asyncio() else anyio.current_effective_deadline()
-    deadline = min(max(end, now + SHORTEST_CLEAN_UP), now + LONGEST_CLEAN_UP)
+    deadline = min(max(end, now + MIN_CLEAN_UP), now + MAX_CLEAN_UP)
     with outside_of_blocks(), anyio.CancelScope(deadline=deadline, shield=True):
         yield
 

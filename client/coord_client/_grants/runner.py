@@ -29,7 +29,7 @@ G = TypeVar("G", bound=Grant)
 T = TypeVar("T")
 
 FIRST_PAUSE: Final = 1.0
-LONGEST_PAUSE: Final = 30.0
+MAX_PAUSE: Final = 30.0
 """Seconds before a failed function is called again. The pause doubles as long as the function fails soon."""
 
 _METHODS_WITH_WORK: Final[set[object]] = set()
@@ -232,10 +232,10 @@ async def keep_running(
                 if not isinstance(error, ClientClosed):
                     log.exception("%s: the work has failed during its stop", path)
                 return
-            if anyio.current_time() - began > LONGEST_PAUSE:
+            if anyio.current_time() - began > MAX_PAUSE:
                 pause = FIRST_PAUSE
             log.exception("%s: the work has failed; trying again in %g s", path, pause)
         await sleep(pause)
         if is_stopping():
             return
-        pause = min(2 * pause, LONGEST_PAUSE)
+        pause = min(2 * pause, MAX_PAUSE)

@@ -4,7 +4,7 @@
     above 0   the call waits that many seconds for other clients, and ends also if the server is silent
     0         the call does not wait for other clients. If it needs the server, it waits `REPLY_TIMEOUT` for it
 
-A call that has waited for other clients until its timeout asks the server one last time (`asking`). It raises
+A call that has waited for other clients until its timeout asks the server one last time (`request_deadline`). It raises
 `WaitTimeout` only if the server answers, and otherwise `OperationTimeout`. So an outage never looks like a held lock.
 
 A call may then take a little longer to finish or undo its own writes. Each such step has a limit of one or two seconds.
@@ -50,7 +50,7 @@ def within(timeout: float | None) -> anyio.CancelScope:
 
 
 @contextmanager
-def asking(timeout: float | None, subject: str, *, definite: bool = True) -> Iterator[float]:
+def request_deadline(timeout: float | None, subject: str, *, definite: bool = True) -> Iterator[float]:
     """Yield the time at which the block must stop waiting for other clients, and ask the server one last time.
 
     The server then has `REPLY_TIMEOUT` to answer. After that, the block ends with `OperationTimeout`, whose message

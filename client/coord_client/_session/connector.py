@@ -33,10 +33,10 @@ if TYPE_CHECKING:
     from random import Random
 
 # Range of the timeout for one attempt, in seconds. An attempt includes the handshake.
-SHORTEST_ATTEMPT: Final = 0.5
-LONGEST_ATTEMPT: Final = 5.0
+MIN_ATTEMPT: Final = 0.5
+MAX_ATTEMPT: Final = 5.0
 
-SHORTEST_HEAD_START: Final = 0.1
+MIN_HEAD_START: Final = 0.1
 """Least number of seconds that an attempt runs before the next attempt starts beside it, as in RFC 8305."""
 
 ASSUMED_SERVERS: Final = 3
@@ -46,7 +46,7 @@ ASSUMED_SERVERS: Final = 3
 HEAD_START_SHARE: Final = 1 / 8
 URGENT_PAUSE_SHARE: Final = 1 / 16
 
-LONGEST_PAUSE_SHARE: Final = 1 / 3
+MAX_PAUSE_SHARE: Final = 1 / 3
 """Share of a round's time that one pause may take. A longer pause could outlast a short session."""
 
 WARN_AFTER: Final = 2.0
@@ -99,7 +99,7 @@ class _Pace(NamedTuple):
     def longest_pause(self, deadline: float) -> float:
         """Return the limit for the pause before an attempt."""
         urgent = max(FIRST_PAUSE, (deadline - self.began_at) * URGENT_PAUSE_SHARE)
-        return min(urgent, self.round_timeout * LONGEST_PAUSE_SHARE)
+        return min(urgent, self.round_timeout * MAX_PAUSE_SHARE)
 
     def timeout(self, servers: int) -> float:
         """Return the limit for an attempt. More servers must not shorten it: a handshake waits for the disks."""
@@ -113,10 +113,10 @@ class _Pace(NamedTuple):
             share = (deadline - now) / 2
         else:
             share = (deadline - self.began_at) * HEAD_START_SHARE
-        return max(SHORTEST_HEAD_START, min(share, self._turn(servers)), self.expected * 1.5)
+        return max(MIN_HEAD_START, min(share, self._turn(servers)), self.expected * 1.5)
 
     def _turn(self, servers: int) -> float:
-        return max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, self.round_timeout / servers))
+        return max(MIN_ATTEMPT, min(MAX_ATTEMPT, self.round_timeout / servers))
 
 
 _Handshake = Callable[[Address, ByteStream, OnAnswer], Awaitable[Transport]]

@@ -8,7 +8,7 @@ from itertools import cycle
 from coord_protocol.address import Address
 
 FIRST_PAUSE = 0.05  # seconds before each attempt of the second round; doubled in each further round
-LONGEST_PAUSE = 2.0  # seconds; limits the pause, so that clients soon find a cluster that is up again
+MAX_PAUSE = 2.0  # seconds; limits the pause, so that clients soon find a cluster that is up again
 SETTLED_AFTER = 1.0  # seconds; a connection that lasts this long resets the pauses
 
 
@@ -42,7 +42,7 @@ class HostProvider:
         """Try the servers in this order from now on. The attribute `addresses` keeps the shuffled order."""
         self._round = cycle(addresses)
 
-    def next_attempt(self, longest_pause: float = LONGEST_PAUSE) -> tuple[float, Address]:
+    def next_attempt(self, longest_pause: float = MAX_PAUSE) -> tuple[float, Address]:
         """Return the seconds to wait, at most `longest_pause`, and the server to try after that."""
         if self._preferred is not None:
             preferred, self._preferred = self._preferred, None
@@ -53,7 +53,7 @@ class HostProvider:
         if rounds:
             # Half of the pause is fixed, half is random. The exponent is limited to prevent an overflow.
             grown = FIRST_PAUSE * 2.0 ** min(rounds - 1, 16)
-            pause = min(grown, longest_pause, LONGEST_PAUSE) * (0.5 + self._jitter() / 2)
+            pause = min(grown, longest_pause, MAX_PAUSE) * (0.5 + self._jitter() / 2)
         return pause, next(self._round)
 
     def on_disconnected(self, lived: float) -> None:

@@ -40,7 +40,7 @@ PROBE_TIMEOUT: Final = 2.0  # seconds, including the connection and TLS
 
 # Seconds before a round of probes. The pause doubles after each round. Short programs end before the first round.
 FIRST_PAUSE: Final = 0.5
-LONGEST_PAUSE: Final = 8.0
+MAX_PAUSE: Final = 8.0
 
 # If a client loses its home again within `STABLE_AFTER` seconds, its first pause doubles, up to `MAX_BACKOFF`.
 STABLE_AFTER: Final = 60.0
@@ -99,7 +99,7 @@ class Placement:
             # A server that has caught up has this zxid after the pause, even if it is far from the leader.
             transport, zxid = session.transport, session.last_zxid
             await anyio.sleep(pause * (1 + session.rng.random()))
-            pause = min(2 * pause, LONGEST_PAUSE)
+            pause = min(2 * pause, MAX_PAUSE)
             if session.needs_leader or not session.has_extensions:
                 return transport.address
             if transport is session.transport and not session.is_read_only and await self._is_measured(transport):

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 LOSSES_TO_PAUSE: Final = 2  # one loss is normal when a server fails
 LOSSES_TO_REFUSE: Final = 5
-LONGEST_PAUSE: Final = 0.25  # seconds; many round trips, so that two suspected requests rarely overlap
+MAX_PAUSE: Final = 0.25  # seconds; many round trips, so that two suspected requests rarely overlap
 REFUSED_FOR: Final = 5.0  # seconds until a refused request is tried again, as the network may have been the cause
 KEPT_FOR: Final = 60.0  # seconds for which a loss is remembered
 
@@ -69,7 +69,7 @@ class PoisonRequests:
         losses = self._losses.get(_key(request)) if self._losses else None
         if losses is None or losses.number < LOSSES_TO_PAUSE:
             return
-        await anyio.sleep(self._rng.uniform(0, LONGEST_PAUSE))
+        await anyio.sleep(self._rng.uniform(0, MAX_PAUSE))
         if losses.number >= LOSSES_TO_REFUSE and anyio.current_time() < losses.last_at + REFUSED_FOR:
             raise ConnectionLost(
                 f"not sent again: {losses.number} connections ended at this request of {request.size} bytes; it or its"

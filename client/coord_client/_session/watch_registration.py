@@ -15,11 +15,11 @@ from typing import Final
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.watches import ServerWatch, Watch, Watches, WatchKind
 from coord_protocol.errors import Code, MarshallingError
+from coord_protocol.locks import LockStatusResponse
 from coord_protocol.paths import SEQUENCE_DIGITS, parent_of
 from coord_protocol.queues import ClaimResponse
 from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode, RemoveWatchesRequest, WatcherType
-from coord_protocol.turns import TurnResponse
 
 _KINDS: Final[dict[int, WatchKind]] = {
     OpCode.GET_DATA: WatchKind.DATA,
@@ -72,9 +72,9 @@ class WatchRegistration:
                 self._watches.arm_for_connection(EventType.HISTORY_GREW, request.path, request.watch)
             elif request.err == Code.OK and request.opcode == OpCode.CLAIM:
                 self._on_claimed(request, request.watch)
-            elif request.err == Code.OK and request.opcode in (OpCode.CONTEND, OpCode.TURN):
+            elif request.err == Code.OK and request.opcode in (OpCode.CONTEND, OpCode.LOCK_STATUS):
                 with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
-                    response = TurnResponse.decode(request.frame, ANSWER_OFFSET)
+                    response = LockStatusResponse.decode(request.frame, ANSWER_OFFSET)
                     if not response.has_given_up:
                         self._watches.arm_for_own_znode(response.path(request.path), request.watch)
             elif request.err == Code.OK:
@@ -115,6 +115,6 @@ def _requests_that_set(watch: ServerWatch) -> list[tuple[OpCode, str]]:
                 (OpCode.GET_DATA, watch.path),
                 (OpCode.EXISTS, watch.path),
                 (OpCode.CONTEND, contender_prefix),
-                (OpCode.TURN, contender_prefix),
+                (OpCode.LOCK_STATUS, contender_prefix),
                 (OpCode.CLAIM, queue_directory),
             ]

@@ -58,7 +58,7 @@ _FIRES: dict[EventType, tuple[WatchKind, ...]] = {
 _WATCHER_TYPES: dict[EventType, WatcherType | None] = {
     EventType.HISTORY_GREW: WatcherType.HISTORY_GREW,
     EventType.ITEM_FREE: WatcherType.ITEM_FREE,
-    EventType.TURN: None,  # the server removes this watch when the contender's znode is deleted
+    EventType.LOCK_GRANTED: None,  # the server removes this watch when the contender's znode is deleted
 }
 
 
@@ -170,7 +170,7 @@ class Watches:
         self._of_connection: dict[EventType, dict[str, list[Watch]]] = {
             EventType.HISTORY_GREW: {},
             EventType.ITEM_FREE: {},
-            EventType.TURN: {},
+            EventType.LOCK_GRANTED: {},
         }
         """One-shot watches of readChanges, claims and turns. They end with their connection, and are not set again."""
 

@@ -10,7 +10,7 @@
             if leader is None:
                 break
 
-Fairness: candidates wait in a queue, as for a `Lock` (`coord_protocol.turns`). kazoo's `Election` uses
+Fairness: candidates wait in a queue, as for a `Lock` (`coord_protocol.locks`). kazoo's `Election` uses
 the same layout, so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector`
 can take part.
 
@@ -44,7 +44,7 @@ from coord_client.recipes._common.contender import (
 from coord_client.recipes._common.recovery import read_or_watch
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.errors import NoCandidate, NoNode
-from coord_protocol.turns import Mark
+from coord_protocol.locks import Mark
 
 
 class Leadership(Held):

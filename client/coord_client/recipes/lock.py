@@ -14,7 +14,7 @@
 
 `acquire()` and `release()` hold the lock without a block, across tasks and threads.
 
-Fairness: all clients wait in one queue, in the order in which they asked (`coord_protocol.turns`). A
+Fairness: all clients wait in one queue, in the order in which they asked (`coord_protocol.locks`). A
 *reader*, which has `shared=True`, waits for the writers before it. Each other client is a *writer*, and waits for all
 clients before it. Readers that arrive after a waiting writer wait for that writer, so writers do not starve. A writer's
 token is higher than the tokens of all earlier holders.
@@ -33,7 +33,7 @@ from typing import Final, Literal
 
 from coord_client._grants.blocks import block_of
 from coord_client._runtime.misuse import made_by, scope_function
-from coord_client._runtime.timeouts import asking
+from coord_client._runtime.timeouts import request_deadline
 from coord_client.recipes._common.contender import (
     EXCLUSIVE,
     READER,
@@ -46,7 +46,7 @@ from coord_client.recipes._common.contender import (
 from coord_client.recipes.holding import Held, Lockable, describe_holder, require_margin
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import WaitTimeout
-from coord_protocol.turns import MAX_PERMITS, UNLIMITED
+from coord_protocol.locks import MAX_PERMITS, UNLIMITED
 
 LockLayout = Literal["kazoo", "curator", "curator-read-write"]
 
@@ -108,13 +108,13 @@ async def _win_in_order(locks: Sequence[Lock], timeout: float | None) -> list[Ow
 
     The locks are taken one by one. Joining all queues at once would deadlock with correctly ordered nested locks.
     """
-    with asking(timeout, ", ".join(lock.path for lock in locks)) as until:
+    with request_deadline(timeout, ", ".join(lock.path for lock in locks)) as until:
         while True:
             contenders = [await lock._prepare_contender() for lock in locks]
             async with AsyncExitStack() as undo:
                 for lock, contender in zip(locks, contenders, strict=True):
                     undo.push_async_callback(contender.leave)
-                    if not await contender.wait_for_turn(until=until):
+                    if not await contender.wait_until_granted(until=until):
                         reason = describe_holder(contender.holder_name)
                         raise WaitTimeout(f"{lock.path}: not acquired within {timeout:g} s: {reason}")
                     require_margin(lock._client, lock.margin)  # `Held` checks this too, but after `undo`

@@ -50,18 +50,18 @@ from coord_client._operations.transaction import Set
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
-from coord_client._runtime.timeouts import asking
+from coord_client._runtime.timeouts import request_deadline
 from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender
 from coord_client.recipes.holding import Held, require_free_permit
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import BadVersion, ClusterReset, InvalidRecord, NoNode, SessionExpired, WaitTimeout
+from coord_protocol.locks import Mark
 from coord_protocol.paths import join, validate_path
 from coord_protocol.printable import printable_time
-from coord_protocol.turns import Mark
 
-SHORTEST_INTERVAL: Final = 0.01  # seconds; the cluster's clock counts milliseconds
-LONGEST_INTERVAL: Final = 1e9  # seconds: 31 years
-LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time again; its own clock may be slow
+MIN_INTERVAL: Final = 0.01  # seconds; the cluster's clock counts milliseconds
+MAX_INTERVAL: Final = 1e9  # seconds: 31 years
+MAX_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time again; its own clock may be slow
 
 CLOCK_DATA: Final = b"once_per"
 """Data of the znode `clock`, by which `coord.admin` recognizes a periodic job."""
@@ -80,15 +80,15 @@ async def once_per(
     """
     validate_path(path)
     require_seconds(interval=interval)
-    if not SHORTEST_INTERVAL <= interval <= LONGEST_INTERVAL:
+    if not MIN_INTERVAL <= interval <= MAX_INTERVAL:
         raise ValueError(
-            f"{path}: the interval must be from {SHORTEST_INTERVAL:g} to {LONGEST_INTERVAL:g} seconds, not {interval}"
+            f"{path}: the interval must be from {MIN_INTERVAL:g} to {MAX_INTERVAL:g} seconds, not {interval}"
         )
     require_grace_period(grace_period)
     require_free_permit(client, join(path, "lock"))
     worker, run = _Worker(client, path, round(interval * 1000), waits=wait), None
     try:
-        with asking(timeout, path, definite=False) as until:
+        with request_deadline(timeout, path, definite=False) as until:
             if await worker.win(until):
                 run = Held(client, path, worker.contender, 0.0, grace_period)
     finally:
@@ -158,18 +158,18 @@ class _Worker:
         if schedule.now_ms < schedule.due_ms:
             return False
         # The schedule is not read again, which would take a write: the claim fails if the job's znode has changed.
-        return await self.contender.wait_for_turn(until=-inf) and await self._claim(schedule)
+        return await self.contender.wait_until_granted(until=-inf) and await self._claim(schedule)
 
     async def _wait_for_period(self, until: float) -> bool:
         while True:
             is_last_try = anyio.current_time() >= until
             await self.contender.try_leave()
             now_ms, due_ms, _ = await self._read()
-            pause = LONGEST_SLEEP if self._is_stopping else min((due_ms - now_ms) / 1000, LONGEST_SLEEP)
+            pause = MAX_SLEEP if self._is_stopping else min((due_ms - now_ms) / 1000, MAX_SLEEP)
             if pause > 0:
                 with self._client.session.states.until_closed():
                     await anyio.sleep_until(min(anyio.current_time() + pause, until))
-            elif not await self.contender.wait_for_turn(until=until):
+            elif not await self.contender.wait_until_granted(until=until):
                 return False
             elif await self._claim(await self._read()):
                 return True

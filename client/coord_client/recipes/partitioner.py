@@ -57,8 +57,8 @@ from coord_client.recipes._common.recovery import read_or_watch
 from coord_client.recipes.holding import Held, Lockable, require_margin
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarge
+from coord_protocol.locks import Mark
 from coord_protocol.paths import is_valid_path, join, validate_path
-from coord_protocol.turns import Mark
 
 Id = TypeVar("Id", int, str)
 
@@ -183,7 +183,7 @@ class Partitioner(Generic[Id]):
 
     async def _assign_when_first(self, place: OwnContender, known_lists: dict[str, bytes]) -> None:
         """Wait until this worker is the first. Then correct the assignment, and wait until it may be wrong again."""
-        await place.wait_for_turn()
+        await place.wait_until_granted()
         old, version, rewritten = await self._read_assignment()
         try:
             znodes, joined_or_left = await read_or_watch(self._client, self._client.get_children_and_watch, self._lists)
@@ -253,7 +253,7 @@ async def _publish(listed: OwnContender) -> None:
 
     The next call then creates a znode with another number. So the first worker needs to read each znode only once.
     """
-    await listed.wait_for_turn()
+    await listed.wait_until_granted()
     if listed.version == 0:
         await listed.changed.wait()
     await listed.try_leave()

@@ -1,6 +1,6 @@
 """Find out which owners of past ephemeral znodes have held something, and since when. No I/O.
 
-The queue of each lock is replayed in the order of the log, with the servers' own rule (`coord_protocol.turns`). A
+The queue of each lock is replayed in the order of the log, with the servers' own rule (`coord_protocol.locks`). A
 contender that is deleted in the same transaction as its predecessor has never held the lock.
 """
 
@@ -13,8 +13,8 @@ from typing import NamedTuple
 from coord.admin.history.results import PastChange
 from coord.admin.recognition import Recipe, RecipePart, choose_part, plain_kind, recognize_ephemeral
 from coord_protocol.extensions import Actor
+from coord_protocol.locks import holds_lock, parse_contender
 from coord_protocol.paths import parent_of
-from coord_protocol.turns import holds_lock, parse_contender
 
 
 @dataclass(slots=True, eq=False)

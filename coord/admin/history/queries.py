@@ -5,9 +5,9 @@ from __future__ import annotations
 from math import inf
 
 from coord.admin.history.pages import ALL_DATA, HistoryReader, Selection
+from coord.admin.history.point_in_time import read_children, read_znodes
 from coord.admin.history.results import History, Moment, PastChange, PastZnode, Tenure
 from coord.admin.history.tenures import read_tenures
-from coord.admin.history.undoing import read_children, read_znodes
 from coord_protocol.arguments import require_type
 from coord_protocol.extensions import HistoryScope
 

@@ -21,9 +21,9 @@ from coord_client._operations.pages import read_lease
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoLease
 from coord_protocol.extensions import Actor, DeletionReason, HistoryScope
+from coord_protocol.locks import parse_contender
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
-from coord_protocol.turns import parse_contender
 
 MAX_NAME_BYTES: Final = 4096  # of a znode's data, which is read only for the name of a contender
 

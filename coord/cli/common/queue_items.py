@@ -4,7 +4,7 @@ from typing import Final
 
 from coord.admin.queues import ListedItem, QueueListing
 from coord.cli.common.formatting import count, duration
-from coord.cli.common.shortening import CUT, shortened
+from coord.cli.common.shortening import CUT, truncate
 
 ITEM_HEADINGS: Final = ("name", "state", "age", "attempt", "holder", "error", "data")
 
@@ -34,9 +34,9 @@ def item_cells(item: ListedItem) -> tuple[str, ...]:
         state,
         duration(info.age_ms / 1000),
         str(info.attempts),
-        shortened(info.holder, MAX_HOLDER_CHARACTERS),
-        shortened(info.error, MAX_ERROR_CHARACTERS),
-        shortened(data, MAX_DATA_CHARACTERS),
+        truncate(info.holder, MAX_HOLDER_CHARACTERS),
+        truncate(info.error, MAX_ERROR_CHARACTERS),
+        truncate(data, MAX_DATA_CHARACTERS),
     )
 
 

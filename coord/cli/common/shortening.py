@@ -10,12 +10,12 @@ from coord_protocol.printable import printable
 CUT: Final = "…"
 
 
-def shortened(text: str, width: int, *, is_name: bool = False) -> str:
+def truncate(text: str, width: int, *, is_name: bool = False) -> str:
     """Shorten the text to at most `width` cells. A name or a path is cut in the middle, and keeps its last words.
 
-    >>> shortened("/services/billing/leader", 16, is_name=True), shortened("nightly report", 8)
+    >>> truncate("/services/billing/leader", 16, is_name=True), truncate("nightly report", 8)
     ('/service…/leader', 'nightly…')
-    >>> shortened("webhooks-worker-7d9f8b6c5d-x2k4p", 22, is_name=True)
+    >>> truncate("webhooks-worker-7d9f8b6c5d-x2k4p", 22, is_name=True)
     'webhooks-worker…-x2k4p'
     """
     text = printable(text)

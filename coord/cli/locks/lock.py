@@ -16,7 +16,7 @@ from coord.cli.locks.guarded_command import GuardedCommand
 from coord.cli.locks.options import (
     ENDING_SIGNALS,
     FORWARDED_SIGNALS,
-    SHORTEST_CONNECT,
+    MIN_CONNECT,
     LockOptions,
     command_argument,
     lock_options,
@@ -35,7 +35,7 @@ Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
 @click.option(
     "--timeout", type=Duration(min=0),
     help="Seconds to wait for the lock; 0 to acquire it only if it is free. Also limits the time to find a server, but "
-    f"not below {SHORTEST_CONNECT:g} s.",
+    f"not below {MIN_CONNECT:g} s.",
 )  # fmt: skip
 @click.option(
     "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=int(ExitCode.NO), show_default=True,

@@ -8,14 +8,14 @@ from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.lock import run_holding
 from coord.cli.locks.options import LockOptions, command_argument, lock_options
-from coord_client.recipes.once import LONGEST_INTERVAL, SHORTEST_INTERVAL
+from coord_client.recipes.once import MAX_INTERVAL, MIN_INTERVAL
 
 
 @click.command()
 @path_argument
 @click.option(
     "--every",
-    type=Duration(SHORTEST_INTERVAL, LONGEST_INTERVAL),
+    type=Duration(MIN_INTERVAL, MAX_INTERVAL),
     required=True,
     help="Length of a period, such as 60s or 1h.",
 )

@@ -24,7 +24,7 @@ T = TypeVar("T")
 DEFAULT_SESSION_TIMEOUT: Final = 10.0
 # Seconds for connecting, however short --timeout is. A healthy cluster may have servers that do not answer, and each
 # of those servers takes half a second.
-SHORTEST_CONNECT: Final = 2.0
+MIN_CONNECT: Final = 2.0
 DEFAULT_KILL_AFTER: Final = 2.0  # seconds; limited to KILL_AFTER_SHARE of a short session timeout
 KILL_AFTER_SHARE: Final = 0.2  # fraction of the session timeout
 # Fraction of the session timeout that a command gets by default to stop before its lock expires. The client cannot use
@@ -59,7 +59,7 @@ class LockOptions:
         This gives up after the session timeout, or earlier if the user waits only `timeout` seconds for the lock.
         """
         connecting = self.cluster.connect(
-            connect_timeout=None if timeout is None else min(max(timeout, SHORTEST_CONNECT), self.session_timeout),
+            connect_timeout=None if timeout is None else min(max(timeout, MIN_CONNECT), self.session_timeout),
             session_timeout=self.session_timeout,
             name=self.name,
             default_acl=self.acl or self.cluster.default_acl,

@@ -19,9 +19,9 @@ from coord.platform.descriptors import raise_limit_of_files
 from coord.server.configuration.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.configuration.keys import FORMS, KEYS
 from coord.server.configuration.loading import load_settings
-from coord.server.configuration.plausibility import implausible_settings
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.stored import stored_member
+from coord.server.configuration.warnings import implausible_settings
 from coord.server.configuration.zookeeper import refuse_zookeeper_data, refuse_zookeeper_variables
 from coord.server.logs.log_lines import log_to_stderr
 from coord.server.network.listeners import CannotListen

@@ -9,8 +9,8 @@ import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import checking_arguments
-from coord.cli.common.moments import TypedMoment, at_option, read_past
 from coord.cli.common.parameters import Duration, Parsed, parse_zxid
+from coord.cli.common.time_options import TypedMoment, at_option, read_past
 from coord.cli.common.znode_documents import data_document, format_id, local_time, stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client, Stat, Znode

@@ -12,8 +12,8 @@ import click
 from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.lines import print_lines
-from coord.cli.common.moments import TypedMoment, at_option, read_past, resolve
 from coord.cli.common.tables import PlainTable
+from coord.cli.common.time_options import TypedMoment, at_option, read_past, resolve
 from coord.cli.common.znode_documents import format_id, local_time, stat_document
 from coord.cli.common.znode_paths import znode_path
 from coord_client import Client, Stat

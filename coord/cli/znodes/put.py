@@ -25,7 +25,7 @@ from coord_protocol.requests import ANY_VERSION
 
 T = TypeVar("T")
 
-LONGEST_TTL: Final = 2**40 // 1000  # seconds; servers store the milliseconds in 40 bits
+MAX_TTL: Final = 2**40 // 1000  # seconds; servers store the milliseconds in 40 bits
 
 
 def parse_new_path(text: str) -> str:
@@ -104,7 +104,7 @@ def _first_given(options: Mapping[str, object]) -> str | None:
 @click.option("-e", "--ephemeral", is_flag=True, help="Delete the znode when the session ends; only in `coord shell`.")
 @click.option("--container", is_flag=True, help="Delete the znode some time after its last child.")
 @click.option(
-    "--ttl", type=Duration(min=0.001, max=LONGEST_TTL), help="Delete the znode if it is not written to for this long."
+    "--ttl", type=Duration(min=0.001, max=MAX_TTL), help="Delete the znode if it is not written to for this long."
 )
 @acl_option
 @json_option

@@ -12,7 +12,7 @@ from typing import Final
 
 from coord.core.frontend.request import BODY
 from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, WRITE
-from coord_protocol import extensions, numbering, queues, requests, turns
+from coord_protocol import extensions, locks, numbering, queues, requests
 from coord_protocol.errors import MarshallingError
 from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_read_request
@@ -186,9 +186,14 @@ _ROWS: Final = (
     Operation(OpCode.READ_QUOTAS, Kind.READ, extensions.ReadQuotasRequest),
     # Locks. Only a session has contenders, and a read-only connection has no session.
     Operation(
-        OpCode.TURN, Kind.READ, turns.TurnRequest, _first_path, reply_size=ReplySize.SMALL, shows_descendants=True
+        OpCode.LOCK_STATUS,
+        Kind.READ,
+        locks.LockStatusRequest,
+        _first_path,
+        reply_size=ReplySize.SMALL,
+        shows_descendants=True,
     ),
-    _read(OpCode.FIRST_CONTENDER, turns.FirstContenderRequest, _first_path, ReplySize.SMALL),
+    _read(OpCode.FIRST_CONTENDER, locks.FirstContenderRequest, _first_path, ReplySize.SMALL),
     # Queues. The lease clock decides which items are due, and it does not advance without a leader.
     _read_below(OpCode.LIST_ITEMS, queues.ListItemsRequest, ReplySize.UNKNOWN),
     # Writes of znodes.
@@ -204,7 +209,7 @@ _ROWS: Final = (
     # Only the log can apply a multi atomically, so it is never routed. Its handler checks each path as it decodes it.
     Operation(OpCode.MULTI, Kind.WRITE, is_audited=True),
     # A contend is a transaction too.
-    Operation(OpCode.CONTEND, Kind.WRITE, turns.ContendRequest, is_audited=True),
+    Operation(OpCode.CONTEND, Kind.WRITE, locks.ContendRequest, is_audited=True),
     # The SDK's request for CRDT znodes also reads them. It counts as a write, so that it keeps its order with writes.
     Operation(OpCode.CRDT, Kind.WRITE, extensions.CrdtRequest, is_audited=True),
     # Watches, and the history of changes.

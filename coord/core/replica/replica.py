@@ -2,7 +2,7 @@
 
 The driver (`coord.server.driver`) calls these methods in each turn:
 
-    advance_time(now, wall_ms)   sets the time of the turn
+    begin_turn(now, wall_ms)     sets the time of the turn
     handle(input)                takes one input; it is called for each input, in the order of arrival
     take_ready() → ReplicaReady  returns messages for other members, and writes for the disk
     apply(ready) → Replies       applies committed entries, and returns the replies to clients
@@ -137,7 +137,7 @@ class Replica:
 
     # Inputs
 
-    def advance_time(self, now: float, wall_ms: int) -> None:
+    def begin_turn(self, now: float, wall_ms: int) -> None:
         """Begin a turn."""
         context = self.context
         context.budget.begin()

@@ -20,10 +20,10 @@ from coord.core.replica.disk_requests import DiskRequest
 from coord.core.replica.messages import PeerMessage, ReplicaMessage
 from coord.core.status import ServerStatus
 
-SHORTEST_PAUSE: Final = 0.005
+MIN_PAUSE: Final = 0.005
 """Shortest time between two ticks of the background subsystems, in seconds. Leases end later by up to this time."""
 
-LONGEST_PAUSE: Final = 0.04
+MAX_PAUSE: Final = 0.04
 """Seconds after which a turn runs the ticks of the background subsystems, although none of them is due."""
 
 MessageHandlers = Mapping[type, Callable[[MemberId, Any], None]]
@@ -91,13 +91,13 @@ class Schedule:
         self.deadline = clock.now
         """Time at which there must be a turn for the ticks, even without input."""
         self._earliest = clock.now
-        """Earliest time of the next ticks, `SHORTEST_PAUSE` after the previous ticks. Without this bound, a busy server
+        """Earliest time of the next ticks, `MIN_PAUSE` after the previous ticks. Without this bound, a busy server
         would run the ticks in each turn."""
 
     def begin_pause(self) -> None:
         """Record that the ticks run in this turn."""
         now = self._clock.now
-        self._earliest, self.due_at, self.deadline = now + SHORTEST_PAUSE, now + LONGEST_PAUSE, inf
+        self._earliest, self.due_at, self.deadline = now + MIN_PAUSE, now + MAX_PAUSE, inf
 
     def wake(self, at: float = -inf) -> None:
         """Run the ticks at the given time, but not before the shortest pause has ended."""

@@ -209,7 +209,7 @@ class Machine:
         if self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
             yield from self.watches.pause_and_deliver()
         if self.indexes.contenders.removed:
-            yield from self._grant_turns(batch.last)
+            yield from self._grant_locks(batch.last)
         if self.indexes.contenders.changed:
             yield from self._update_lock_statistics(batch.first)
         self.applied_index = batch.first + batch.count - 1
@@ -225,11 +225,11 @@ class Machine:
         self.tree.set_clock(self.clock_ms)
         return self.clock_ms > self.leases.bound_ms
 
-    def _grant_turns(self, zxid: int) -> Iterator[None]:
+    def _grant_locks(self, zxid: int) -> Iterator[None]:
         """Tell the waiting clients of this member that the entry batch has made them holders of their locks."""
         for number, grant in enumerate(self.indexes.contenders.take_grants(), 1):
             if grant is not None:
-                self.watches.fire_turn(grant[1], grant[0].prefix, zxid)
+                self.watches.fire_lock_granted(grant[1], grant[0].prefix, zxid)
             if number % STEP == 0 or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
                 yield from self.watches.pause_and_deliver()
 

@@ -47,7 +47,7 @@ class Created(msgspec.Struct, frozen=True, gc=False):
 
 
 class GaveUp(msgspec.Struct, frozen=True, gc=False):
-    """Result of a try-lock that has found another holder: see `TurnResponse`."""
+    """Result of a try-lock that has found another holder: see `LockStatusResponse`."""
 
     holder_name: str
 

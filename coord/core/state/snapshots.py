@@ -57,11 +57,11 @@ from coord.core.state.znodes.znode import (
 )
 from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
+from coord_protocol.locks import MARKER_END, MARKER_ENDS
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
 from coord_protocol.queues import ITEM_MARK
 from coord_protocol.records import ACL
-from coord_protocol.turns import MARKER_END, MARKER_ENDS
 
 HEAD: Final = 0
 LEASES: Final = 1

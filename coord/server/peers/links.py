@@ -59,7 +59,7 @@ log = logging.getLogger("coord.transport")
 
 HANDSHAKE_SECONDS = 5.0  # far above a few round trips, and short enough to get rid of silent connections
 CONNECT_SECONDS = 2.0  # enough for one lost SYN, which is sent again after one second
-SHORTEST_CONNECT = 0.5  # seconds; the IP addresses of a name share CONNECT_SECONDS, but each gets at least this time
+MIN_CONNECT = 0.5  # seconds; the IP addresses of a name share CONNECT_SECONDS, but each gets at least this time
 REFUSAL_SECONDS = 1.0  # time for the other side to read a refusal; a member needs one round trip
 
 # Maximum number of accepted connections that are not authenticated yet. At the limit, the host with the most such
@@ -434,7 +434,7 @@ class Links:
         ips, problem = await look_up(host).resolve(trio.sleep)
         remedy = "using its last known address" if ips else "check DNS and /etc/hosts"
         failures = {"": _Failure(f"{problem}; {remedy}")} if problem else {}
-        timeout = max(SHORTEST_CONNECT, CONNECT_SECONDS / max(1, len(ips)))
+        timeout = max(MIN_CONNECT, CONNECT_SECONDS / max(1, len(ips)))
         for ip in ips:
             try:
                 if await self._dial_once(peer, Address(ip, port), timeout) >= LASTING_SECONDS:

@@ -27,7 +27,7 @@ import pytest
 if TYPE_CHECKING:
     from coord import Cluster, EmbeddedServer, SimulatedWorld
 
-SHORTEST_SESSION = 0.1  # seconds; the normal minimum of 2 s would slow down tests of session expiry
+MIN_SESSION = 0.1  # seconds; the normal minimum of 2 s would slow down tests of session expiry
 LOG_LINES = 200  # per member, added to the report of a failed test
 
 _CLUSTER = pytest.StashKey["Cluster"]()
@@ -45,7 +45,7 @@ def coord_server() -> Iterator["EmbeddedServer"]:
     """
     from coord.testing.local.embedded import embedded  # noqa: PLC0415 (saves 160 ms of pytest's start)
 
-    with embedded(min_session=SHORTEST_SESSION) as server:
+    with embedded(min_session=MIN_SESSION) as server:
         yield server
 
 

@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 from coord.admin import Actor, DeletionReason, PastChange, RecipeKind
 from coord.admin.history.holders import EphemeralZnode, find_holders
 from coord.admin.history.results import EPOCH
-from coord.core.state.znodes.contenders import Contenders, Place
+from coord.core.state.znodes.contenders import Contenders, QueuedContender
 from coord_client import EventType
-from coord_protocol.turns import Mark, count_holders, parse_contender
+from coord_protocol.locks import Mark, count_holders, parse_contender
 
 OWNER = Actor(1, "session", "worker", "")
 
@@ -25,15 +25,15 @@ steps = st.tuples(st.sampled_from(CONTENDERS + OTHER_ZNODES), st.integers(0, 5))
 histories = st.lists(steps, max_size=12).flatmap(lambda first: st.permutations(first + first[::2]))
 
 
-def find_holders_of_server(contenders: Contenders, queue: list[Place]) -> list[str]:
+def find_holders_of_server(contenders: Contenders, queue: list[QueuedContender]) -> list[str]:
     return [place.path for place in queue if contenders.is_holder(place)]
 
 
-def sort_queue(paths: list[str]) -> list[Place]:
+def sort_queue(paths: list[str]) -> list[QueuedContender]:
     places = []
     for path in paths:
         if parsed := parse_contender(path):
-            places.append(Place("/lock", parsed[0], path, parsed[1]))
+            places.append(QueuedContender("/lock", parsed[0], path, parsed[1]))
     return sorted(places)
 
 

@@ -41,7 +41,7 @@ from coord.core.status import (
 )
 from coord_client import Stat
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.turns import Mark
+from coord_protocol.locks import Mark
 from tests import statuses
 
 NOON_MS: Final = 43_200_000  # on 1 January 1970, in UTC

@@ -21,7 +21,7 @@ from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.names import shorten_names
 from coord.cli.tui.widgets.styles import TROUBLE, URGENT
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.turns import Mark
+from coord_protocol.locks import Mark
 from tests.cli.tui.rendering import render, render_segments
 from tests.cli.tui.scene import ADDRESSES, NOON_MS, candidate, kazoo, lease_info, status
 

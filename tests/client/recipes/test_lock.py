@@ -15,8 +15,8 @@ from coord_protocol.errors import (
     WaitTimeout,
 )
 from coord_protocol.jute import Record
+from coord_protocol.locks import ContendRequest
 from coord_protocol.requests import OpCode
-from coord_protocol.turns import ContendRequest
 from tests.client.backends import on_both_backends
 from tests.client.every_recipe import USES
 from tests.client.inline_server import Action, InlineServer, Once, Reply
@@ -470,7 +470,7 @@ async def test_lost_lock_is_freed_while_the_disks_are_full() -> None:
 async def test_waiter_that_may_no_longer_read_the_lock_leaves_at_its_timeout() -> None:
     async def revoke_read_access() -> None:
         await anyio.sleep(1)
-        refuse(server, Code.NO_AUTH, OpCode.CONTEND, OpCode.TURN)
+        refuse(server, Code.NO_AUTH, OpCode.CONTEND, OpCode.LOCK_STATUS)
 
     server = InlineServer()
     async with client_of(server) as a, client_of(server) as b, a.lock(PATH), anyio.create_task_group() as tasks:
@@ -485,14 +485,14 @@ async def test_waiter_that_may_no_longer_read_the_lock_leaves_at_its_timeout() -
 @on_both_backends
 async def test_forbidden_path_leaves_no_clean_up_running() -> None:
     server = InlineServer()
-    refuse(server, Code.NO_AUTH, OpCode.CONTEND, OpCode.TURN)
+    refuse(server, Code.NO_AUTH, OpCode.CONTEND, OpCode.LOCK_STATUS)
     async with client_of(server) as client:
         with pytest.raises(NoAuth):
             await client.lock(PATH).acquire()
 
         await anyio.sleep(60)
 
-        assert [opcode for opcode, _ in server.seen].count(OpCode.TURN) == 1
+        assert [opcode for opcode, _ in server.seen].count(OpCode.LOCK_STATUS) == 1
 
 
 # ZooKeeper.

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord_client._session.host_provider import FIRST_PAUSE, LONGEST_PAUSE, SETTLED_AFTER, HostProvider
+from coord_client._session.host_provider import FIRST_PAUSE, MAX_PAUSE, SETTLED_AFTER, HostProvider
 from coord_protocol.address import Address, parse_hosts
 
 
@@ -57,7 +57,7 @@ def test_pauses_grow_up_to_a_limit() -> None:
     pauses = [hosts.next_attempt()[0] for _ in range(3000)]
 
     assert pauses == sorted(pauses)
-    assert pauses[-1] == LONGEST_PAUSE
+    assert pauses[-1] == MAX_PAUSE
 
 
 def test_half_of_each_pause_is_random() -> None:

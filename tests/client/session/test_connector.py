@@ -11,7 +11,7 @@ import pytest
 
 from coord_client import Client
 from coord_client._connecting import open_client
-from coord_client._session.connector import LONGEST_ATTEMPT
+from coord_client._session.connector import MAX_ATTEMPT
 from coord_protocol.address import Address
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
@@ -132,6 +132,6 @@ async def test_client_waits_for_a_stalled_server_if_a_new_connection_would_be_to
 async def test_login_after_a_late_answer_gets_a_new_timeout() -> None:
     """The handshake and the login each fit into the timeout of an attempt, but their sum does not."""
     balancer = Balancer()
-    balancer.routes = repeat(Route(answer=LONGEST_ATTEMPT * 0.4))  # a login needs two answers
+    balancer.routes = repeat(Route(answer=MAX_ATTEMPT * 0.4))  # a login needs two answers
     async with balancer.client(auth=[("sasl", "bob:pw")]):
         assert len(balancer.server.handshakes) == 1

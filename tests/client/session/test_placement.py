@@ -12,7 +12,7 @@ import coord
 from coord import SimulatedWorld
 from coord_client import Client, SessionState
 from coord_client._connecting import open_client
-from coord_client._session.placement import LONGEST_PAUSE
+from coord_client._session.placement import MAX_PAUSE
 from coord_protocol.address import Address
 from tests.client.inline_server import InlineServer, Link
 
@@ -22,7 +22,7 @@ NEAR = 2
 FAR = 0.03
 """Seconds for each way to the other servers."""
 
-RETURN_TIME = 2 * LONGEST_PAUSE + 5
+RETURN_TIME = 2 * MAX_PAUSE + 5
 """Seconds from the start of a server until all its clients have returned."""
 
 

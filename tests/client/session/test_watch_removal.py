@@ -312,7 +312,7 @@ async def test_cancel_keeps_the_watch_of_a_contender_that_asks_again_after_a_rec
         tasks.start_soon(client.lock("/lock").acquire)
         await settle()
         _, watch = await client.get_and_watch(f"/lock/{server.children('/lock')[-1]}")
-        server.on_request = Once(Action.HOLD, OpCode.TURN)
+        server.on_request = Once(Action.HOLD, OpCode.LOCK_STATUS)
         server.cut_all()
         await anyio.sleep(1)
         assert server.links[-1].held

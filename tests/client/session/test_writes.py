@@ -388,7 +388,7 @@ async def test_write_is_not_sent_if_its_session_expires_during_the_pause_after_r
 
         tasks.start_soon(expire_during_pause)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(poison_requests, "LONGEST_PAUSE", 60.0)  # the client learns of the expiry within the pause
+            patch.setattr(poison_requests, "MAX_PAUSE", 60.0)  # the client learns of the expiry within the pause
             with pytest.raises(SessionExpired) as raised:
                 await client.create("/a")
         await anyio.sleep(10)

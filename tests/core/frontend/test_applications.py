@@ -23,6 +23,7 @@ from coord_protocol.extensions import (
     NameSessionRequest,
 )
 from coord_protocol.jute import Record
+from coord_protocol.locks import ContendRequest
 from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.queues import ClaimRequest, Settlement, SettleRequest
 from coord_protocol.records import ACL, WatcherEvent
@@ -38,7 +39,6 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from coord_protocol.turns import ContendRequest
 from tests.core.every_request import bodies_of
 from tests.core.world import Client, World
 

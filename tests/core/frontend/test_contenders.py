@@ -12,17 +12,17 @@ from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY
 from coord_protocol.errors import Code
 from coord_protocol.frames import REPLY_HEADER
 from coord_protocol.jute import Record
-from coord_protocol.multi import encode_multi_request
-from coord_protocol.records import ACL, EventType, WatcherEvent
-from coord_protocol.requests import CreateMode, DeleteRequest, OpCode, SetACLRequest
-from coord_protocol.turns import (
+from coord_protocol.locks import (
     UNLIMITED,
     ContendRequest,
     FirstContenderRequest,
     FirstContenderResponse,
-    TurnRequest,
-    TurnResponse,
+    LockStatusRequest,
+    LockStatusResponse,
 )
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import ACL, EventType, WatcherEvent
+from coord_protocol.requests import CreateMode, DeleteRequest, OpCode, SetACLRequest
 from tests.core.features.chain import world as chain
 from tests.core.users import connected, create
 from tests.core.world import Client, World
@@ -43,7 +43,7 @@ def join(client: Client, name: str, lock: str = LOCK) -> tuple[str, bool]:
     client.world.settle()
     _, _, code, body = client.take()
     assert code == Code.OK
-    answer = TurnResponse.decode(body)
+    answer = LockStatusResponse.decode(body)
     return answer.path(prefix), answer.is_holder
 
 
@@ -52,7 +52,7 @@ def grants(client: Client) -> list[str]:
     client.world.settle()
     frames = [client.take() for _ in client.frames[:]]
     events = [WatcherEvent.decode(body) for xid, _, _, body in frames if xid == -1]
-    return [event.path for event in events if event.type == EventType.TURN]
+    return [event.path for event in events if event.type == EventType.LOCK_GRANTED]
 
 
 def deleting(*paths: str) -> list[tuple[OpCode, DeleteRequest]]:
@@ -122,7 +122,7 @@ def test_machine_pauses_while_it_wakes_many_readers(monkeypatch: pytest.MonkeyPa
     state = writer.world.leader.machine
     state.tree.indexes.contenders.remove(path, state.znodes[path].owner)
 
-    assert sum(1 for _ in state._grant_turns(state.applied_index)) >= 10
+    assert sum(1 for _ in state._grant_locks(state.applied_index)) >= 10
     assert not state.tree.indexes.contenders._waiting
 
 
@@ -173,7 +173,7 @@ def test_contend_creates_a_persistent_root_and_automatic_parents() -> None:
     client.call(
         OpCode.CONTEND,
         ContendRequest("/apps/shop/locks/7/a__lock__", b"", OPEN, "/apps/shop", gives_up=False),
-        TurnResponse,
+        LockStatusResponse,
     )
 
     znodes = client.world.leader.machine.znodes
@@ -225,7 +225,9 @@ def test_contend_is_refused_at_the_limit_of_watches(monkeypatch: pytest.MonkeyPa
         client.ask(OpCode.CONTEND, ContendRequest(f"{LOCK}/a__lock__", b"", OPEN, "", gives_up=False))[0]
         == Code.BAD_ARGUMENTS
     )
-    assert client.call(OpCode.TURN, TurnRequest(f"{LOCK}/a__lock__", watch=False), TurnResponse).is_holder
+    assert client.call(
+        OpCode.LOCK_STATUS, LockStatusRequest(f"{LOCK}/a__lock__", watch=False), LockStatusResponse
+    ).is_holder
 
 
 def test_contend_of_a_closed_connection_leaves_no_watch() -> None:
@@ -245,9 +247,9 @@ def test_request_finds_only_a_contender_of_its_own_session() -> None:
     join(owner, "a__lock__")
     create(owner, f"{LOCK}/plain-", mode=CreateMode.EPHEMERAL_SEQUENTIAL)
 
-    assert other.ask(OpCode.TURN, TurnRequest(f"{LOCK}/a__lock__", watch=True))[0] == Code.NO_NODE
+    assert other.ask(OpCode.LOCK_STATUS, LockStatusRequest(f"{LOCK}/a__lock__", watch=True))[0] == Code.NO_NODE
     for prefix in f"{LOCK}/a", f"{LOCK}/a__lock__0", f"{LOCK}/plain-", "":
-        assert owner.ask(OpCode.TURN, TurnRequest(prefix, watch=True))[0] == Code.NO_NODE
+        assert owner.ask(OpCode.LOCK_STATUS, LockStatusRequest(prefix, watch=True))[0] == Code.NO_NODE
 
 
 @pytest.mark.parametrize("closes_lock", [True, False])
@@ -257,14 +259,14 @@ def test_request_needs_the_permission_to_read_the_lock_and_the_contender(*, clos
 
     client.ask(OpCode.SET_ACL, SetACLRequest(LOCK if closes_lock else path, (ACL(31, "ip", "10.9.9.9"),), -1))
 
-    assert client.ask(OpCode.TURN, TurnRequest(path[:-10], watch=True))[0] == Code.NO_AUTH
+    assert client.ask(OpCode.LOCK_STATUS, LockStatusRequest(path[:-10], watch=True))[0] == Code.NO_AUTH
     assert client.ask(OpCode.FIRST_CONTENDER, FirstContenderRequest(LOCK))[0] == Code.NO_AUTH * closes_lock
 
 
 @pytest.mark.parametrize(
     ("opcode", "record"),
     [
-        (OpCode.TURN, TurnRequest("/c/b__lock__", watch=False)),
+        (OpCode.LOCK_STATUS, LockStatusRequest("/c/b__lock__", watch=False)),
         (OpCode.CONTEND, ContendRequest("/c/b__lock__", b"", OPEN, "", gives_up=False)),
     ],
 )
@@ -273,7 +275,9 @@ def test_grant_and_reply_wait_for_the_tail_of_a_chain(opcode: OpCode, record: Re
     for client, name in (head, "a__lock__"), (middle, "b__lock__"):
         chain.create(client, f"/c/{name}", mode=CreateMode.EPHEMERAL_SEQUENTIAL)
     first = head.call(OpCode.FIRST_CONTENDER, FirstContenderRequest("/c"), FirstContenderResponse).name
-    assert not middle.call(OpCode.TURN, TurnRequest("/c/b__lock__", watch=True), TurnResponse).is_holder
+    assert not middle.call(
+        OpCode.LOCK_STATUS, LockStatusRequest("/c/b__lock__", watch=True), LockStatusResponse
+    ).is_holder
     chain.lose(world, lambda sender, receiver, message: receiver == tail.member)
 
     head.request(*deleting(f"/c/{first}")[0])
@@ -288,13 +292,13 @@ def test_grant_and_reply_wait_for_the_tail_of_a_chain(opcode: OpCode, record: Re
     assert grants(middle) == ["/c/b__lock__"]
 
 
-def try_lock(client: Client, name: str) -> TurnResponse:
+def try_lock(client: Client, name: str) -> LockStatusResponse:
     """Return the reply to a contend with `gives_up`. The events stay with the client."""
     client.request(OpCode.CONTEND, ContendRequest(f"{LOCK}/{name}", b"", OPEN, "", gives_up=True))
     client.world.settle()
     (reply,) = [frame for frame in client.frames if REPLY_HEADER.unpack_from(frame)[0] != -1]
     client.frames.remove(reply)
-    return TurnResponse.decode(reply, REPLY_HEADER.size)
+    return LockStatusResponse.decode(reply, REPLY_HEADER.size)
 
 
 def test_last_try_keeps_a_lock_that_was_granted_meanwhile() -> None:
@@ -323,7 +327,7 @@ def test_writer_that_gives_up_admits_the_reader_behind_it() -> None:
 def test_try_lock_names_only_a_holder_that_the_client_may_read() -> None:
     client = connected(World())
     request = ContendRequest(f"{LOCK}/a__lock__", b"secret", OPEN, "", gives_up=True)
-    holder = client.call(OpCode.CONTEND, request, TurnResponse).path(request.path)
+    holder = client.call(OpCode.CONTEND, request, LockStatusResponse).path(request.path)
     assert try_lock(client, "b__lock__").holder_name == "secret"
 
     client.ask(OpCode.SET_ACL, SetACLRequest(holder, (ACL(31, "ip", "192.0.2.1"),), -1))

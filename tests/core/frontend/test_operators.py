@@ -37,7 +37,7 @@ FOR_ALL: Final = {
     OpCode.READ_CHILDREN,
     OpCode.READ_QUOTAS,
     OpCode.CONTEND,
-    OpCode.TURN,
+    OpCode.LOCK_STATUS,
     OpCode.FIRST_CONTENDER,
     OpCode.LIST_ITEMS,
 }

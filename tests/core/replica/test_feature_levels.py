@@ -7,7 +7,7 @@ import pytest
 from coord.core.raft import Configuration, HardState, Stored
 from coord.core.raft.types import Index, LogId, MemberId
 from coord.core.replica.reporting.events import FeatureLevelRaised
-from coord.core.replica.subsystem import SHORTEST_PAUSE
+from coord.core.replica.subsystem import MIN_PAUSE
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
@@ -149,7 +149,7 @@ def test_first_configuration_does_not_wait_for_a_heartbeat(monkeypatch: pytest.M
     world = World(1)
 
     assert not world.leader.machine.members.membership.index
-    assert world.leader.next_deadline() <= world.now + SHORTEST_PAUSE
+    assert world.leader.next_deadline() <= world.now + MIN_PAUSE
 
 
 @pytest.mark.parametrize("newer", [(1,), (2,), (1, 3), (2, 3)])

@@ -7,8 +7,8 @@ import pytest
 
 from coord.core.state.outcomes import STEP, GaveUp
 from coord.core.state.znodes.lock_statistics import LockCounters, TrackedContender
+from coord_protocol.locks import Mark, count_holders, parse_contender
 from coord_protocol.paths import parent_of
-from coord_protocol.turns import Mark, count_holders, parse_contender
 from tests.core.state import make
 from tests.core.state.world import (
     ANYONE,

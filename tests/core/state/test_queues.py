@@ -16,7 +16,7 @@ from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
 from coord_protocol.policies import policy_path
 from coord_protocol.queues import (
-    LONGEST_RETRY_DELAY_MS,
+    MAX_RETRY_DELAY_MS,
     MAX_TEXT_LENGTH,
     RESERVATION_MS,
     SHORT_TEXT_BYTES,
@@ -558,7 +558,7 @@ def test_item_without_room_for_its_claim_blocks_no_other_item(world: MachineWorl
     assert drain(client) == [b"short"]
 
     world.do(make.command(bodies.LimitState(2**30)))
-    world.pass_time(LONGEST_RETRY_DELAY_MS + 1)
+    world.pass_time(MAX_RETRY_DELAY_MS + 1)
     assert take(client).attempt == 1
 
 

@@ -9,13 +9,13 @@ from typing import Any, Final, get_args, get_origin
 
 from coord.core import status as statuses
 from coord.core.frontend.operations import OPERATIONS, Kind
-from coord_protocol import extensions, jute, multi, numbering, queues, requests, turns
+from coord_protocol import extensions, jute, locks, multi, numbering, queues, requests
 from coord_protocol import records as values
 from coord_protocol.errors import Code, error_for
 from coord_protocol.requests import OpCode
 from tests.docs.reference.markdown import docstrings, link, paragraphs, prose, table
 
-MODULES: Final = (extensions, numbering, queues, turns)
+MODULES: Final = (extensions, numbering, queues, locks)
 FIRST_EXTENSION: Final = 1000  # the lowest opcode of an extension, and minus the highest error code
 
 OF_ZOOKEEPER: Final = (
@@ -33,7 +33,7 @@ REPLIES: Final = {
     OpCode.FRESHNESS: extensions.Freshness,
     OpCode.CHILDREN_PAGE: extensions.ChildrenPage,
     OpCode.READ_CHILDREN: extensions.ChildrenData,
-    OpCode.CONTEND: turns.TurnResponse,
+    OpCode.CONTEND: locks.LockStatusResponse,
 }
 """Replies that are not named after their requests, as `SyncResponse` is after `SyncRequest`."""
 

@@ -19,7 +19,7 @@ from coord.core.state.subtrees.chain import LeaseRequest
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Sum
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
-from coord_protocol import extensions, numbering, queues, requests, turns
+from coord_protocol import extensions, locks, numbering, queues, requests
 from coord_protocol.errors import Code
 from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.policies import POLICY_PATH
@@ -118,11 +118,13 @@ def _life_of_contenders(scene: Scene) -> None:
     for lock, marker in {**LOCKS, PARENT: "lock-"}.items():
         prefixes = [f"{lock}/{name}-{marker}" for name in "ab"]
         replies = scene.ask(
-            [(OpCode.CONTEND, turns.ContendRequest(each, b"", OPEN, "", gives_up=False)) for each in prefixes], times=1
+            [(OpCode.CONTEND, locks.ContendRequest(each, b"", OPEN, "", gives_up=False)) for each in prefixes], times=1
         )
-        paths = [turns.TurnResponse.decode(reply).path(each) for reply, each in zip(replies, prefixes, strict=True)]
-        scene.ask([(OpCode.TURN, turns.TurnRequest(each, True)) for each in prefixes])
-        scene.ask([(OpCode.FIRST_CONTENDER, turns.FirstContenderRequest(lock))])
+        paths = [
+            locks.LockStatusResponse.decode(reply).path(each) for reply, each in zip(replies, prefixes, strict=True)
+        ]
+        scene.ask([(OpCode.LOCK_STATUS, locks.LockStatusRequest(each, True)) for each in prefixes])
+        scene.ask([(OpCode.FIRST_CONTENDER, locks.FirstContenderRequest(lock))])
         for path in paths:
             scene.ask([(OpCode.DELETE, DeleteRequest(path, -1))], times=1)
 
@@ -349,7 +351,7 @@ PROBES: Final[dict[str, Probe]] = {
     "last childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(PARENT, 1))),
     "readChildren": _asks((OpCode.READ_CHILDREN, extensions.ReadChildrenRequest(OWN, "", False))),
     "readChildren without data": _asks((OpCode.READ_CHILDREN, extensions.ReadChildrenRequest(PARENT, "a", True))),
-    "turn": _life_of_contenders,
+    "lock_status": _life_of_contenders,
     "readChanges": _asks((OpCode.READ_CHANGES, extensions.ReadChangesRequest(OWN, True, 2**62, 0, False))),
     "readHistory": _asks((OpCode.READ_HISTORY, extensions.ReadHistoryRequest(OWN, 2, False, 0, 0, 0, 0, 0, -1))),
     "eraseHistory": _operator_asks((OpCode.ERASE_HISTORY, extensions.EraseHistoryRequest())),

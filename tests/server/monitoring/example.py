@@ -9,7 +9,6 @@ from coord.core.state.znodes.tree import Tree
 from coord.core.state.znodes.watches import WatchCount
 from coord.core.status import MemberStatus, Part, Role
 from coord.server.configuration.settings import Settings
-from coord.server.monitor import _configuration
 from coord.server.monitoring.statistics import (
     AnswerCache,
     ClientStatistics,
@@ -23,6 +22,7 @@ from coord.server.monitoring.statistics import (
     Totals,
 )
 from coord.server.monitoring.subtrees import SubtreeStatistics
+from coord.server.statistics_collector import _configuration
 from tests import statuses
 
 SOME_TIME_MS = 1_795_385_474_000

@@ -13,9 +13,9 @@ from coord.admin import Admin
 from coord.core.raft.types import MemberId
 from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import Settings
-from coord.server.monitor import _leading, why_not_ready
 from coord.server.monitoring.metrics import METRICS, TOPICS, exposition
 from coord.server.server import RunningServer, serve
+from coord.server.statistics_collector import _leading, why_not_ready
 from coord.server.storage.memory import MemoryFiles
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import connect
@@ -159,7 +159,7 @@ def test_server_whose_disk_hangs_is_not_ready() -> None:
     assert why_not_ready(replica) == ""
 
     world.now += 11
-    replica.advance_time(world.now, 0)
+    replica.begin_turn(world.now, 0)
     replica.apply(replica.take_ready())
     assert "the disk has confirmed no write for 11 s" in why_not_ready(replica)
     assert replica.status().hung_disk_s == pytest.approx(11)

@@ -10,6 +10,7 @@ from tests.sim.bugs import (
     feature_levels,
     follower_commits,
     liveness,
+    lock_queues,
     members,
     merging,
     queues,
@@ -21,7 +22,6 @@ from tests.sim.bugs import (
     snapshots,
     storage,
     tree,
-    turns,
 )
 from tests.sim.bugs.registry import BUGS, Bug
 
@@ -37,6 +37,7 @@ __all__ = [
     "feature_levels",
     "follower_commits",
     "liveness",
+    "lock_queues",
     "members",
     "merging",
     "queues",
@@ -48,5 +49,4 @@ __all__ = [
     "snapshots",
     "storage",
     "tree",
-    "turns",
 ]

@@ -21,8 +21,8 @@ from coord_client.recipes.lease import Lease
 from coord_client.recipes.replicated import _mapping
 from coord_client.sync._portal import Call
 from coord_protocol.errors import CoordError
+from coord_protocol.locks import ContendRequest
 from coord_protocol.paths import parent_of
-from coord_protocol.turns import ContendRequest
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 

@@ -190,7 +190,7 @@ def change_shown_by(event: WatcherEvent, zxid: int, machine: Machine) -> int:
     The wake-up of a consumer or a contender has the zxid of the end of an entry batch, which may change nothing in the
     subtree. That event shows the earlier changes of its queue or lock.
     """
-    if event.type not in (EventType.ITEM_FREE, EventType.TURN):
+    if event.type not in (EventType.ITEM_FREE, EventType.LOCK_GRANTED):
         return zxid
     path, znodes = event.path or "/", machine.znodes
     if (parent := znodes.get(path if event.type == EventType.ITEM_FREE else parent_of(path))) is None:

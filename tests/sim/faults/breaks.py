@@ -17,7 +17,7 @@ from coord_client._session.session import Session
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
 from coord_protocol.requests import OpCode
 
-LONGEST_DELAY = 0.5
+MAX_DELAY = 0.5
 """Seconds for which the network holds back a write in the step `DELAYED`."""
 
 
@@ -129,6 +129,6 @@ def _advance(plan: Plan, *reached: Step) -> None:
         return
     for member in members:
         streams.cut(client, member)
-        environment.timeline.after(environment.rng.uniform(0.0, LONGEST_DELAY), streams.heal, client, member)
+        environment.timeline.after(environment.rng.uniform(0.0, MAX_DELAY), streams.heal, client, member)
     if (transport := plan.session.transport) is not None:
         environment.timeline.after(0.001, transport.abort, "the simulator delays a write")

@@ -33,7 +33,7 @@ DROPPED_SHARE: Final = 0.15
 PAUSED_SHARE: Final = 0.03
 """Shares of the steps that are cancelled, that lose their connection, and that are paused, at a random moment."""
 
-LONGEST_PAUSE: Final = 20.0
+MAX_PAUSE: Final = 20.0
 """Seconds between two steps. A longer pause would look like a wait that never ends."""
 
 ISOLATED_EVERY: Final = 7.0
@@ -70,7 +70,7 @@ class Program:
         """Take steps until the faults have ended."""
         world = self.world
         while not world.is_stopping:
-            await trio.sleep(min(2 * world.think_time(), LONGEST_PAUSE))
+            await trio.sleep(min(2 * world.think_time(), MAX_PAUSE))
             self.disturb()
             limit = self.moment() if world.rng.random() < CANCELLED_SHARE else inf
             with trio.move_on_after(limit), suppress(*EXPECTED):

@@ -46,7 +46,7 @@ SET = "/s"
 SESSION_GONE = (Code.SESSION_EXPIRED, Code.SESSION_MOVED)
 """Errors that say nothing about the znode, because the request was not executed."""
 
-LONGEST_THINK: Final = 5.0  # seconds; a workload that sleeps several times as long must still end in time
+MAX_THINK: Final = 5.0  # seconds; a workload that sleeps several times as long must still end in time
 
 
 @dataclass(slots=True)
@@ -112,7 +112,7 @@ class WorkloadWorld:
         self.serial_order = SerialOrder(self.committed)
 
     def think_time(self) -> float:
-        return min(self.rng.expovariate(1 / self.think), LONGEST_THINK)
+        return min(self.rng.expovariate(1 / self.think), MAX_THINK)
 
 
 def create(path: str, data: bytes, mode: CreateMode = CreateMode.PERSISTENT) -> CreateRequest:

@@ -1,6 +1,6 @@
 """The ephemeral znode by which this client holds a lock or waits for it, and the queue of such znodes.
 
-The server decides whose turn it is (`coord_protocol.turns`). The client creates its znode and asks for its turn in one
+The server decides whose turn it is (`coord_protocol.locks`). The client creates its znode and asks for its turn in one
 request. If the client must wait, it gets one event, with its grant. That watch ends with its connection, so the
 client asks again after a reconnect. At its timeout, the client makes a last try, which atomically either gets the lock
 or leaves the queue.
@@ -40,19 +40,19 @@ from coord_protocol.errors import (
     SessionExpired,
 )
 from coord_protocol.jute import Record
-from coord_protocol.paths import join
-from coord_protocol.records import EventType
-from coord_protocol.requests import OpCode
-from coord_protocol.turns import (
+from coord_protocol.locks import (
     UNLIMITED,
     ContendRequest,
     FirstContenderRequest,
     FirstContenderResponse,
-    TurnRequest,
-    TurnResponse,
+    LockStatusRequest,
+    LockStatusResponse,
     count_holders,
     parse_contender,
 )
+from coord_protocol.paths import join
+from coord_protocol.records import EventType
+from coord_protocol.requests import OpCode
 
 Layout = Literal["kazoo", "curator"]
 
@@ -106,7 +106,7 @@ class _Status(Enum):
 
 
 class OwnContender:
-    """This client's znode in the queue of the lock `lock`. `wait_for_turn` creates it.
+    """This client's znode in the queue of the lock `lock`. `wait_until_granted` creates it.
 
     `name` is the znode's data, which other clients see. `unique`: 32 hex digits, random by default.
     """
@@ -130,7 +130,7 @@ class OwnContender:
         self.holder_name = ""
         """Name of the client that held the lock when this contender gave up."""
         self.changed = Watch()
-        """Fires when another client changes or deletes the znode. `wait_for_turn` replaces this object."""
+        """Fires when another client changes or deletes the znode. `wait_until_granted` replaces this object."""
         self._may_exist = False
         """Whether the client has asked for the znode, and does not know that it is absent. A refusal is no proof."""
         self._client = client
@@ -141,7 +141,7 @@ class OwnContender:
         """Whether the znode is unchanged and its session is alive, as far as the client knows."""
         return not self.changed.has_fired and self.session_id == self._client.session_id
 
-    async def wait_for_turn(self, *, until: float = inf) -> bool:
+    async def wait_until_granted(self, *, until: float = inf) -> bool:
         """Wait until this znode holds the lock. If it does not at the time `until`, delete it and return False.
 
         Before the call returns True, the client's copies in memory catch up (`coord_client._session.copies`).
@@ -154,7 +154,7 @@ class OwnContender:
         has_answer = False
         while True:
             turn = Watch()  # set before the request, because its event may arrive together with the reply
-            session.watches.arm_for_connection(EventType.TURN, self._full, turn)
+            session.watches.arm_for_connection(EventType.LOCK_GRANTED, self._full, turn)
             try:
                 status = await self._ask(gives_up=clock() >= until)
                 if status is _Status.GAVE_UP:
@@ -185,7 +185,7 @@ class OwnContender:
         self.changed.cancel()
         self.changed = Watch()
         if self.path and self.session_id == session.session_id and not gives_up:
-            return await self._send(OpCode.TURN, TurnRequest(self._full, watch=True), self.changed)
+            return await self._send(OpCode.LOCK_STATUS, LockStatusRequest(self._full, watch=True), self.changed)
         known_path = self.path
         self._may_exist = True
         self.path = ""  # if the znode is gone, the request creates another one
@@ -204,12 +204,12 @@ class OwnContender:
             raise
 
     async def _send(self, opcode: OpCode, record: Record, watch: Watch | None) -> _Status:
-        """Send a request whose reply is a `TurnResponse`, and record that reply."""
+        """Send a request whose reply is a `LockStatusResponse`, and record that reply."""
         session = self._client.session
         request = Request(opcode, record.encode(), self._full, is_repeatable=True, watch=watch)
         session_id = session.session_id
         try:
-            answer = TurnResponse.decode((await session.call(request)).frame, ANSWER_OFFSET)
+            answer = LockStatusResponse.decode((await session.call(request)).frame, ANSWER_OFFSET)
         except NoNode:
             self._forget()
             return _Status.UNKNOWN
@@ -233,7 +233,7 @@ class OwnContender:
         self.changed.add_callback(stop_waiting)
         with anyio.CancelScope(deadline=until):
             event = await turn.wait()
-            if event.type is EventType.TURN:
+            if event.type is EventType.LOCK_GRANTED:
                 return _Status.HOLDING
         return _Status.UNKNOWN
 
@@ -259,7 +259,7 @@ class OwnContender:
     async def _look_up(self) -> None:
         """Ask for the znode's path, after a request that was refused or whose reply is missing."""
         try:
-            await self._send(OpCode.TURN, TurnRequest(self._full, watch=False), None)
+            await self._send(OpCode.LOCK_STATUS, LockStatusRequest(self._full, watch=False), None)
         except ApiError as error:
             if self.token or isinstance(error, TEMPORARY):
                 raise

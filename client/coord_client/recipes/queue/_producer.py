@@ -18,7 +18,7 @@ V = TypeVar("V")
 
 DEFAULT_PRIORITY: Final = 100  # as in kazoo
 LAST_PRIORITY: Final = 999  # three digits, so that names sort in numeric order
-LONGEST_DELAY: Final = 1e9  # seconds: 31 years, which is less than the longest delay of the servers
+MAX_DELAY: Final = 1e9  # seconds: 31 years, which is less than the longest delay of the servers
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +52,6 @@ def milliseconds(path: str, **argument: float) -> int:
     """Check an argument in seconds, and return it in milliseconds."""
     require_seconds(**argument)
     [(name, seconds)] = argument.items()
-    if not 0 <= seconds <= LONGEST_DELAY:
-        raise ValueError(f"{path}: {name} must be a number of seconds from 0 to {LONGEST_DELAY:g}, not {seconds}")
+    if not 0 <= seconds <= MAX_DELAY:
+        raise ValueError(f"{path}: {name} must be a number of seconds from 0 to {MAX_DELAY:g}, not {seconds}")
     return ceil(seconds * 1000)

@@ -21,7 +21,7 @@ from coord_client._runtime.event_loop import is_cancelled_by_asyncio
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import TEMPORARY, retry_forever
-from coord_client._runtime.timeouts import asking
+from coord_client._runtime.timeouts import request_deadline
 from coord_client.recipes._codec import Codec
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.recovery import clean_up
@@ -32,7 +32,7 @@ from coord_client.recipes.queue._retries import RetryPolicy, Verdict
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import ApiError, LockLost, NoAuth, NoNode, WaitTimeout
 from coord_protocol.paths import join, parent_of, split, validate_path
-from coord_protocol.queues import DEAD, ITEMS, LONGEST_RETRY_DELAY_MS, Settlement
+from coord_protocol.queues import DEAD, ITEMS, MAX_RETRY_DELAY_MS, Settlement
 
 V = TypeVar("V")
 
@@ -266,7 +266,7 @@ class Queue(Generic[V]):
 
     async def _next_claim(self, timeout: float | None) -> ItemClaim:
         """Claim an item that this client can read, and that has an attempt left. Raises `WaitTimeout` and `NoAuth`."""
-        with asking(timeout, self.path) as until, self._client.session.grants.waiting_for_work():
+        with request_deadline(timeout, self.path) as until, self._client.session.grants.waiting_for_work():
             find = partial(retry_forever, partial(self._claims.claim, until))
             while claim := await (self._claims.claim_now() if timeout == 0 else find()):
                 if not self._client.session.grants.admits_job(current_blocks()):
@@ -318,7 +318,7 @@ class Queue(Generic[V]):
         except ApiError as error:
             if verdict.how is not Settlement.TO_DEAD:
                 raise
-            await self._claims.settle(claim.path, Verdict(Settlement.RETRY, LONGEST_RETRY_DELAY_MS, verdict.error))
+            await self._claims.settle(claim.path, Verdict(Settlement.RETRY, MAX_RETRY_DELAY_MS, verdict.error))
             log.error(
                 "%s: cannot move the item to %s: %s; it is kept, so delete it or remove the cause", item, dead, error
             )

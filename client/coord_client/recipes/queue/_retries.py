@@ -4,7 +4,7 @@ from typing import Final, NamedTuple
 
 from coord_protocol.queues import Health, Settlement, retry_delay_ms
 
-LONGEST_PAUSE: Final = 30
+MAX_PAUSE: Final = 30
 """Longest time between two reserved items of a failing consumer, as a multiple of `retry_delay`."""
 
 OPEN_ATTEMPTS: Final = 3
@@ -78,4 +78,4 @@ class ConsumerHealth:
         self._is_suspect = self._failures > 0
         self._failures += item != self._last_failed
         self._last_failed = item
-        self._failing_until = now + self._first_pause * min(2 ** min(self._failures - 1, 32) - 1, LONGEST_PAUSE)
+        self._failing_until = now + self._first_pause * min(2 ** min(self._failures - 1, 32) - 1, MAX_PAUSE)

@@ -22,10 +22,10 @@ from coord_client.recipes.replicated._draft import Attempt, View
 from coord_client.recipes.replicated._moment import Moment
 from coord_protocol.errors import CoordError
 
-LONGEST_BATCH: Final = 0.1
+MAX_BATCH: Final = 0.1
 """Seconds after which a batch runs no further function, so that other tasks get the event loop."""
 
-LONGEST_PAUSE: Final = 2
+MAX_PAUSE: Final = 2
 """Longest pause after a conflict, as a multiple of the time of one commit.
 
 A longer pause mainly delays the updates that have had conflicts. In a benchmark with three writers of one key, a limit
@@ -47,7 +47,7 @@ class Backlog:
         now = self._batch_began_at = self._clock()
         next_at = inf
         for update in list(self.updates):
-            is_long = (batch.writers or batch.readers) and self._clock() > now + LONGEST_BATCH
+            is_long = (batch.writers or batch.readers) and self._clock() > now + MAX_BATCH
             if is_long or batch.is_full or (update.is_suspect and batch.writers):
                 break
             next_at = min(next_at, self._offer(update, batch, now))
@@ -75,7 +75,7 @@ class Backlog:
         """Handle a commit that has failed, because of a change that `moment` shows."""
         now, view = self._clock(), View(moment)
         # All updates get the same pause, so that they share their next commit too.
-        paused_until = now + self._rng.uniform(0, LONGEST_PAUSE) * (now - self._batch_began_at)
+        paused_until = now + self._rng.uniform(0, MAX_PAUSE) * (now - self._batch_began_at)
         for update in batch.writers:
             if update.attempt is not None and not update.attempt.holds_in(view):
                 update.conflicts += 1

@@ -19,7 +19,7 @@ from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client._runtime.streams import Stream
-from coord_client._runtime.timeouts import REPLY_TIMEOUT, RequireAnswer, asking, within
+from coord_client._runtime.timeouts import REPLY_TIMEOUT, RequireAnswer, request_deadline, within
 from coord_client._session.session_state import SessionState
 from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.background import running
@@ -143,7 +143,7 @@ class Replicated(Generic[V]):
         """
         self._records()
         try:
-            with asking(timeout, self.path) as deadline:
+            with request_deadline(timeout, self.path) as deadline:
                 if (snapshot := await self._wait_until(condition, deadline)) is not None:
                     return snapshot
         except OperationTimeout:

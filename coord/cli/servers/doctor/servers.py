@@ -38,7 +38,7 @@ from coord_client._runtime.concurrency import for_each
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, NoAuth
 
-SHORTEST_HISTORY_HOURS: Final = 24  # an operator must be able to look at last night
+MIN_HISTORY_HOURS: Final = 24  # an operator must be able to look at last night
 PROBE_TIMEOUT: Final = 2.0  # seconds; timeout of each step in probing one server
 ROUND_TRIPS: Final = 7
 MIN_ELECTION_ROUND_TRIPS: Final = 4  # a leadership transfer takes two round trips, and load can double them
@@ -408,7 +408,7 @@ def _check_history(check: str, status: ServerStatus) -> Iterator[Finding]:
     history = status.history
     hours = (history.now_ms - history.since_ms) / 3_600_000
     is_measured = history.since_ms and history.jump_zxid <= history.zxid  # times before a jump are not comparable
-    if is_measured and hours < SHORTEST_HISTORY_HOURS and history.bytes > history.max_bytes * NEARLY_FULL:
+    if is_measured and hours < MIN_HISTORY_HOURS and history.bytes > history.max_bytes * NEARLY_FULL:
         yield warn(
             check,
             f"it reaches back only {hours:.1f} hours, because it has nearly its {history.max_bytes:,} bytes",

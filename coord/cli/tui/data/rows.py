@@ -12,8 +12,8 @@ from coord.admin.recognition import Recipe, RecipePart, choose_part, decode_name
 from coord.cli.common.client_names import format_client
 from coord.core.state.znodes.quotas import QuotaUse
 from coord_protocol.extensions import LeaseInfo
+from coord_protocol.locks import MAX_PERMITS, count_holders, parse_contender
 from coord_protocol.paths import parent_of
-from coord_protocol.turns import MAX_PERMITS, count_holders, parse_contender
 
 
 class ZnodeInfo(NamedTuple):

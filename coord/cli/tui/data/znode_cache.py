@@ -15,7 +15,7 @@ from coord.cli.tui.data.rows import ZnodeInfo
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth, NoNode
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.turns import parse_contender
+from coord_protocol.locks import parse_contender
 
 MAX_ZNODES_PER_SAMPLE: Final = 500  # further znodes are read with the following samples
 MAX_CHECKS_PER_SAMPLE: Final = 20

@@ -7,7 +7,7 @@ from typing import Final
 from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
 
-from coord.cli.common.shortening import shortened
+from coord.cli.common.shortening import truncate
 from coord.cli.tui.data.view import ClusterEvent, ClusterView, Topic
 from coord.cli.tui.listing import list_events, locate_selection
 from coord.cli.tui.state import UiState
@@ -103,5 +103,5 @@ class Sentence:
         max_word_width = min(max(map(cell_len, words)), options.max_width)
         while max_word_width > MIN_WORD_WIDTH and cell_len(" ".join(words)) > options.max_width:
             max_word_width -= 1
-            words = [shortened(word, max_word_width, is_name=True) for word in printable(self.text).split(" ")]
+            words = [truncate(word, max_word_width, is_name=True) for word in printable(self.text).split(" ")]
         yield Name(" ".join(words))

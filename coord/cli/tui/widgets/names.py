@@ -14,7 +14,7 @@ from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderResult
 from rich.measure import Measurement
 
-from coord.cli.common.shortening import shortened
+from coord.cli.common.shortening import truncate
 from coord.cli.tui.widgets.text import make_line
 from coord_protocol.printable import printable
 
@@ -49,19 +49,19 @@ def shorten_names(names: frozenset[str], width: int) -> Mapping[str, str]:
     >>> sorted(shorten_names(frozenset(["/customers/acme/invoice-lock", "/customers/zeta/invoice-lock"]), 18).values())
     ['/cu…s/acme/i…-lock', '/cu…s/zeta/i…-lock']
     """
-    short_names = {name: shortened(name, width, is_name=True) for name in names}
+    short_names = {name: truncate(name, width, is_name=True) for name in names}
 
     for group in _find_collisions(short_names):
         difference = next(index for index, letters in enumerate(zip_longest(*group)) if len(set(letters)) > 1)
         start = max(difference - CONTEXT, 0)
-        head = shortened(group[0][:start], width // 4)
+        head = truncate(group[0][:start], width // 4)
         for name in group:
-            short_names[name] = head + shortened(name[start:], width - cell_len(head), is_name=True)
+            short_names[name] = head + truncate(name[start:], width - cell_len(head), is_name=True)
 
     still_alike = [name for group in _find_collisions(short_names) for name in group]
     for number, name in enumerate(still_alike, 1):
         suffix = f"#{number}"
-        short_names[name] = shortened(name, width - len(suffix), is_name=True) + suffix
+        short_names[name] = truncate(name, width - len(suffix), is_name=True) + suffix
     return short_names
 
 

@@ -10,7 +10,7 @@ from coord.admin import Admin
 from coord.admin.recognition import split_item
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.moments import FORMS, TypedMoment, format_time, moment_type, resolve
+from coord.cli.common.time_options import FORMS, TypedMoment, format_time, moment_type, resolve
 from coord.cli.common.znode_paths import item_name, path_argument
 from coord.cli.znodes.history.documents import report_document
 from coord.cli.znodes.history.reading import DEFAULT_MAX_ITEMS, DEFAULT_MAX_ROWS, Query, Report, read_report

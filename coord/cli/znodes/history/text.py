@@ -12,9 +12,9 @@ from coord.cli.common.client_names import format_client
 from coord.cli.common.diffs import differences
 from coord.cli.common.exit_codes import AS_SUPERUSER
 from coord.cli.common.formatting import count, duration
-from coord.cli.common.moments import format_time
-from coord.cli.common.shortening import shortened
+from coord.cli.common.shortening import truncate
 from coord.cli.common.tables import PlainTable
+from coord.cli.common.time_options import format_time
 from coord.cli.znodes.history.changes import Removal
 from coord.cli.znodes.history.reading import MAX_DATA_BYTES, Report, describe_reason
 from coord.cli.znodes.history.summary import Hold, LockUsage, Loss
@@ -150,7 +150,7 @@ def _format_result(holder: Tenure, report: Report) -> str:
         result = report.describe_end(holder) or ""
 
     if event is not None and event.error:
-        result += f": {shortened(event.error, MAX_TEXT_CHARACTERS)}"
+        result += f": {truncate(event.error, MAX_TEXT_CHARACTERS)}"
     return result
 
 
@@ -171,7 +171,7 @@ def _make_event_table(events: Sequence[ItemEvent]) -> PlainTable:
 def _format_details(event: ItemEvent) -> str:
     change = event.change
     if event.kind is ItemEventKind.ADDED and change.new:
-        return shortened((change.new.data or b"").decode(errors="backslashreplace"), MAX_TEXT_CHARACTERS)
+        return truncate((change.new.data or b"").decode(errors="backslashreplace"), MAX_TEXT_CHARACTERS)
     if event.kind is not ItemEventKind.LOST:
         return event.error
 

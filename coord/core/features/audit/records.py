@@ -20,12 +20,12 @@ from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, LeaseGrantResponse, RaiseSequenceRequest
 from coord_protocol.frames import LENGTH, REPLY_HEADER
 from coord_protocol.jute import Record
+from coord_protocol.locks import LockStatusResponse
 from coord_protocol.multi import iterate_multi_request, iterate_multi_response
 from coord_protocol.paths import MAX_PATH_LENGTH
 from coord_protocol.queues import ClaimResponse, Settlement, SettleRequest
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import CreateMode, CreateResponse, ErrorResponse, OpCode
-from coord_protocol.turns import TurnResponse
 
 Fields = dict[str, Any]
 
@@ -115,7 +115,7 @@ def _with_arguments(fields: Fields, request: AuditedRequest, success: bytes | No
     if success and fields["operation"] == "create":
         fields["path"] = CreateResponse.decode_from(success, _REPLY_BODY)[0].path  # with its sequence number
     elif success and request.opcode == OpCode.CONTEND:
-        response = TurnResponse.decode(success, _REPLY_BODY)
+        response = LockStatusResponse.decode(success, _REPLY_BODY)
         if response.has_given_up:
             fields["gave_up"] = True
         else:

@@ -1,4 +1,4 @@
-"""Serves a client that joins the queue of a lock (`coord_protocol.turns`).
+"""Serves a client that joins the queue of a lock (`coord_protocol.locks`).
 
 The request becomes a command, which `coord.core.state.znodes.multi` applies. The reply is the same as for a turn.
 """
@@ -14,8 +14,8 @@ from coord.core.frontend.request import BODY, Caller, LimitExceeded
 from coord.core.state.log.command_bodies import Contend, logged_acl
 from coord.core.state.outcomes import Created, GaveUp, Outcome
 from coord.core.state.znodes.watches import TooManyWatches
+from coord_protocol.locks import ContendRequest, LockStatusResponse
 from coord_protocol.paths import SEQUENCE_DIGITS
-from coord_protocol.turns import ContendRequest, TurnResponse
 
 
 class Contending:
@@ -42,12 +42,12 @@ class Contending:
     def _watch_and_reply(self, caller: Caller, xid: int, zxid: int, outcome: Outcome) -> bytes:
         """Set the watches at the moment when the command is applied, so that they miss no change."""
         if isinstance(outcome, GaveUp):
-            response = TurnResponse(0, 0, 0, is_holder=False, has_given_up=True, holder_name=outcome.holder_name)
+            response = LockStatusResponse(0, 0, 0, is_holder=False, has_given_up=True, holder_name=outcome.holder_name)
             return reply_encoding.ok(xid, zxid, response.encode())
         if not isinstance(outcome, Created):
             return reply_encoding.done(xid, zxid, outcome)
         is_open = caller.connection in self._connections.table
         try:
-            return self._reads.answer_turn(caller, xid, outcome.path[:-SEQUENCE_DIGITS], watch=is_open)
+            return self._reads.answer_lock_status(caller, xid, outcome.path[:-SEQUENCE_DIGITS], watch=is_open)
         except TooManyWatches as error:
             return self._replies.encode_refusal(caller, error)(xid, zxid)

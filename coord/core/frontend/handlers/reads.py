@@ -42,6 +42,7 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
+from coord_protocol.locks import FirstContenderRequest, FirstContenderResponse, LockStatusRequest, LockStatusResponse
 from coord_protocol.paths import split
 from coord_protocol.queues import ListItemsRequest
 from coord_protocol.records import ClientInfo
@@ -65,7 +66,6 @@ from coord_protocol.requests import (
     WatcherType,
     WhoAmIResponse,
 )
-from coord_protocol.turns import FirstContenderRequest, FirstContenderResponse, TurnRequest, TurnResponse
 
 _unpack_size = Struct(">I").unpack_from
 
@@ -127,7 +127,7 @@ class ReadHandler:
             OpCode.GET_CHILDREN2: self._get_children2,
             OpCode.CHILDREN_PAGE: self._list_page,
             OpCode.READ_CHILDREN: self._read_children,
-            OpCode.TURN: self._turn,
+            OpCode.LOCK_STATUS: self._lock_status,
             OpCode.FIRST_CONTENDER: self._first_contender,
             OpCode.LIST_ITEMS: self._list_items,
             OpCode.GET_ACL: self._get_acl,
@@ -339,12 +339,12 @@ class ReadHandler:
 
     # Locks
 
-    def _turn(self, caller: Caller, xid: int, frame: bytes) -> bytes:
-        request = TurnRequest.decode(frame, BODY)
-        return self.answer_turn(caller, xid, request.prefix, watch=request.watch)
+    def _lock_status(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = LockStatusRequest.decode(frame, BODY)
+        return self.answer_lock_status(caller, xid, request.prefix, watch=request.watch)
 
-    def answer_turn(self, caller: Caller, xid: int, prefix: str, *, watch: bool) -> bytes:
-        """Return the reply to a `TurnRequest` with these fields. Raises `TooManyWatches`."""
+    def answer_lock_status(self, caller: Caller, xid: int, prefix: str, *, watch: bool) -> bytes:
+        """Return the reply to a `LockStatusRequest` with these fields. Raises `TooManyWatches`."""
         contenders = self._machine.indexes.contenders
         if not caller.has_session or (place := contenders.find(caller.session, prefix)) is None:
             return self._error(xid, Code.NO_NODE)
@@ -356,7 +356,9 @@ class ReadHandler:
             self._watches.add_data(caller.connection, place.path)
             if not is_holder:
                 contenders.wait(place, caller.connection)
-        response = TurnResponse(place.number, znode.czxid, znode.version, is_holder, has_given_up=False, holder_name="")
+        response = LockStatusResponse(
+            place.number, znode.czxid, znode.version, is_holder, has_given_up=False, holder_name=""
+        )
         return self._ok(xid, response)
 
     def _first_contender(self, caller: Caller, xid: int, frame: bytes) -> bytes:

@@ -25,7 +25,7 @@ from coord.core.status import EventKind, ServerEvent
 KEPT: Final[Annotated[int, Limit(smallest=1)]] = 50
 """Number of kept events."""
 
-SHORTEST_ABSENCE_MS: Final = 500
+MIN_ABSENCE_MS: Final = 500
 """A member counts as gone when its link has been missing for this long. A restarted member often gets two links to
 another member at once, and the second link replaces the first within milliseconds."""
 
@@ -71,7 +71,7 @@ class EventLog:
     def add_absences(self, now_ms: int) -> None:
         """Record the members that count as gone by now. Call this before `events`."""
         for member, at_ms in list(self._unlinked_at.items()):
-            if now_ms - at_ms >= SHORTEST_ABSENCE_MS:
+            if now_ms - at_ms >= MIN_ABSENCE_MS:
                 del self._unlinked_at[member]
                 self._gone.add(member)
                 self._add(at_ms, EventKind.MEMBER_LOST, f"member {member} is gone", "the connection broke")

@@ -27,7 +27,7 @@ _PRIORITY = slice(-SEQUENCE_DIGITS - 4, -SEQUENCE_DIGITS - 1)
 _ORDER_OF_CLAIMS = attrgetter("priority", "due_ms", "zxid", "path")
 
 
-class Place(NamedTuple):
+class ItemPosition(NamedTuple):
     """Position of a free item. The items with the same directory, standing and priority are a *lane*."""
 
     directory: str
@@ -58,25 +58,25 @@ class ItemDirectory:
 
     __slots__ = ("_free", "_held_in_order", "_places", "held", "lanes", "path")
 
-    def __init__(self, path: str, places: SortedList[Place], held: SortedList[tuple[str, int, str]]) -> None:
+    def __init__(self, path: str, places: SortedList[ItemPosition], held: SortedList[tuple[str, int, str]]) -> None:
         """`places`: the free items of all directories. `held`: directory, `pzxid` and path of their held items."""
         self.path = path
         self._places = places
         self._held_in_order = held
         self._free = 0
-        self.lanes: dict[tuple[int, int], Place] = {}
+        self.lanes: dict[tuple[int, int], ItemPosition] = {}
         """The first free item of each lane, by standing and priority. Reading 1,000 lanes takes about 0.2 ms."""
         self.held: dict[str, int] = {}
         """`pzxid` by path of the items that have a claim, or a child that a client has created by hand. Also an item
         that a settlement is about to remove, whose `due_ms` is `NEVER_MS`."""
 
-    def add(self, place: Place) -> None:
+    def add(self, place: ItemPosition) -> None:
         lane = place.standing, place.priority
         self._places.add(place)
         self._free += 1
         self.lanes[lane] = min(place, self.lanes.get(lane, place))
 
-    def remove(self, place: Place) -> None:
+    def remove(self, place: ItemPosition) -> None:
         lane = place.standing, place.priority
         self._places.remove(place)
         self._free -= 1
@@ -111,13 +111,15 @@ class ItemDirectory:
 
     def _between(self, standing: int, first: Position, end: Position) -> Iterator[Position]:
         places = self._places.irange(
-            Place(self.path, standing, *first), Place(self.path, standing, *end), (False, False)
+            ItemPosition(self.path, standing, *first), ItemPosition(self.path, standing, *end), (False, False)
         )
         return (place[2:] for place in places)
 
-    def lane(self, standing: int, priority: int) -> Iterator[Place]:
+    def lane(self, standing: int, priority: int) -> Iterator[ItemPosition]:
         """Yield the free items of a lane, in the order of their claims."""
-        return self._places.irange(Place(self.path, standing, priority), Place(self.path, standing, priority + 1))
+        return self._places.irange(
+            ItemPosition(self.path, standing, priority), ItemPosition(self.path, standing, priority + 1)
+        )
 
     def first_due(self, due_by_ms: Mapping[int, int]) -> str | None:
         """Return the path of the first item that is due by the time which `due_by_ms` has for its standing, or None."""
@@ -132,7 +134,7 @@ class ItemDirectory:
         index_of = self._places.bisect_left
         firsts = [first for first in self.lanes.values() if first.due_ms <= clock_ms]
         due = sum(
-            index_of(Place(self.path, first.standing, first.priority, clock_ms + 1)) - index_of(first)
+            index_of(ItemPosition(self.path, first.standing, first.priority, clock_ms + 1)) - index_of(first)
             for first in firsts
         )
         return ItemCounts(due, self._free - due, len(self.held), min((first.due_ms for first in firsts), default=None))
@@ -144,9 +146,9 @@ class QueueIndex:
     def __init__(self) -> None:
         self.directories: dict[str, ItemDirectory] = {}
         """Each directory that has an item, by its path."""
-        self._places: SortedList[Place] = SortedList()
+        self._places: SortedList[ItemPosition] = SortedList()
         self._held: SortedList[tuple[str, int, str]] = SortedList()
-        self._place_of: dict[str, Place] = {}
+        self._place_of: dict[str, ItemPosition] = {}
         """The place of each free item, by its path."""
 
         self.holders_of_abandoned: set[int] = set()
@@ -214,8 +216,8 @@ class QueueIndex:
             self.holders_of_abandoned.add(claim.owner)
 
 
-def _place(directory: str, path: str, item: Znode) -> Place:
+def _place(directory: str, path: str, item: Znode) -> ItemPosition:
     """Return the place of a free item. An item whose holder has died keeps its place, like an item without attempts."""
     has_failed = item.attempts and item.standing != Standing.ABANDONED
     zxid = item.pzxid if has_failed else item.czxid
-    return Place(directory, item.standing, int(path[_PRIORITY]), item.due_ms, zxid, path)
+    return ItemPosition(directory, item.standing, int(path[_PRIORITY]), item.due_ms, zxid, path)

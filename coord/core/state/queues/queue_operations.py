@@ -27,7 +27,7 @@ from coord_protocol.queues import (
     DEAD,
     ERROR,
     ITEMS,
-    LONGEST_RETRY_DELAY_MS,
+    MAX_RETRY_DELAY_MS,
     MAX_TEXT_LENGTH,
     RESERVATION_MS,
     SHORT_TEXT_BYTES,
@@ -38,7 +38,7 @@ from coord_protocol.queues import (
     retry_delay_ms,
 )
 
-_LONGEST_SUFFIX: Final = f"/{item_prefix(0)}{0:010}/{CLAIM_PREFIX}{2**63}"
+_MAX_SUFFIX_LENGTH: Final = f"/{item_prefix(0)}{0:010}/{CLAIM_PREFIX}{2**63}"
 """The longest path of a claim below its directory. A directory without room for this suffix is refused, because its
 claims would have invalid paths."""
 
@@ -59,7 +59,7 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     item = tree.znodes[path]
     attempt, claim_path = min(item.attempts + 1, MAX_INT32), f"{path}/{CLAIM_PREFIX}{transaction.zxid}"
     if not _has_room(transaction, claim_path, item.acl):  # a refusal would also block the items behind this item
-        transaction.schedule(path, item.attempts, _due_after(tree, LONGEST_RETRY_DELAY_MS), item.standing)
+        transaction.schedule(path, item.attempts, _due_after(tree, MAX_RETRY_DELAY_MS), item.standing)
         return None
     transaction.add(claim_path, _data_of(transaction, claim_path, request.holder), item.acl, is_ephemeral=True)
     if item.standing:
@@ -169,7 +169,7 @@ def _due_after(tree: Tree, delay_ms: int) -> int:
 
 def _directory_refusal(tree: Tree, directory: str) -> Code | None:
     """Return the error code if the log cannot keep claimed items below this path."""
-    if not is_valid_path(directory + _LONGEST_SUFFIX) or not directory or is_system_path(directory):
+    if not is_valid_path(directory + _MAX_SUFFIX_LENGTH) or not directory or is_system_path(directory):
         return Code.BAD_ARGUMENTS
     tree.indexes.note_access(directory)
     return (

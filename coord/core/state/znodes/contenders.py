@@ -1,4 +1,4 @@
-"""The queues of all locks, and the clients of this member that wait for their turn (`coord_protocol.turns`).
+"""The queues of all locks, and the clients of this member that wait for their turn (`coord_protocol.locks`).
 
 The queues are derived from the tree, so they include the contenders that other libraries have created. Each operation
 takes logarithmic time, however many contenders, permits or other children a lock has.
@@ -12,12 +12,12 @@ from typing import NamedTuple
 
 from sortedcontainers import SortedDict, SortedList
 
+from coord_protocol.locks import holds_lock, parse_contender
 from coord_protocol.paths import MAX_SEQUENCE, SEQUENCE_DIGITS, parent_of
-from coord_protocol.turns import holds_lock, parse_contender
 
 
-class Place(NamedTuple):
-    """A contender. Places sort by their lock, and then in the order of its queue."""
+class QueuedContender(NamedTuple):
+    """A contender. Contenders sort by their lock, and then in the order of its queue."""
 
     lock: str
     number: int
@@ -34,81 +34,81 @@ class Contenders:
     """The contenders of all locks. The locks share the sorted lists, because most locks have only one contender."""
 
     def __init__(self) -> None:
-        self._queues: SortedList[Place] = SortedList()
-        self._by_permits: SortedList[tuple[int, Place]] = SortedList()
+        self._queues: SortedList[QueuedContender] = SortedList()
+        self._by_permits: SortedList[tuple[int, QueuedContender]] = SortedList()
         """Contenders that can hold a lock together with others."""
-        self._by_prefix: dict[tuple[int, str], dict[str, Place]] = {}
-        """Contenders by their owner and `Place.prefix`, and then by their path."""
-        self._waiting: SortedDict[Place, int] = SortedDict()
+        self._by_prefix: dict[tuple[int, str], dict[str, QueuedContender]] = {}
+        """Contenders by their owner and `QueuedContender.prefix`, and then by their path."""
+        self._waiting: SortedDict[QueuedContender, int] = SortedDict()
         """Connection of each contender that waits at this member. The connection may be closed. Not replicated."""
-        self.removed: list[Place] = []
-        """Contenders that were removed since `take_grants`, if any client waits. A failed multi has restored some."""
-        self.changed: list[Place] = []
-        """Contenders that were added or removed since `take_changed`, for the statistics. A place may be repeated."""
+        self.removed: list[QueuedContender] = []
+        """Contenders removed since `take_grants`, if any client waits. A failed multi has restored some."""
+        self.changed: list[QueuedContender] = []
+        """Contenders added or removed since `take_changed`, for the statistics. A contender may be repeated."""
 
     def add(self, path: str, owner: int) -> None:
         """Add a znode that was created, restored or loaded, if it is a contender."""
         if (parsed := parse_contender(path)) is not None:
-            place = Place(parent_of(path), parsed[0], path, parsed[1])
-            self._queues.add(place)
-            self.changed.append(place)
-            self._by_prefix.setdefault((owner, path[:-SEQUENCE_DIGITS]), {})[path] = place
-            if place.permits > 1:
-                self._by_permits.add((place.permits, place))
+            contender = QueuedContender(parent_of(path), parsed[0], path, parsed[1])
+            self._queues.add(contender)
+            self.changed.append(contender)
+            self._by_prefix.setdefault((owner, path[:-SEQUENCE_DIGITS]), {})[path] = contender
+            if contender.permits > 1:
+                self._by_permits.add((contender.permits, contender))
 
     def remove(self, path: str, owner: int) -> None:
         """Remove a deleted znode, if it is a contender."""
         key = owner, path[:-SEQUENCE_DIGITS]
-        if (places := self._by_prefix.get(key)) and (place := places.pop(path, None)):
-            self._queues.remove(place)
-            self.changed.append(place)
-            if not places:
+        if (contenders := self._by_prefix.get(key)) and (contender := contenders.pop(path, None)):
+            self._queues.remove(contender)
+            self.changed.append(contender)
+            if not contenders:
                 del self._by_prefix[key]
-            if place.permits > 1:
-                self._by_permits.remove((place.permits, place))
+            if contender.permits > 1:
+                self._by_permits.remove((contender.permits, contender))
             if self._waiting:
-                self.removed.append(place)
+                self.removed.append(contender)
 
-    def find(self, owner: int, prefix: str) -> Place | None:
+    def find(self, owner: int, prefix: str) -> QueuedContender | None:
         """Return a contender of the session `owner` whose path is `prefix` and a sequence number, or None."""
-        places = self._by_prefix.get((owner, prefix))
-        return next(iter(places.values())) if places else None
+        contenders = self._by_prefix.get((owner, prefix))
+        return next(iter(contenders.values())) if contenders else None
 
-    def first(self, lock: str) -> Place | None:
+    def first(self, lock: str) -> QueuedContender | None:
         """Return the first contender of a lock, or None."""
         return find_first(lock, self._queues)
 
-    def is_holder(self, place: Place) -> bool:
+    def is_holder(self, contender: QueuedContender) -> bool:
         """Return whether a contender holds its lock."""
-        start = _start_of(place.lock)
-        ahead = self._queues.bisect_left(place) - self._queues.bisect_left(start)
+        start = _start_of(contender.lock)
+        ahead = self._queues.bisect_left(contender) - self._queues.bisect_left(start)
         same_permits = 0  # `_by_permits` omits exclusive contenders, which hold the lock only at the head of the queue
-        if place.permits > 1:
-            first = self._by_permits.bisect_left((place.permits, start))
-            same_permits = self._by_permits.bisect_left((place.permits, place)) - first
-        return holds_lock(place.permits, ahead=ahead, ahead_with_same_permits=same_permits)
+        if contender.permits > 1:
+            first = self._by_permits.bisect_left((contender.permits, start))
+            same_permits = self._by_permits.bisect_left((contender.permits, contender)) - first
+        return holds_lock(contender.permits, ahead=ahead, ahead_with_same_permits=same_permits)
 
-    def wait(self, place: Place, connection: int) -> None:
+    def wait(self, contender: QueuedContender, connection: int) -> None:
         """Record that a connection waits for the turn of a contender."""
-        self._waiting[place] = connection
+        self._waiting[contender] = connection
 
-    def take_changed(self) -> list[Place]:
+    def take_changed(self) -> list[QueuedContender]:
         """Return `changed`, and empty it."""
         changed = self.changed
         self.changed = []
         return changed
 
-    def take_grants(self) -> Iterator[tuple[Place, int] | None]:
+    def take_grants(self) -> Iterator[tuple[QueuedContender, int] | None]:
         """Yield each waiting contender that has become a holder, with its connection. Yield None after other work.
 
         The tree must not change before the iterator ends.
         """
         removed, self.removed = self.removed, []
         locks: dict[str, None] = {}
-        for place in removed:
-            if place not in self._queues:
-                self._waiting.pop(place, None)
-                locks[place.lock] = None
+        for contender in removed:
+            if contender not in self._queues:
+                self._waiting.pop(contender, None)
+                locks[contender.lock] = None
             yield None
         for lock in locks:
             # The holders are the beginning of the queue, so the search ends at the first contender that still waits.
@@ -117,12 +117,14 @@ class Contenders:
             yield None
 
 
-def _start_of(lock: str) -> Place:
+def _start_of(lock: str) -> QueuedContender:
     """Return a place before all contenders of a lock."""
-    return Place(lock, -MAX_SEQUENCE, "", 0)
+    return QueuedContender(lock, -MAX_SEQUENCE, "", 0)
 
 
-def find_first(lock: str, places: "SortedList[Place] | SortedDict[Place, int]") -> Place | None:
-    """Return the first of `places` that belongs to a lock, or None."""
-    place = next(places.irange(_start_of(lock)), None)
-    return place if place is not None and place.lock == lock else None
+def find_first(
+    lock: str, contenders: "SortedList[QueuedContender] | SortedDict[QueuedContender, int]"
+) -> QueuedContender | None:
+    """Return the first of `contenders` that belongs to a lock, or None."""
+    contender = next(contenders.irange(_start_of(lock)), None)
+    return contender if contender is not None and contender.lock == lock else None

@@ -23,10 +23,10 @@ from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
 from coord.core.state.znodes.sorted_children import ChildIndexes
 from coord.core.state.znodes.znode import APPS_PATH, NEAR_OVERFLOW, ROOT, SYSTEM_ROOT, Znode
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
+from coord_protocol.locks import MARKER_END, MARKER_ENDS
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.queues import ITEM_MARK
-from coord_protocol.turns import MARKER_END, MARKER_ENDS
 
 REPORT_INTERVAL_MS: Final = 60_000
 """Minimum time between two alerts about refused writes of the same kind."""

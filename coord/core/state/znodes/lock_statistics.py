@@ -14,10 +14,10 @@ from typing import Final
 import msgspec
 from sortedcontainers import SortedList
 
-from coord.core.state.znodes.contenders import Contenders, Place, find_first
+from coord.core.state.znodes.contenders import Contenders, QueuedContender, find_first
 from coord.core.state.znodes.quotas import Quotas
 from coord.core.state.znodes.znode import ROOT, Znode
-from coord_protocol.turns import Mark, parse_mark
+from coord_protocol.locks import Mark, parse_mark
 
 _IGNORED_MARKS: Final = (Mark.ELECTION, Mark.PARTITION)
 
@@ -50,7 +50,7 @@ class LockStatistics:
 
     def __init__(self, contenders: Contenders) -> None:
         self._contenders = contenders
-        self._waiters: SortedList[Place] = SortedList()
+        self._waiters: SortedList[QueuedContender] = SortedList()
 
         self.tracked: dict[str, TrackedContender] = {}
         """Holders and waiters by the path of their znode."""
@@ -65,9 +65,9 @@ class LockStatistics:
         The tree must not change before the iterator ends.
         """
         locks: dict[str, None] = {}
-        for place in self._contenders.take_changed():
-            self._compare(place, znodes.get(place.path), quotas, first_zxid)
-            locks[place.lock] = None
+        for contender in self._contenders.take_changed():
+            self._compare(contender, znodes.get(contender.path), quotas, first_zxid)
+            locks[contender.lock] = None
             yield
 
         if not self._waiters:
@@ -82,35 +82,35 @@ class LockStatistics:
                 yield
             yield
 
-    def count_timeout(self, place: Place, quotas: Quotas | None) -> None:
+    def count_timeout(self, contender: QueuedContender, quotas: Quotas | None) -> None:
         """Count a contender that has given up. Call this for a failed try-lock, which `update` cannot see."""
-        if parse_mark(place.path) not in _IGNORED_MARKS:
+        if parse_mark(contender.path) not in _IGNORED_MARKS:
             self.total.timeouts += 1
-            self._find_counters(place.lock, quotas).timeouts += 1
+            self._find_counters(contender.lock, quotas).timeouts += 1
 
-    def _count_acquisition(self, place: Place, quotas: Quotas | None) -> None:
+    def _count_acquisition(self, contender: QueuedContender, quotas: Quotas | None) -> None:
         self.total.acquisitions += 1
-        self._find_counters(place.lock, quotas).acquisitions += 1
+        self._find_counters(contender.lock, quotas).acquisitions += 1
 
-    def _compare(self, place: Place, znode: Znode | None, quotas: Quotas | None, first_zxid: int) -> None:
+    def _compare(self, contender: QueuedContender, znode: Znode | None, quotas: Quotas | None, first_zxid: int) -> None:
         """Forget the contender that has left a place, and track the `znode` that is now in that place."""
-        known = self.tracked.get(place.path)
+        known = self.tracked.get(contender.path)
         if known is not None:
             if znode is not None and znode.czxid == known.czxid:
                 return
-            del self.tracked[place.path]
+            del self.tracked[contender.path]
             if not known.is_holder:
-                self._waiters.remove(place)
-                self.count_timeout(place, quotas)
+                self._waiters.remove(contender)
+                self.count_timeout(contender, quotas)
 
-        if znode is None or parse_mark(place.path) in _IGNORED_MARKS:
+        if znode is None or parse_mark(contender.path) in _IGNORED_MARKS:
             return
-        is_holder = self._contenders.is_holder(place)
-        self.tracked[place.path] = TrackedContender(place.lock, znode.czxid, is_holder, znode.ctime_ms)
+        is_holder = self._contenders.is_holder(contender)
+        self.tracked[contender.path] = TrackedContender(contender.lock, znode.czxid, is_holder, znode.ctime_ms)
         if not is_holder:
-            self._waiters.add(place)
+            self._waiters.add(contender)
         elif znode.czxid >= first_zxid:  # an older znode comes from a snapshot
-            self._count_acquisition(place, quotas)
+            self._count_acquisition(contender, quotas)
 
     def _find_counters(self, lock: str, quotas: Quotas | None) -> LockCounters:
         """Return the counters of a lock's subtree. Create them if they are missing."""

@@ -31,7 +31,7 @@ from coord.core.state.outcomes import (
 from coord.core.state.queues import queue_operations
 from coord.core.state.znodes import znode_operations
 from coord.core.state.znodes.acl import LongAcl, fix_up
-from coord.core.state.znodes.contenders import Place
+from coord.core.state.znodes.contenders import QueuedContender
 from coord.core.state.znodes.transaction import Transaction
 from coord_protocol.errors import Code
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
@@ -67,28 +67,28 @@ def apply_multi(transaction: Transaction, multi: bodies.Multi, decode: BodyDecod
 def apply_contend(transaction: Transaction, body: bodies.Contend) -> Steps:
     """Apply contend, with pauses: see `ContendRequest`."""
     tree = transaction.tree
-    place = _join_queue(transaction, body)
-    if isinstance(place, Code):
+    contender = _join_queue(transaction, body)
+    if isinstance(contender, Code):
         yield from transaction.revert()
-        return place
+        return contender
 
-    znode = tree.znodes[place.path]
-    if not body.gives_up or tree.indexes.contenders.is_holder(place):
+    znode = tree.znodes[contender.path]
+    if not body.gives_up or tree.indexes.contenders.is_holder(contender):
         yield from transaction.commit()
-        return Created(place.path, znode)
+        return Created(contender.path, znode)
 
-    outcome = GaveUp(_read_holder_name(transaction, place.lock))
+    outcome = GaveUp(_read_holder_name(transaction, contender.lock))
     if znode.czxid == transaction.zxid:  # a failed try-lock leaves no trace in the state
-        tree.indexes.lock_statistics.count_timeout(place, tree.indexes.quotas)
+        tree.indexes.lock_statistics.count_timeout(contender, tree.indexes.quotas)
         yield from transaction.revert()
         return outcome
-    if refusal := transaction.delete(place.path):
+    if refusal := transaction.delete(contender.path):
         return refusal
     yield from transaction.commit()
     return outcome
 
 
-def _join_queue(transaction: Transaction, body: bodies.Contend) -> Place | Code:
+def _join_queue(transaction: Transaction, body: bodies.Contend) -> QueuedContender | Code:
     """Return the session's contender. Create it and its parents if they are missing."""
     tree, session, lock = transaction.tree, transaction.session, parent_of(body.path)
     if body.root and not is_within(lock, body.root):
@@ -100,12 +100,12 @@ def _join_queue(transaction: Transaction, body: bodies.Contend) -> Place | Code:
         created = transaction.create(body.path, body.data, requested_acl(body.acl), EPHEMERAL | SEQUENTIAL)
         if type(created) is Code:
             return created
-    if (place := tree.indexes.contenders.find(session.id, body.path)) is None or place.number < 0:
+    if (contender := tree.indexes.contenders.find(session.id, body.path)) is None or contender.number < 0:
         return Code.BAD_ARGUMENTS  # the path does not end with a marker, or has a minus sign behind it
-    for path in lock, place.path:
+    for path in lock, contender.path:
         if refusal := znode_operations.check(tree, session, path, ANY_VERSION):
             return refusal
-    return place
+    return contender
 
 
 def _read_holder_name(transaction: Transaction, lock: str) -> str:

@@ -251,10 +251,10 @@ class Watches:
             self._emit(self._take_watchers(path), EventType.DATA_CHANGED, path, zxid, acl)
         self.wake_resuming(EventType.DATA_CHANGED, path, zxid)
 
-    def fire_turn(self, connection: int, prefix: str, zxid: int) -> None:
+    def fire_lock_granted(self, connection: int, prefix: str, zxid: int) -> None:
         """Tell a connection that its contender holds a lock. `coord.core.state.znodes.contenders` keeps these
         watches."""
-        self._emit({connection: None}, EventType.TURN, prefix, zxid, OPEN)
+        self._emit({connection: None}, EventType.LOCK_GRANTED, prefix, zxid, OPEN)
 
     def wake_resuming(self, event_type: EventType, path: str, zxid: int) -> None:
         """Fire the watches of readChanges that cover a change. The `fire` methods do this too."""

@@ -24,7 +24,7 @@ from coord.testing.sim.violation import Violation
 MAX_ROUNDS: Final = 200_000
 """Number of rounds without a moment in which all tasks wait, after which a simulation fails: some real seconds."""
 
-LONGEST_STEP: Final = 1.0
+MAX_STEP: Final = 1.0
 """Virtual seconds after which trio gets control even if no task can continue, so that Ctrl-C works."""
 
 TESTED_TRIO: Final = ">=0.32,<0.36"
@@ -174,12 +174,12 @@ class Scheduler(trio.abc.Clock):
         if self._runner.waiting_for_idle:
             return inf  # `trio.testing.wait_all_tasks_blocked` continues first
         if self.nursery.cancel_scope.cancel_called:
-            self._overtime += LONGEST_STEP
+            self._overtime += MAX_STEP
             return 0.0
         try:
-            timeline.run(max(timeline.now, min(deadline, timeline.now + LONGEST_STEP)), self.queue.woken)
+            timeline.run(max(timeline.now, min(deadline, timeline.now + MAX_STEP)), self.queue.woken)
             if timeline.now >= self._check_at:
-                self._check_at = timeline.now + LONGEST_STEP
+                self._check_at = timeline.now + MAX_STEP
                 self.queue.check_paused()
             if timeline.now > self._time_limit:
                 text = f"still running after time_limit={self._time_limit:g} virtual seconds"

@@ -10,6 +10,7 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION, AddRequest
 from coord_protocol.frames import PING_XID
 from coord_protocol.jute import Record
+from coord_protocol.locks import ContendRequest
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import policy_path
 from coord_protocol.records import ACL, EventType, WatcherEvent
@@ -30,7 +31,6 @@ from coord_protocol.requests import (
     SetDataRequest,
     SetWatches,
 )
-from coord_protocol.turns import ContendRequest
 from tests.core.features.chain.world import (
     LEASE_ENDS,
     create,
@@ -118,7 +118,7 @@ def test_committed_write_is_answered_only_when_the_tail_has_it(write: Request) -
         (
             (OpCode.CONTEND, ContendRequest("/c/a/next__lock__", b"", OPEN, "", gives_up=False)),
             (OpCode.DELETE, DeleteRequest("/c/a/first__lock__0000000000", -1)),
-            EventType.TURN,
+            EventType.LOCK_GRANTED,
         ),
     ],
 )

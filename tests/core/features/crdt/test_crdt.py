@@ -18,6 +18,7 @@ from coord_protocol.extensions import (
     ExtensionFailure,
 )
 from coord_protocol.jute import Record
+from coord_protocol.locks import ContendRequest
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import ACL
@@ -35,7 +36,6 @@ from coord_protocol.requests import (
     ReconfigRequest,
     SetDataRequest,
 )
-from coord_protocol.turns import ContendRequest
 from tests.core.crdt_subtrees import ADD_ONE, agreed, crdt_world, cut_off, joined, names, read, reconnected, write
 from tests.core.membership import operator
 from tests.core.state import make

@@ -9,9 +9,9 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from coord.admin.recognition import RecipeKind, recognize_persistent
-from coord.cli.subtrees.document import Content, tree_order
-from coord.cli.subtrees.reading import StoredZnode
-from coord.cli.subtrees.writing import creation, in_batches
+from coord.cli.export_import.document import Content, tree_order
+from coord.cli.export_import.reading import StoredZnode
+from coord.cli.export_import.writing import creation, in_batches
 from coord_client import Client, Create, Delete, EventType
 from coord_protocol.errors import NodeExists, NoNode
 from coord_protocol.paths import SEQUENCE_DIGITS, is_within, join, parent_of, split

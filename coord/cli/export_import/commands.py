@@ -10,16 +10,16 @@ from coord.admin.policies import crdt_subtrees
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
-from coord.cli.common.moments import TypedMoment, at_option, did_not_exist, resolve
 from coord.cli.common.progress import Tally, progress_bar
+from coord.cli.common.time_options import TypedMoment, at_option, did_not_exist, resolve
 from coord.cli.common.znode_paths import path_argument, znode_path
-from coord.cli.subtrees.changes import Difference, find_changes, find_deletions, lines_of
-from coord.cli.subtrees.crdts import with_crdt_writes
-from coord.cli.subtrees.document import Content, Document, format_document, parse_document
-from coord.cli.subtrees.live import MAX_ATTEMPTS, LivePlan, append_items, plan_live
-from coord.cli.subtrees.reading import StoredZnode, read_moment, read_subtree
-from coord.cli.subtrees.sequences import exported_contents, find_sequences
-from coord.cli.subtrees.writing import check_changes, check_creation, write_changes
+from coord.cli.export_import.changes import Difference, find_changes, find_deletions, lines_of
+from coord.cli.export_import.crdts import with_crdt_writes
+from coord.cli.export_import.document import Content, Document, format_document, parse_document
+from coord.cli.export_import.live import MAX_ATTEMPTS, LivePlan, append_items, plan_live
+from coord.cli.export_import.reading import StoredZnode, read_moment, read_subtree
+from coord.cli.export_import.sequences import exported_contents, find_sequences
+from coord.cli.export_import.writing import check_changes, check_creation, write_changes
 from coord.core.state.znodes.znode import APPS_PATH
 from coord_client import OPEN_ACL_UNSAFE, Client
 from coord_protocol.errors import NoNode

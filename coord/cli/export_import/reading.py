@@ -6,8 +6,8 @@ from typing import Final, TypeAlias
 
 from coord.admin import Moment, PastZnode
 from coord.admin.history.pages import HistoryReader
+from coord.admin.history.point_in_time import read_znodes
 from coord.admin.history.scanning import OnStep, all_paths, scan
-from coord.admin.history.undoing import read_znodes
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.progress import Tally
 from coord.core.state.znodes.acl import ADMIN, permits

@@ -5,17 +5,17 @@ from collections.abc import Iterator
 import pytest
 
 from coord.core.state.znodes import contenders
-from coord.core.state.znodes.contenders import Contenders, Place
+from coord.core.state.znodes.contenders import Contenders, QueuedContender
 from coord_client._session.watches import Watches
+from coord_protocol.locks import UNLIMITED, parse_contender
 from coord_protocol.records import EventType
-from coord_protocol.turns import UNLIMITED, parse_contender
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 
 TOO_MANY = "never too many believers of one lock"
 
 
-def _ahead_of(index: Contenders, place: Place) -> list[Place]:
+def _ahead_of(index: Contenders, place: QueuedContender) -> list[QueuedContender]:
     return [each for each in index._queues if each.lock == place.lock and each < place]
 
 
@@ -23,7 +23,7 @@ def _ahead_of(index: Contenders, place: Place) -> list[Place]:
 def writer_ignores_readers(patch: pytest.MonkeyPatch) -> None:
     """A writer waits only for other writers."""
 
-    def is_holder(self: Contenders, place: Place) -> bool:
+    def is_holder(self: Contenders, place: QueuedContender) -> bool:
         return all(each.permits == UNLIMITED for each in _ahead_of(self, place))
 
     patch.setattr(Contenders, "is_holder", is_holder)
@@ -45,7 +45,7 @@ def contender_counts_only_its_own_permits(patch: pytest.MonkeyPatch) -> None:
 def layouts_have_separate_queues(patch: pytest.MonkeyPatch) -> None:
     """The contenders in Curator's layout do not wait for the contenders in kazoo's layout."""
 
-    def is_holder(self: Contenders, place: Place) -> bool:
+    def is_holder(self: Contenders, place: QueuedContender) -> bool:
         ahead = [each for each in _ahead_of(self, place) if ("/_c_" in each.path) == ("/_c_" in place.path)]
         return len(ahead) < place.permits and all(each.permits == place.permits for each in ahead)
 
@@ -62,7 +62,7 @@ def contenders_of_other_libraries_are_ignored(patch: pytest.MonkeyPatch) -> None
 def each_departure_grants_a_turn(patch: pytest.MonkeyPatch) -> None:
     """The first waiting client gets the lock when another waiting client gives up."""
 
-    def take_grants(self: Contenders) -> Iterator[tuple[Place, int]]:
+    def take_grants(self: Contenders) -> Iterator[tuple[QueuedContender, int]]:
         removed, self.removed = self.removed, []
         for place in removed:
             self._waiting.pop(place, None)
@@ -78,8 +78,8 @@ def contender_does_not_ask_again_after_a_reconnect(patch: pytest.MonkeyPatch) ->
     on_disconnected = Watches.on_disconnected
 
     def keep_turns(self: Watches, last_zxid: int) -> None:
-        turns = self._of_connection.pop(EventType.TURN)
+        turns = self._of_connection.pop(EventType.LOCK_GRANTED)
         on_disconnected(self, last_zxid)
-        self._of_connection[EventType.TURN] = turns
+        self._of_connection[EventType.LOCK_GRANTED] = turns
 
     patch.setattr(Watches, "on_disconnected", keep_turns)

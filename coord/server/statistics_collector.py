@@ -58,7 +58,7 @@ _NOT_READY = {
 }
 
 
-class Monitor:
+class StatisticsCollector:
     """Collects the statistics of a server. Implements `coord.server.monitoring.statistics.StatisticsSource`."""
 
     def __init__(

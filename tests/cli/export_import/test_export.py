@@ -6,9 +6,9 @@ from typing import Any, Final
 
 import pytest
 
-from coord.cli.subtrees import commands
-from coord.cli.subtrees.changes import find_deletions
-from coord.cli.subtrees.document import parse_document
+from coord.cli.export_import import commands
+from coord.cli.export_import.changes import find_deletions
+from coord.cli.export_import.document import parse_document
 from coord.core.state.znodes.acl import digest_of
 from coord_client import ACL, OPEN_ACL_UNSAFE
 from coord_client.sync import Client, connect

@@ -42,7 +42,7 @@ position is no contender, so the caller need not parse it."""
 
 MARKER_ENDS: Final = "_-"
 
-_LONGEST_ENDING: Final = 37  # characters of the longest marker, and of a number with a sign
+_MAX_ENDING_LENGTH: Final = 37  # characters of the longest marker, and of a number with a sign
 
 _find_ending = re.compile(
     r"(?:(__rlock__|__READ__)|-permits=([1-9][0-9]{0,8})__lock__|__lock__|__WRIT__|(?<![a-z])lock-)"
@@ -60,7 +60,7 @@ def parse_contender(path: str) -> tuple[int, int] | None:
     >>> parse_contender("x-lock--2147483648"), parse_contender("block-0000000007")
     ((-2147483648, 1), None)
     """
-    if (found := _find_ending(path, len(path) - _LONGEST_ENDING)) is None:
+    if (found := _find_ending(path, len(path) - _MAX_ENDING_LENGTH)) is None:
         return None
     return int(found[3]), UNLIMITED if found[1] else int(found[2] or 1)
 
@@ -112,7 +112,7 @@ def parse_mark(path: str) -> Mark | None:
 
 
 class ContendRequest(Record):
-    """Join the queue of a lock, and then answer like a `TurnRequest` with `watch`.
+    """Join the queue of a lock, and then answer like a `LockStatusRequest` with `watch`.
 
     The contender is an ephemeral znode with `data` and `acl`, and a sequence number is appended to its `path`. The
     request creates nothing if the session has such a contender, so the client may repeat it.
@@ -125,7 +125,7 @@ class ContendRequest(Record):
     be granted to callers that have already given up.
 
     After a refusal, the session may still have the contender: from an earlier request, or because the server had no
-    room for the watch. A `TurnRequest` without `watch` finds the contender.
+    room for the watch. A `LockStatusRequest` without `watch` finds the contender.
     """
 
     path: pathname
@@ -135,21 +135,21 @@ class ContendRequest(Record):
     gives_up: boolean
 
 
-class TurnRequest(Record):
+class LockStatusRequest(Record):
     """Find the session's contender whose path is `prefix` and a number, and ask whether it holds its lock.
 
     The errors are NoNode, and NoAuth unless the client may read both the lock's znode and the contender.
 
     With `watch`, the request sets a data watch on the contender. If the contender waits, the request also sets a
-    one-shot watch of the type `TURN` on `prefix`. That watch fires when the contender becomes a holder, and ends with
-    its connection.
+    one-shot watch of the type `LOCK_GRANTED` on `prefix`. That watch fires when the contender becomes a holder, and
+    ends with its connection.
     """
 
     prefix: pathname
     watch: boolean
 
 
-class TurnResponse(Record):
+class LockStatusResponse(Record):
     """The contender's sequence `number`, its `czxid` and `version`, and whether it `is_holder`.
 
     `has_given_up` is true if a request with `gives_up` did not get the lock. No contender remains, and the first four

@@ -9,9 +9,9 @@ from typing import Final, NamedTuple, TypeVar
 
 from coord.admin.requests import commit_operations, request_size
 from coord.cli.common.progress import Tally
-from coord.cli.subtrees.changes import Difference
-from coord.cli.subtrees.crdts import check_default_acl
-from coord.cli.subtrees.document import Content
+from coord.cli.export_import.changes import Difference
+from coord.cli.export_import.crdts import check_default_acl
+from coord.cli.export_import.document import Content
 from coord.core.state.znodes.acl import is_admissible
 from coord_client import ACL, Check, Client
 from coord_protocol.errors import Code, NoAuth, NoNode, RequestTooLarge, error_for

@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from coord.cli.common.moments import format_time, parse_moment, time_at
+from coord.cli.common.time_options import format_time, parse_moment, time_at
 from coord.cli.common.znode_documents import iso_time, ms_of
 from coord.cli.tui.widgets.times import format_clock
 from tests.cli.commands import Ended, Shell

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.subtrees.changes import Difference
-from coord.cli.subtrees.document import Content
+from coord.cli.export_import.changes import Difference
+from coord.cli.export_import.document import Content
 from coord.core.state.subtrees.crdt.entries import ENTRY_OF, Unsupported, Value, Write, is_value_of
 from coord_client import OPEN_ACL_UNSAFE, Client
 from coord_client.crdt import send

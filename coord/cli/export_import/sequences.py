@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.subtrees.document import Content
-from coord.cli.subtrees.reading import StoredZnode
+from coord.cli.export_import.document import Content
+from coord.cli.export_import.reading import StoredZnode
 from coord_client import OPEN_ACL_UNSAFE, Stat
 from coord_protocol.paths import MAX_SEQUENCE, parent_of, sequence_of
 

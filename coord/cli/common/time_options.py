@@ -9,8 +9,8 @@ import click
 
 from coord.admin import Admin, PastZnode
 from coord.admin.history.pages import CLOCK_TOLERANCE, HistoryReader
+from coord.admin.history.point_in_time import read_znodes
 from coord.admin.history.results import time_of
-from coord.admin.history.undoing import read_znodes
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
 from coord.cli.common.formatting import duration
 from coord.cli.common.parameters import Parsed, is_zxid, parse_zxid
