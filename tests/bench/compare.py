@@ -123,7 +123,7 @@ def main(
     warmup: float | None,
     data: Path | None,
 ) -> None:
-    """Compare three servers of coord with three of ZooKeeper 3.8, and print a table for each place.
+    """Compare three servers of coord with three of ZooKeeper, and print a table for each place.
 
     Needs Debian's packages `zookeeper`, `gcc` and a Java runtime, and for --etcd `etcd-server` and `nghttp2-client`.
     With --etcd, it takes about 7 minutes. The machine should have nothing else to do.

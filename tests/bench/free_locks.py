@@ -51,7 +51,9 @@ def two_writes(client: Any, path: str) -> Iterator[None]:
     client.delete(path)
 
 
-COORD, FLOOR, KAZOO = "coord", "two plain writes", "kazoo on ZooKeeper 3.8"
+COORD: Final = "coord"
+FLOOR: Final = "two plain writes"
+KAZOO: Final = f"kazoo on {ZooKeeper.name}"
 CANDIDATES: Final = {
     COORD: Candidate(open_ours, lambda client, path: client.lock(path)),
     FLOOR: Candidate(open_ours, two_writes),

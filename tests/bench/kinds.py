@@ -2,11 +2,15 @@
 
 import base64
 import json
+import os
+import re
 import secrets
 import subprocess
 import sys
 from collections.abc import Sequence
 from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import NamedTuple
 
 from coord.admin.four_letter_words import ask
 from coord.cli.bench.load import LoadError
@@ -51,11 +55,32 @@ class Coord:
         return create_once(addresses)
 
 
-class ZooKeeper:
-    """Debian's ZooKeeper, configured as its manual recommends. The heap is limited so that three servers fit in
-    memory."""
+class ZooKeeperRelease(NamedTuple):
+    version: str
+    classpath: str
 
-    name = "ZooKeeper 3.8"
+
+def find_zookeeper_release() -> ZooKeeperRelease:
+    """Return the release whose jars are in the directory `$ZOOKEEPER_JARS`, or else Debian's release."""
+    directory = os.environ.get("ZOOKEEPER_JARS")
+    if not directory:
+        return ZooKeeperRelease("3.8", f"/etc/zookeeper/conf:{ZOOKEEPER_JAR}")
+
+    prefixes = ("zookeeper-", "slf4j-api-", "metrics-core-", "snappy-java-")
+    jars = sorted(jar for jar in Path(directory).glob("*.jar") if jar.name.startswith(prefixes))
+    for jar in jars:
+        if found := re.fullmatch(r"zookeeper-(\d+\.\d+)\.\d+\.jar", jar.name):
+            return ZooKeeperRelease(found[1], ":".join(map(str, jars)))
+    raise LoadError(f"ZOOKEEPER_JARS: {directory} has no zookeeper-VERSION.jar; name the directory of a release's jars")
+
+
+ZOOKEEPER_RELEASE = find_zookeeper_release()
+
+
+class ZooKeeper:
+    """ZooKeeper, configured as its manual recommends. The heap is limited so that three servers fit in memory."""
+
+    name = f"ZooKeeper {ZOOKEEPER_RELEASE.version}"
     speaks_zookeeper = True
 
     def __init__(self, heap: str = "1g", **settings: str) -> None:
@@ -91,7 +116,7 @@ class ZooKeeper:
         return [
             *("java", f"-Xmx{self._heap}", f"-Dzookeeper.log.dir={directory}"),
             "-Dzookeeper.root.logger=WARN,CONSOLE",
-            *("-cp", f"/etc/zookeeper/conf:{ZOOKEEPER_JAR}"),
+            *("-cp", ZOOKEEPER_RELEASE.classpath),
             *("org.apache.zookeeper.server.quorum.QuorumPeerMain", str(configuration)),
         ]
 

@@ -23,7 +23,7 @@ from tests.bench.places import PLACES
 from tests.bench.pool_workers import ITEMS, PARTITIONS, SESSIONS, WAITERS, WORKERS
 from tests.bench.recorded.report import Figure, Report
 
-NAMES: Final = {"coord": "coord's client on coord", "kazoo": "kazoo on ZooKeeper 3.8"}
+NAMES: Final = {"coord": "coord's client on coord", "kazoo": f"kazoo on {ZooKeeper.name}"}
 FIGURES: Final = {
     "lock": Figure(f"zones: hand-offs/s, {WAITERS:,} waiters"),
     "queue": Figure(f"zones: items/s, {ITEMS:,} items and {SESSIONS} consumers"),

@@ -14,7 +14,7 @@ from tests.bench.compare import FRESH, SIGNALS, Plan, Results, compare, main
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.etcd import _rate, body
 from tests.bench.figures import CONSENSUS, LOADS, RESOURCES
-from tests.bench.kinds import Coord, Etcd, ZooKeeper
+from tests.bench.kinds import Coord, Etcd, ZooKeeper, find_zookeeper_release
 from tests.bench.machine import require
 from tests.bench.places import ONE_MACHINE, PLACES
 from tests.bench.recorded.plot import plot
@@ -258,3 +258,14 @@ def test_server_that_exits_at_start_is_reported_with_its_output() -> None:
             ensemble.start()
 
     assert not directory.exists()
+
+
+def test_release_of_zookeeper_is_named_by_its_jars(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ZOOKEEPER_JARS", str(tmp_path))
+    (tmp_path / "spark-core_2.13-4.1.2.jar").touch()
+    with pytest.raises(LoadError, match="has no zookeeper-VERSION"):
+        find_zookeeper_release()
+
+    (tmp_path / "zookeeper-3.9.4.jar").touch()
+
+    assert find_zookeeper_release() == ("3.9", str(tmp_path / "zookeeper-3.9.4.jar"))

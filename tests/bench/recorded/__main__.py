@@ -66,7 +66,7 @@ def _summary() -> Iterator[str]:
         rows = [(consensus(name)[key], coord, zookeeper) for key in ("follower", "lock")]
         if place is free_locks.PLACE:
             rate = dict(zip(free_locks.FIGURES, recorded("free_locks").rows, strict=True))["rate"]
-            rows.append((rate, free_locks.COORD, free_locks.KAZOO))
+            rows.append((rate, free_locks.COORD, f"kazoo on {zookeeper}"))
         for row, *columns in rows:
             values = " | ".join(row.figure.shown(row.medians[each]) for each in columns)
             yield f"| {name} | {delays} | {row.figure.title} | {values} |"
