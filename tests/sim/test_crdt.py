@@ -11,6 +11,7 @@ from tests.sim.checks.merges import Merges
 from tests.sim.faults.kinds import CrashAfterHeal
 from tests.sim.generator.limits import applied, scaled
 from tests.sim.generator.swarm import with_bulk, with_limits
+from tests.sim.programs.tally import choose_unused_text
 from tests.sim.scenarios import Scenario, kill, scenario, times
 
 SEEDS = 3
@@ -54,3 +55,10 @@ def test_only_additions_of_forgotten_clients_may_count_twice() -> None:
             merges.on_merged(Delta(DeltaId(1, 1, number), {"/t": Sum(1, 1, 0)}, additions), remembered)
 
     assert merges.forgotten == {(b"a", 7)}
+
+
+def test_text_that_a_restore_has_recovered_is_not_written_again() -> None:
+    """The check would take the second write for a replaced text that has come back."""
+    values = iter(["1.13", "1.14"])
+
+    assert choose_unused_text(lambda: next(values), {"1.13"}) == "1.14"

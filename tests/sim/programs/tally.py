@@ -6,7 +6,7 @@ rounds      The same, with a counter whose policy the clients end and set again.
 texts       In the end, the register has the answered texts that no later writer has seen.
 """
 
-from collections.abc import Container
+from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -192,7 +192,8 @@ async def texts(program: Program) -> None:
     seen, shown, connection = b"{}", set[str](), 0
     while not world.is_stopping:
         await trio.sleep(world.think_time())
-        text, before = program.new_value(), session.connections
+        text = choose_unused_text(program.new_value, world.texts)
+        before = session.connections
         write = world.texts[text] = Text(shown, set())
         with suppress(*REFUSALS):
             current, seen = await register.write(text, seen)
@@ -200,6 +201,14 @@ async def texts(program: Program) -> None:
             if connection == session.connections:  # another server may not have the texts yet, and keeps them
                 write.replaced = shown
             shown, connection = set(current), before
+
+
+def choose_unused_text(new_value: Callable[[], str], used: Container[str]) -> str:
+    """Return a text that identifies its write. After a restore, the programs count from 1 again."""
+    text = new_value()
+    while text in used:
+        text = new_value()
+    return text
 
 
 async def create_subtree(program: Program, root: str, policy: Policy) -> None:
