@@ -18,7 +18,7 @@ from tests.waiting import WAIT_TIMEOUT, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
-INNER = re.compile(r"/items|/dead|/owners|/workers|/lists|/assignment|/clock|__lock__|claim-|waiter")
+INNER = re.compile(r"/items|/dead|/owners|/workers|/lists|/assignment|/clock|__lock__|claim-|waiter(?!s )")
 
 
 @asynccontextmanager

@@ -19,7 +19,7 @@ from coord_client import Client, WaitTimeout, connect
 from tests.cli.commands import Shell
 from tests.cli.tui.tmux import terminal, watching
 from tests.server.monitoring.http_client import get, samples
-from tests.server.monitoring.test_metrics import ALERTS, promtool
+from tests.server.monitoring.prometheus import ALERTS, promtool
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("tmux", "ps", "prometheus", "ci group")]
 

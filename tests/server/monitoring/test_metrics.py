@@ -2,7 +2,6 @@
 
 import json
 import re
-import subprocess
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -25,12 +24,12 @@ from coord_protocol.requests import DeleteRequest, OpCode
 from tests.core.crdt_subtrees import joined
 from tests.core.membership import operator
 from tests.core.world import World
-from tests.docs.reader import ROOT, examples_in
+from tests.docs.reader import examples_in
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.server.monitoring.example import LEADER
 from tests.server.monitoring.http_client import get, samples, scrape_until
+from tests.server.monitoring.prometheus import ALERTS, promtool
 
-ALERTS = ROOT / "coord/packaging/monitoring/alerts.yml"
 DASHBOARD = ALERTS.with_name("dashboard.json")
 CASES = Path(__file__).with_name("alert_cases.yml")
 
@@ -87,11 +86,6 @@ async def lose_quorum() -> Seen:
 @pytest.fixture(scope="module")
 def seen() -> Seen:
     return trio.run(lose_quorum)
-
-
-def promtool(*arguments: str | Path, text: str = "") -> tuple[int, str]:
-    made = subprocess.run(["promtool", *arguments], input=text, capture_output=True, text=True, check=False)
-    return made.returncode, made.stdout + made.stderr
 
 
 def with_tls() -> str:
