@@ -51,7 +51,8 @@ async def _download(client: Client, draft: Draft, report: Report) -> bool:
             return False
         # A thread writes, so that a slow disk does not end the session.
         await trio.to_thread.run_sync(draft.write, chunk.offset, chunk.data)
-        file_id, offset = chunk.file_id, chunk.offset + len(chunk.data)
+        file_id = chunk.file_id
+        offset = chunk.offset + len(chunk.data)
         report(offset, chunk.file_bytes)
         if offset >= chunk.file_bytes:
             return True

@@ -144,7 +144,8 @@ def _snapshot_and_log(
     the log hash there. A server applies the same rules when it starts (`coord.server.storage.store`)."""
     names = sorted((name for name in snapshots.names() if SNAPSHOT_NAME.fullmatch(name)), reverse=True)
     damaged: list[str] = []
-    start, hashes = found.hashes.start, found.hashes
+    start = found.hashes.start
+    hashes = found.hashes
     for name in names:
         head = intact_head(snapshots, name)
         if head is None:

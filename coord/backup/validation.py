@@ -195,7 +195,9 @@ class _Validation:
 
     def _check_permanent(self, path: str) -> None:
         """Check a znode that every cluster has. In ZooKeeper, a client may have created or written it."""
-        znode, fresh = self._znodes[path], self._accepted.znodes[path]
+        znode = self._znodes[path]
+        fresh = self._accepted.znodes[path]
+
         if znode.owner:
             self._machine.leases.remove_znode(self._machine.leases.table[znode.owner], path)
         self._tree.indexes.expirable.pop(path, None)

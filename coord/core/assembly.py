@@ -77,15 +77,19 @@ def build_server(
     `mounts` has additional backends by the path of their subtree.
     """
     context = ReplicaContext(config, stored, now, environment, state, history)
-    machine, clock = context.machine, context.clock
+    machine = context.machine
+    clock = context.clock
     notifier = Notifier(machine)
 
-    disk_space, state_comparison = DiskSpace(context), StateComparison(context)
+    disk_space = DiskSpace(context)
+    state_comparison = StateComparison(context)
     chain_backend = ChainBackend(machine, clock)
     chain = ChainMember(context, chain_backend)
     deltas = DeltaStore(context, notifier, stored.values)
-    exchange, crdt_backend = Exchange(context, deltas), CrdtBackend(context, deltas, disk_space)
-    members, freshness = MemberRequests(context), FreshnessRequests(context)
+    exchange = Exchange(context, deltas)
+    crdt_backend = CrdtBackend(context, deltas, disk_space)
+    members = MemberRequests(context)
+    freshness = FreshnessRequests(context)
     auditor = Auditor(context) if config.audit else None
 
     def status(viewer: Viewer) -> ServerStatus:

@@ -61,7 +61,9 @@ class LogHead(NamedTuple):
         """
         parts = text.strip().split(":")
         try:
-            zxid, size, root = int(parts[0]), int(parts[1]), bytes.fromhex(parts[2])
+            zxid = int(parts[0])
+            size = int(parts[1])
+            root = bytes.fromhex(parts[2])
         except (ValueError, IndexError):
             zxid = size = 0
             root = b""
@@ -85,7 +87,8 @@ def is_included(leaf: int, batch: Batch, size: int, root: bytes, path: Sequence[
     from 0 (RFC 9162, 2.1.3.2)."""
     if not 0 <= leaf < size:
         return False
-    node, last = leaf, size - 1
+    node = leaf
+    last = size - 1
     found = leaf_hash(*batch)
     for sibling in path:
         if not last:
@@ -93,10 +96,12 @@ def is_included(leaf: int, batch: Batch, size: int, root: bytes, path: Sequence[
         if node & 1 or node == last:
             found = node_hash(sibling, found)
             while node and not node & 1:
-                node, last = node >> 1, last >> 1
+                node = node >> 1
+                last = last >> 1
         else:
             found = node_hash(found, sibling)
-        node, last = node >> 1, last >> 1
+        node = node >> 1
+        last = last >> 1
     return not last and found == root
 
 
@@ -112,18 +117,23 @@ def is_extension(old_size: int, old_root: bytes, size: int, root: bytes, path: S
         hashes.insert(0, old_root)
     if not hashes:
         return False
-    node, last = old_size - 1, size - 1
+    node = old_size - 1
+    last = size - 1
     while node & 1:
-        node, last = node >> 1, last >> 1
+        node = node >> 1
+        last = last >> 1
     old_found = found = hashes[0]
     for sibling in hashes[1:]:
         if not last:
             return False
         if node & 1 or node == last:
-            old_found, found = node_hash(sibling, old_found), node_hash(sibling, found)
+            old_found = node_hash(sibling, old_found)
+            found = node_hash(sibling, found)
             while node and not node & 1:
-                node, last = node >> 1, last >> 1
+                node = node >> 1
+                last = last >> 1
         else:
             found = node_hash(found, sibling)
-        node, last = node >> 1, last >> 1
+        node = node >> 1
+        last = last >> 1
     return not last and (old_found, found) == (old_root, root)

@@ -92,7 +92,8 @@ def reserve(file: int, size: int) -> None:
                 raise
         else:
             return
-    zeros, written = bytes(ZEROS_BYTES), 0
+    zeros = bytes(ZEROS_BYTES)
+    written = 0
     while written < size:
         written += os.pwrite(file, zeros[: size - written], written)
 
@@ -193,7 +194,9 @@ def lock_holder(file: int) -> int | None:
 def has_writer(path: Path) -> bool:
     """Return whether any process has the file open for writing, also in another container; False if the kernel does not
     tell. Linux tells only the file's owner and root: it refuses a read lease for such a file (fcntl(2))."""
-    set_lease, set_signal = getattr(fcntl, "F_SETLEASE", None), getattr(fcntl, "F_SETSIG", None)
+    set_lease = getattr(fcntl, "F_SETLEASE", None)
+    set_signal = getattr(fcntl, "F_SETSIG", None)
+
     # NFS refuses each lease for which its server has granted no delegation.
     if set_lease is None or set_signal is None or (file_system_of(path) or "").startswith(("nfs", "cifs", "smb")):
         return False

@@ -58,7 +58,8 @@ class _UnixKeyboard:
         _tty.setcbreak(self._descriptor)
 
     def restore(self) -> None:
-        settings, self._settings = self._settings, None
+        settings = self._settings
+        self._settings = None
         if settings is not None:
             with suppress(OSError, _termios.error):
                 _termios.tcsetattr(self._descriptor, _termios.TCSADRAIN, settings)

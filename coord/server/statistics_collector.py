@@ -86,7 +86,9 @@ class StatisticsCollector:
 
     def on_event(self, event: Event) -> None:
         """Measure the time without a leader."""
-        now, since = self._replica.now, self._searching_since
+        now = self._replica.now
+        since = self._searching_since
+
         match event:
             case ElectionStarted() | QuorumLost() | BecameFollower(_, None):
                 self._searching_since = now if since is None else since
@@ -184,7 +186,8 @@ def why_not_ready(replica: Replica) -> str:
 
 def _configuration(settings: Settings, directory: str, mode: Mode | None) -> dict[str, object]:
     """Return the values of `conf`. `directory` is "" if the server's files are in memory."""
-    timing, members_at = settings.timing, settings.listens_to_members
+    timing = settings.timing
+    members_at = settings.listens_to_members
     snapshots = directory and os.path.join(directory, SNAPSHOTS_NAME)
     values: dict[str, object] = {
         "clientPort": settings.client.port,

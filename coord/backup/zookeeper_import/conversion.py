@@ -89,7 +89,8 @@ def _znode(path: str, old: OldZnode) -> Znode:
             "(ZOOKEEPER-4846). Use the data of another server of the ensemble. If an older snapshot and all later "
             "logs exist, you can also use a copy of this directory without the newest snapshot"
         )
-    owner, expiry = 0, NO_EXPIRY
+    owner = 0
+    expiry = NO_EXPIRY
     if old.owner == CONTAINER:
         expiry = CONTAINER_EXPIRY
     elif is_session(old.owner):

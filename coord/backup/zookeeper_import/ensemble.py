@@ -55,7 +55,8 @@ class Ensemble:
     def read(self) -> None:
         """Read what is new in the directories. Raises `DamagedFile`, `BootstrapError` and `OSError`; the next call then
         starts from the snapshots."""
-        earlier, self.servers = [server.found for server in self.servers], []
+        earlier = [server.found for server in self.servers]
+        self.servers = []
         listed = [ServerFiles(data, logs) for data, logs in self._directories]
         if len(listed) > 1 and (alone := [files for files in listed if files.epoch is None]):
             raise BootstrapError(

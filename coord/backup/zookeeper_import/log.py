@@ -121,12 +121,14 @@ def _hides_an_entry(content: bytes, offset: int) -> bool:
     view = memoryview(content)
     begin = offset + ENTRY_HEAD.size
     checksum, _ = ENTRY_HEAD.unpack_from(content.ljust(begin, b"\0"), offset)
-    done, so_far = begin, 1
+    done = begin
+    so_far = 1
     while (mark := content.find(END, done)) >= 0:
         so_far = adler32(view[done:mark], so_far)
         if so_far == checksum and mark > begin:
             return True
-        done, so_far = mark + 1, adler32(END, so_far)
+        done = mark + 1
+        so_far = adler32(END, so_far)
     # The upper half of each checksum is zero.
     place = offset
     while (place := content.find(b"\0\0\0\0", place + 1)) >= 0 and place + _SMALLEST <= len(content):

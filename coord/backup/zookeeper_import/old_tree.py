@@ -156,12 +156,16 @@ class OldTree:
     def set_data(self, path: str, data: bytes | None, version: int, zxid: int, time_ms: int) -> None:
         znode = self._to_change(path)
         if znode is not None:
-            znode.data, znode.version, znode.mzxid, znode.mtime = data, version, zxid, time_ms
+            znode.data = data
+            znode.version = version
+            znode.mzxid = zxid
+            znode.mtime = time_ms
 
     def set_acl(self, path: str, acl: Acl, version: int) -> None:
         znode = self._to_change(path)
         if znode is not None:
-            znode.acl, znode.aversion = acl, version
+            znode.acl = acl
+            znode.aversion = version
 
     def close_session(self, session: int, paths: Iterable[str], zxid: int) -> None:
         """Remove a session and its ephemeral znodes. `paths`: the session's znodes as named by the transaction, from

@@ -136,7 +136,9 @@ def _check_seal(fields: Fields) -> None:
 
 
 def _read_digest(fields: Fields) -> FuzzyEnd | None:
-    zxid, version = fields.int64(), fields.int32()
+    zxid = fields.int64()
+    version = fields.int32()
+
     if version < 2:
         fields.text()  # hexadecimal, as in early releases
         return FuzzyEnd(zxid, None) if zxid else None

@@ -72,10 +72,14 @@ class LoggedTransaction:
             case Type.DELETE | Type.DELETE_CONTAINER:
                 tree.delete(body.text(), self.zxid)
             case Type.SET_DATA | Type.RECONFIG:
-                path, data, version = body.text(), body.buffer(), body.int32()
+                path = body.text()
+                data = body.buffer()
+                version = body.int32()
                 tree.set_data(path, data, version, self.zxid, self.time_ms)
             case Type.SET_ACL:
-                path, acl, version = body.text(), body.acl(), body.int32()
+                path = body.text()
+                acl = body.acl()
+                version = body.int32()
                 tree.set_acl(path, acl, version)
             case Type.CHECK:
                 body.text(), body.int32()
@@ -95,7 +99,9 @@ class LoggedTransaction:
                 raise MalformedFile(body.offset, f"a transaction of type {type_}, unknown in ZooKeeper 3.9")
 
     def _create(self, tree: OldTree, type_: int, body: Fields) -> None:
-        path, data, acl = body.text(), body.buffer(), body.acl()
+        path = body.text()
+        data = body.buffer()
+        acl = body.acl()
         owner = 0
         if type_ in (Type.CREATE, Type.CREATE2):
             owner = self.session if body.boolean() else 0
@@ -111,7 +117,8 @@ class LoggedTransaction:
     def _multi(self, tree: OldTree, body: Fields) -> None:
         parts = []
         for _ in range(max(0, body.int32())):
-            type_, length = body.int32(), body.int32()
+            type_ = body.int32()
+            length = body.int32()
             begin = body.take(max(0, length))
             parts.append((type_, Fields(body.content, begin, body.offset)))
         if any(type_ == Type.ERROR for type_, _ in parts):

@@ -22,7 +22,10 @@ class Notifier:
 
         Only a backend whose view `has_own_acls` gives `acl`: the ACL of the znode, and of its parent if it is new.
         """
-        watches, zxid, acl_of = self._machine.watches, self._machine.applied_index, self._machine.tree.nearest_acl
+        watches = self._machine.watches
+        zxid = self._machine.applied_index
+        acl_of = self._machine.tree.nearest_acl
+
         if kind is EventType.DATA_CHANGED:
             watches.fire_data_changed(path, zxid, acl or acl_of(path))
         else:

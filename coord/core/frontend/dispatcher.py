@@ -210,7 +210,8 @@ class Dispatcher:
         """Refuse a request that needs a quorum, unless a backend serves it. Return None for a request that is served
         as usual in read-only mode."""
         assert connection.phase is Phase.READ_ONLY, "no request is served while a connection attaches or closes"
-        context, operation = self._context, OPERATIONS.get(opcode)
+        context = self._context
+        operation = OPERATIONS.get(opcode)
         if operation is None or operation.kind is Kind.UNSERVED:
             return None
         if operation.works_without_session or not connection.caller.is_status_only:
@@ -224,7 +225,9 @@ class Dispatcher:
 
     def _serve_control(self, operation: Operation, connection: Connection, xid: int, frame: bytes) -> Served:
         """Call a handler that replies whenever it is ready."""
-        context, opcode = self._context, operation.opcode
+        context = self._context
+        opcode = operation.opcode
+
         if (served := context.refuse_or_block(operation, connection, xid, frame)) is not None:
             return served
         try:
@@ -274,7 +277,8 @@ class ReadDispatcher:
         if connection.liveness.touched_at != self._clock.now:  # a call of `touch` costs 2 % of a pipelined read
             self._context.keep_alives.touch(connection)
         if self._router.has_mounts:
-            router, operation = self._router, self._operation
+            router = self._router
+            operation = self._operation
             if len(frame) > LONG_READ_BYTES and (steps := router.steps_to_route(operation, frame)) is not None:
                 return self._serve_after(steps, connection, frame)
             if (route := router.route_read(operation, frame)) is not None:
@@ -295,7 +299,9 @@ class ReadDispatcher:
 
     def _answer_in_turn(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
         """Answer a read that may have waited. Its znode may have got a backend with data of its own meanwhile."""
-        router, operation = self._router, self._operation
+        router = self._router
+        operation = self._operation
+
         router.update()  # the earlier write may be in the same entry batch as the policy
         if router.with_own_data and len(frame) <= LONG_READ_BYTES:
             route = router.route_read(operation, frame)
@@ -317,8 +323,10 @@ class WriteDispatcher:
 
     def __init__(self, operation: Operation, handler: WriteHandler, context: DispatchContext) -> None:
         self._operation = operation
-        self._command_of, self._command_in_steps = handler.command, handler.command_in_steps
-        self._encode, self._encoder_for = handler.encode, handler.encoder_for
+        self._command_of = handler.command
+        self._command_in_steps = handler.command_in_steps
+        self._encode = handler.encode
+        self._encoder_for = handler.encoder_for
         self._has_conditions = operation.needs_operator or operation.runs_alone
         self._context = context
         self._clock = context.clock
@@ -332,7 +340,9 @@ class WriteDispatcher:
             served = self._context.refuse_or_block(self._operation, connection, xid, frame)
             if served is not None:
                 return served
-        caller, queue, number = connection.caller, connection.queue, None
+        caller = connection.caller
+        queue = connection.queue
+        number = None
         if xid >= FIRST_NUMBERED_XID and caller.has_extensions and self._operation.opcode in NUMBERED_WRITES:
             frame, number = split_numbered(frame)
         if self._router.with_own_data and (backend := self._context.mounted.backend_for_write(self._operation, frame)):
@@ -363,7 +373,8 @@ class WriteDispatcher:
         """Decode a long write in steps, and then propose its command. The steps end early if the connection closes, so
         the listener is told only after the last step."""
         assert self._command_in_steps is not None, "a write is decoded in steps only if its handler can do that"
-        caller, queue = connection.caller, connection.queue
+        caller = connection.caller
+        queue = connection.queue
         try:
             body, operations = yield from self._command_in_steps(caller, frame)
             command = commands.encode(body, caller.session, caller.epoch, number)

@@ -109,7 +109,10 @@ class Frontend:
     """Serves the clients of one server."""
 
     def __init__(self, context: FrontendContext, features: Features) -> None:
-        config, clock, machine, queue = context.config, context.clock, context.machine, context.command_queue
+        config = context.config
+        clock = context.clock
+        machine = context.machine
+        queue = context.command_queue
         self._context = context
         self._output = output = ClientOutput(clock, Gates(features.barrier))
         self.connections = connections = Connections(machine, output, config.limits.max_watch_bytes, context.on_event)

@@ -58,10 +58,15 @@ class Page:
 
     def lease(self, lease: Lease, before: int, *, with_znodes: bool) -> LeaseInfo:
         """Describe a lease as far as the client may see it, with its newest znodes before the position `before`."""
-        viewer, info = self._viewer, lease.info(self._machine.clock_ms)
-        refusals, is_own = viewer.refusals, lease.id == self._session
+        viewer = self._viewer
+        info = lease.info(self._machine.clock_ms)
+        refusals = viewer.refusals
+        is_own = lease.id == self._session
         if not is_own and not viewer.sees_lease(lease):
-            info.name, info.meta, info.address, info.application = "", b"", "", ""
+            info.name = ""
+            info.meta = b""
+            info.address = ""
+            info.application = ""
         self._count(len(info.name) + len(info.meta or b"") + len(info.address))
         if with_znodes and lease.znodes:
             info.older_znodes = end = _position(lease.znodes, before)
@@ -75,7 +80,8 @@ class Page:
 
     def children(self, path: str, children: dict[str, None], before: int) -> ChildrenPage:
         """Return the newest children before the position `before`. The caller has checked the ACL of `path`."""
-        end, start = _position(children, before), len(path) + (path != ROOT)
+        end = _position(children, before)
+        start = len(path) + (path != ROOT)
         names = [child[start:] for child in self._take(children, end)]
         return ChildrenPage(names, end - len(names))
 
@@ -83,7 +89,8 @@ class Page:
         """Yield the paths before the position `end`, the newest first, until the page is full."""
         # A dict has no access by position, so `islice` skips paths from the nearer end. An index would avoid this, but
         # every create and delete would have to update it. Reaching the middle of a million paths takes 5 ms (measured).
-        start, newer = max(end - MAX_PAGE_ITEMS, 0), len(paths) - end
+        start = max(end - MAX_PAGE_ITEMS, 0)
+        newer = len(paths) - end
         window = reversed(list(islice(paths, start, end))) if start < newer else islice(reversed(paths), newer, None)
         for path in window:
             self._count(len(path))
@@ -104,15 +111,18 @@ def page_by_name(
     children: SortedChildren, request: ReadChildrenRequest, znodes: Mapping[str, Znode], caller: Caller
 ) -> ChildrenData:
     """Return a page of sorted children. The page has at least one child, if there is one."""
-    below, page = join(request.path or ROOT, ""), ChildrenData([], [], [], has_more=False)
+    below = join(request.path or ROOT, "")
+    page = ChildrenData([], [], [], has_more=False)
     size = work = 0
     for path in children.paths_before(below + request.before if request.before else None):
-        name, znode = path[len(below) :], znodes[path]
+        name = path[len(below) :]
+        znode = znodes[path]
         is_readable = (
             not request.omits_data and permits(znode.acl, READ, caller.identities) and caller.reaches(znodes, path)
         )
         data = znode.data if is_readable else None
-        size, work = size + len(name) + len(data or b""), work + (1 if request.omits_data else len(znode.acl))
+        size = size + len(name) + len(data or b"")
+        work = work + (1 if request.omits_data else len(znode.acl))
         if page.names and (size > MAX_PAGE_CHARACTERS or work > MAX_PAGE_ITEMS):
             page.has_more = True
             break

@@ -149,15 +149,18 @@ class Follower:
         self._restart_timer(now)
         log = raft.log
         if message.commit_index > log.last_index and message.commit_index > log.reported_commit:
-            log.reported_commit, log.reported_term = message.commit_index, raft.term
-        last, batches = message.prev_index, message.batches
+            log.reported_commit = message.commit_index
+            log.reported_term = raft.term
+        last = message.prev_index
+        batches = message.batches
         if not log.has(last, message.prev_term):
             if last >= log.start.index:
                 self._reject(raft, message)
                 return
             # All entries that we removed are committed, and every leader has them: both logs are equal up to our commit
             # index at least. A search for a conflict before that index would end in entries that we no longer have.
-            last, batches = raft.commit_index, self._after(raft.commit_index, batches)
+            last = raft.commit_index
+            batches = self._after(raft.commit_index, batches)
         if batches:
             last = batches[-1].last
             missing = log.missing(batches)

@@ -206,7 +206,8 @@ class Leader:
         """Replicate to all members of the newest configuration, and only to them. The progress of a new member starts
         at the end of the leader's log."""
         configuration = raft.configuration
-        known, last_index = self.progress, raft.log.last_index
+        known = self.progress
+        last_index = raft.log.last_index
         self._peers = [
             known.get(member) or Progress(member, last_index, now, self.round)
             for member in configuration.members
@@ -243,7 +244,9 @@ class Leader:
         A commit beyond `_stall_index` shows that the other disks are faster. If the quorum needs the leader's disk, or
         is equally slow, a transfer would only add a slow election.
         """
-        silence, timeout = raft.disk_silence(now), raft.config.election_timeout
+        silence = raft.disk_silence(now)
+        timeout = raft.config.election_timeout
+
         if silence < timeout:
             self._stall_index = raft.log.last_index
         is_outrun = silence >= DISK_STALL_ELECTION_TIMEOUTS * timeout and raft.commit_index > self._stall_index
@@ -446,7 +449,8 @@ class Leader:
     def _end_change(self, raft: "Raft") -> None:
         """Append the new configuration once the joint one is committed, whichever leader started the change (Raft
         paper, section 6)."""
-        index, joint = raft.log.memberships[-1].index, raft.configuration
+        index = raft.log.memberships[-1].index
+        joint = raft.configuration
         if raft.commit_index >= max(index, self.term_start):
             infos = tuple([info for info in joint.infos if info.member in (*joint.voters, *joint.learners)])
             self._configure(raft, replace(joint, outgoing=(), infos=infos), raft.now)
@@ -462,7 +466,8 @@ class Leader:
 
     def _replicate(self, raft: "Raft") -> None:
         """Queue the Appends and snapshot offers that each peer needs in this turn (see the module's docstring)."""
-        last_index, config = raft.log.last_index, raft.config
+        last_index = raft.log.last_index
+        config = raft.config
         append: Append | None = None  # the last Append that was sent, to any peer
         for peer in self._peers:
             takes_entries = not peer.is_probing and peer.relayed_index != last_index
@@ -483,13 +488,16 @@ class Leader:
         self, raft: "Raft", peer: Progress, batches: tuple[EntryBatch, ...], previous: Append | None
     ) -> Append:
         """Send `batches`, which follow `peer.sent_index`. An equal `previous` is reused, to be encoded only once."""
-        index, commit_index = peer.sent_index, raft.commit_index
+        index = peer.sent_index
+        commit_index = raft.commit_index
         durable_index = self._durable_index_for(raft, peer, batches[-1].last if batches else index)
         append = Append(raft.term, index, raft.log.term_at(index), commit_index, self.round, batches, durable_index)
         if append == previous:
             append = previous
         raft.outbox.append((peer.member, append))
-        peer.sent_round, peer.sent_commit, peer.sent_durable = self.round, commit_index, durable_index
+        peer.sent_round = self.round
+        peer.sent_commit = commit_index
+        peer.sent_durable = durable_index
         self.sent_durable_index = max(self.sent_durable_index, durable_index)
         return append
 

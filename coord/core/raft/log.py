@@ -298,7 +298,8 @@ class Log:
         self.batches.clear()
         self._lasts.clear()
         self.size = 0
-        self.last_index, self.last_term = log_id.index, log_id.term
+        self.last_index = log_id.index
+        self.last_term = log_id.term
         self._cut = None
         self.unsaved.clear()
         # Confirmations for the old log no longer count. `log_id` itself counts as durable only when the disk has
@@ -327,13 +328,17 @@ class Log:
             return None
         self._committed_due_at = now + COMMITTED_INTERVAL
         self._values[COMMITTED] = commit_index.to_bytes(8, "big")
-        values, self._values, self._are_values_due = self._values, {}, False
+        values = self._values
+        self._values = {}
+        self._are_values_due = False
         return values
 
     def hand_out(self, token: int) -> tuple[list[EntryBatch], Index | None, LogId | None]:
         """Return the work of the Persist with this token: the entry batches to append, and the truncation or restart to
         do before."""
-        batches, cut, restart = self.unsaved, self._cut, self._restart
+        batches = self.unsaved
+        cut = self._cut
+        restart = self._restart
         self.unsaved = []
         self._cut = self._restart = None
         self._handed.append((token, self.last_index))

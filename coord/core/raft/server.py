@@ -337,7 +337,8 @@ class Raft:
         On a slow link, one message can take longer than an election timeout. If the peer was heard before that message,
         it does not count as silent meanwhile. This only postpones timeouts: it confirms no leadership.
         """
-        role, heard_after = self.role, since - self.config.election_timeout
+        role = self.role
+        heard_after = since - self.config.election_timeout
         if isinstance(role, Follower) and member == self.leader and role.contact > heard_after:
             role.on_leader_sending(self, member, now)
         elif isinstance(role, Leader) and (peer := role.progress.get(member)) and peer.heard_at > heard_after:
@@ -547,7 +548,8 @@ class Raft:
         if term > self.term:
             self._set_hard_state(term, None)
         if leader is not None:
-            wait, contact = self.draw_election_timeout(), now
+            wait = self.draw_election_timeout()
+            contact = now
         else:
             contact = NO_CONTACT
             if wait is None:

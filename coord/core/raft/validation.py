@@ -97,7 +97,8 @@ def _check_reply(raft: "Raft", leader: Leader, message: AppendReply) -> None:
 
 def _check_rejection(raft: "Raft", leader: Leader, sender: MemberId, message: AppendRejected) -> None:
     _check_round(leader, message)
-    log, prev_index = raft.log, message.prev_index
+    log = raft.log
+    prev_index = message.prev_index
     if prev_index > log.last_index:
         raise MalformedMessage(f"it rejects index {prev_index}, and our log ends at {log.last_index}")
     peer = leader.progress.get(sender)
@@ -117,7 +118,9 @@ def _check_round(leader: Leader, message: AppendReply | AppendRejected) -> None:
 def _check_append(raft: "Raft", message: Append) -> None:
     """Check the entries: the leader's log and this member's log may diverge only at boundaries between entry batches,
     and only after the last committed entry (Raft paper, sections 5.3 and 5.4)."""
-    log, batches, prev_index = raft.log, message.batches, message.prev_index
+    log = raft.log
+    batches = message.batches
+    prev_index = message.prev_index
     to_commit = message.commit_index, message.durable_index
     continues_log = prev_index == log.last_index and message.prev_term == log.last_term
     if continues_log and max(to_commit) <= prev_index and all(map(log.is_boundary, to_commit)):
@@ -160,7 +163,9 @@ def _check_overlap(raft: "Raft", batches: tuple[EntryBatch, ...], agreed: Index)
 
 def _check_log_id(raft: "Raft", log_id: LogId) -> None:
     """Check that `log_id` can be a boundary in the log of a leader that has all committed entries."""
-    log, index = raft.log, log_id.index
+    log = raft.log
+    index = log_id.index
+
     if index < log.start.index:
         return
     if log.has(index, log_id.term):

@@ -71,7 +71,8 @@ class Applier:
     def apply(self) -> None:
         """Apply batches until none is left, the budget is spent, or the state is copied for a comparison."""
         assert not self.is_interrupted or self._steps is not None, "an interrupted batch keeps its remaining steps"
-        committed, budget = self.committed, self._budget
+        committed = self.committed
+        budget = self._budget
         budget.begin()
         while committed:
             batch = committed[0]
@@ -88,7 +89,8 @@ class Applier:
                     self.has_more = self.is_interrupted = True
                     return
             self._steps = None
-            have_requests_waited, self.is_interrupted = self.is_interrupted, False
+            have_requests_waited = self.is_interrupted
+            self.is_interrupted = False
             committed.popleft()
             self._state_comparison.on_applied(batch)
             self._on_applied(batch)

@@ -54,7 +54,8 @@ class ClusterTime:
 
     @property
     def now_ms(self) -> int:
-        clock, offset = self._clock, self._offset
+        clock = self._clock
+        offset = self._offset
         return max(clock.wall_ms if offset is None else round((clock.now + offset) * 1000), self._machine.time_ms)
 
     def has_lasted(self, at_most: float) -> bool:
@@ -63,13 +64,15 @@ class ClusterTime:
 
     def observe(self, term: int) -> None:
         """Take the time of the batch that was just applied. That batch must be younger than this process."""
-        machine, now = self._machine, self._clock.now
+        machine = self._machine
+        now = self._clock.now
         offset, source = machine.time_ms / 1000 - now, (term, machine.jump_zxid)
         if self._offset is None or abs(offset - self._offset) > MAX_SKEW:
             if self._offset is not None and offset < self._offset and source == self._source:
                 return  # the batch was delayed, for example because all machines were suspended
             self._jumped_at = now
-        self._offset, self._source = offset, source
+        self._offset = offset
+        self._source = source
 
 
 class LeaderTime:
@@ -95,11 +98,18 @@ class LeaderTime:
 
     def advance(self) -> None:
         """Advance the time to the present turn, by the rules of this module."""
-        now, wall_ms = self._clock.now, self._clock.wall_ms
-        elapsed_ms, self._advanced_at = (now - self._advanced_at) * 1000, now
+        now = self._clock.now
+        wall_ms = self._clock.wall_ms
+        elapsed_ms = (now - self._advanced_at) * 1000
+        self._advanced_at = now
         if abs(self._ms + elapsed_ms - wall_ms) <= MAX_SKEW * 1000:
-            self._ms, self._jump_at = max(wall_ms, self._ms + elapsed_ms / 2), inf
+            self._ms = max(wall_ms, self._ms + elapsed_ms / 2)
+            self._jump_at = inf
         elif now >= self._jump_at or (now < self._unsure_until and self._logged_ms <= wall_ms < self._ms):
-            self._ms, self._jump_at, self._unsure_until, self.has_jumped = wall_ms, inf, -inf, True
+            self._ms = wall_ms
+            self._jump_at = inf
+            self._unsure_until = -inf
+            self.has_jumped = True
         else:
-            self._ms, self._jump_at = self._ms + elapsed_ms, min(self._jump_at, now + JUMP_DELAY)
+            self._ms = self._ms + elapsed_ms
+            self._jump_at = min(self._jump_at, now + JUMP_DELAY)

@@ -94,7 +94,8 @@ class CommandSender:
 
     def waits_for_disks(self) -> bool:
         """Return whether the leader has appended commands of this member, which a quorum has not stored yet."""
-        raft, origin = self._raft, Origin(self._raft.member, self._queue.incarnation)
+        raft = self._raft
+        origin = Origin(self._raft.member, self._queue.incarnation)
         uncommitted = takewhile(lambda batch: batch.last > raft.commit_index, reversed(raft.log.batches))
         blocks = (block for batch in uncommitted for block in commands.blocks_of(batch))
         return raft.leader is not None and any(origin == (block.member, block.incarnation) for block in blocks)
@@ -128,7 +129,9 @@ class CommandSender:
 
     def _take_blocks(self) -> list[bytes]:
         """Seal the new commands, and return the blocks that the leader must get now."""
-        now, queue = self._clock.now, self._queue
+        now = self._clock.now
+        queue = self._queue
+
         if not queue.outstanding_bytes:
             self._waiting_since = now
         blocks = queue.seal(now)
@@ -138,7 +141,8 @@ class CommandSender:
         if now < self._overdue_at():
             return blocks
         if self._delivery is not Delivery.SENT:
-            self._delivery, self._waiting_since = Delivery.SENT, now
+            self._delivery = Delivery.SENT
+            self._waiting_since = now
             return queue.unapplied()
         if self.waits_for_disks():
             self._waiting_since = now
@@ -150,12 +154,14 @@ class CommandSender:
     def _on_probed(self, waiting_since: float, index: Index) -> None:
         """Begin the second half of the wait, unless a command was applied or sent again during the probe."""
         if self._delivery is Delivery.PROBING and self._waiting_since == waiting_since:
-            self._delivery, self._waiting_since = Delivery.PROBED, self._clock.now
+            self._delivery = Delivery.PROBED
+            self._waiting_since = self._clock.now
 
     def _on_progress(self) -> None:
         """Begin the wait again, because commands of this member were applied."""
         if self._delivery is not Delivery.LOST:
-            self._delivery, self._waiting_since = Delivery.SENT, self._clock.now
+            self._delivery = Delivery.SENT
+            self._waiting_since = self._clock.now
 
     def on_forward(self, sender: MemberId, message: Forward) -> None:
         """Take a block that another member has forwarded. Raises `MalformedMessage`."""
@@ -190,7 +196,9 @@ class CommandSender:
 
     def on_applied(self, batch: EntryBatch) -> None:
         """React to an entry batch that is completely applied. Raises `AddedAgain`."""
-        raft, levels = self._raft, self._machine.feature_levels
+        raft = self._raft
+        levels = self._machine.feature_levels
+
         if self._queue.trim():
             self._on_progress()
         if batch.is_configuration:
@@ -234,7 +242,8 @@ class CommandSender:
     def _check_not_added_again(self) -> None:
         """Raise `AddedAgain` if the cluster has forgotten the numbers of this member's commands, because the cluster
         would then ignore all new commands."""
-        machine, queue = self._machine, self._queue
+        machine = self._machine
+        queue = self._queue
         taken = machine.origins.get(queue.member)
         is_counted = taken is not None and (taken.incarnation, taken.last_seq) >= (queue.incarnation, queue.applied)
         if queue.applied and not is_counted and machine.members.knows(queue.member):

@@ -141,7 +141,8 @@ class Replica:
         """Begin a turn."""
         context = self.context
         context.budget.begin()
-        context.clock.now, context.clock.wall_ms = now, wall_ms
+        context.clock.now = now
+        context.clock.wall_ms = wall_ms
         if context.sender.proposer is not None:
             context.sender.proposer.advance_time(now)
         self.frontend.begin_turn(may_read=not self._applier.is_interrupted)
@@ -198,7 +199,9 @@ class Replica:
                 self._handle_disk_answer(item)
 
     def _handle_disk_answer(self, item: SnapshotAnswer) -> None:
-        snapshots, installation = self.context.snapshots, self.context.installation
+        snapshots = self.context.snapshots
+        installation = self.context.installation
+
         match item:
             case SnapshotWritten(log_id):
                 snapshots.on_written(log_id)
@@ -221,7 +224,9 @@ class Replica:
 
     def next_deadline(self) -> float:
         """Return the time of the next turn without any input. It may be in the past."""
-        context, now = self.context, self.context.clock.now
+        context = self.context
+        now = self.context.clock.now
+
         if (
             self._applier.has_more
             or context.read_index.is_due
@@ -245,7 +250,10 @@ class Replica:
 
     def take_ready(self) -> ReplicaReady:
         """Return the work that follows from the inputs of this turn. Raises `RestartNeeded`."""
-        context, raft, now = self.context, self.raft, self.context.clock.now
+        context = self.context
+        raft = self.raft
+        now = self.context.clock.now
+
         # Raft's timeouts come after all inputs. After a long turn, or a pause of the process, acknowledgements and
         # heartbeats are still in the sockets, and they must count before an election starts.
         raft.advance_time(now)
@@ -307,7 +315,9 @@ class Replica:
 
     def apply(self, turn: ReplicaReady) -> Replies:
         """Apply committed entries, as far as the time budget allows, and return the replies to clients."""
-        context, applier = self.context, self._applier
+        context = self.context
+        applier = self._applier
+
         if turn.committed:
             applier.add(turn.committed)
         if applier.committed and not context.snapshots.is_freezing:
@@ -357,7 +367,8 @@ class Replica:
 
     def _install_snapshot(self) -> None:
         """Replace the state by a snapshot of another member, as soon as that snapshot is loaded."""
-        context, index_before = self.context, self.machine.applied_index
+        context = self.context
+        index_before = self.machine.applied_index
         log_id = context.installation.log_id
         state = context.installation.take_state()
         if state is None or not self.raft.install(log_id, state.members.membership):

@@ -97,7 +97,9 @@ class Schedule:
     def begin_pause(self) -> None:
         """Record that the ticks run in this turn."""
         now = self._clock.now
-        self._earliest, self.due_at, self.deadline = now + MIN_PAUSE, now + MAX_PAUSE, inf
+        self._earliest = now + MIN_PAUSE
+        self.due_at = now + MAX_PAUSE
+        self.deadline = inf
 
     def wake(self, at: float = -inf) -> None:
         """Run the ticks at the given time, but not before the shortest pause has ended."""

@@ -104,7 +104,8 @@ class Machine:
         self.use_watches(watches)
         self.history = ChangeHistory(history_bytes)
         self.tree = Tree()
-        self.znodes, self.indexes = self.tree.znodes, self.tree.indexes
+        self.znodes = self.tree.znodes
+        self.indexes = self.tree.indexes
         self.leases = Leases()
         self._recorder = Recorder(self.tree, self.leases)
         self.cluster: ClusterIdentity | None = None
@@ -197,7 +198,8 @@ class Machine:
         if batch.is_configuration:
             self._configure(batch)
         elif batch.data:
-            decoded, zxid = decode_batch(batch), int(batch.first)
+            decoded = decode_batch(batch)
+            zxid = int(batch.first)
             if self._advance_clocks(decoded, zxid):
                 yield from self._expire(zxid)
             self._step_bytes = 0
@@ -218,7 +220,8 @@ class Machine:
         """Take the times of the entry batch at `zxid`. Return whether a session or a lease may have ended."""
         self.time_ms = self._recorder.time_ms = batch.time_ms
         if batch.is_jump:
-            self.jump_zxid, self.jump_ms = zxid - 1, self.time_ms
+            self.jump_zxid = zxid - 1
+            self.jump_ms = self.time_ms
         if batch.clock_ms <= self.clock_ms:
             return False
         self.clock_ms = batch.clock_ms
@@ -257,11 +260,18 @@ class Machine:
 
     def adopt(self, state: ReplicatedState) -> None:
         """Replace the replicated state by `state`, which comes from a snapshot or an import. No watch fires."""
-        self.tree, self.znodes, self.indexes = state.tree, state.tree.znodes, state.tree.indexes
+        self.tree = state.tree
+        self.znodes = state.tree.znodes
+        self.indexes = state.tree.indexes
         self.leases = state.leases
-        self.cluster, self.members, self.origins = state.cluster, state.members, state.origins
-        self.applied_index, self.clock_ms, self.time_ms = state.applied_index, state.clock_ms, state.time_ms
-        self.jump_zxid, self.jump_ms = state.jump_zxid, state.jump_ms
+        self.cluster = state.cluster
+        self.members = state.members
+        self.origins = state.origins
+        self.applied_index = state.applied_index
+        self.clock_ms = state.clock_ms
+        self.time_ms = state.time_ms
+        self.jump_zxid = state.jump_zxid
+        self.jump_ms = state.jump_ms
         self.tree.set_clock(self.clock_ms)
         self.feature_levels = FeatureLevels(self.feature_levels.known)
         self.feature_levels.activate(state.level, f"the snapshot at index {state.applied_index}")
@@ -272,7 +282,8 @@ class Machine:
         self.indexes.finish_loading()
         # A snapshot does not contain these indexes. Without read leases, no reply has to wait for the chain.
         self.chain_index = self.acl_index = state.applied_index if self.chain.leases else 0
-        self.departed, self.ended = [], []
+        self.departed = []
+        self.ended = []
         self._recorder = Recorder(self.tree, self.leases)
         self._recorder.time_ms = self.time_ms
         self.history.restart(state.applied_index, self.time_ms)
@@ -295,7 +306,9 @@ class Machine:
 
     def begin_digest(self) -> StateDigest:
         """Return a digest of the replicated state without the leases and znodes, which the caller adds."""
-        cluster, level = self.cluster, self.feature_levels.active
+        cluster = self.cluster
+        level = self.feature_levels.active
+
         return StateDigest(
             (
                 self.applied_index,
@@ -335,7 +348,10 @@ class Machine:
 
     def _apply_block(self, block: Block, first: int, on_outcome: OnOutcome | None) -> Iterator[None]:
         """Apply the new commands of a block whose first command has the index `first`, with pauses."""
-        indexes, watches, sessions, handlers = self.indexes, self.watches, self.leases.table, self._handlers
+        indexes = self.indexes
+        watches = self.watches
+        sessions = self.leases.table
+        handlers = self._handlers
         seen = self._take_block(block.member, block.incarnation, block.first_seq, len(block.commands))
         for zxid, command in enumerate(block.commands[seen:], first + seen):
             try:
@@ -400,8 +416,12 @@ class Machine:
     # Operations on znodes
 
     def _create(self, body: bodies.Create, session: Session, zxid: int) -> Outcome:
-        path, data, acl = body.path, body.data, requested_acl(body.acl)
-        mode, lease_id, ttl_ms = body.mode, body.lease, body.ttl_ms
+        path = body.path
+        data = body.data
+        acl = requested_acl(body.acl)
+        mode = body.mode
+        lease_id = body.lease
+        ttl_ms = body.ttl_ms
         outcome = create(self.tree, self.leases, session, path, data, acl, mode, lease_id, ttl_ms, zxid, self.time_ms)
         if not isinstance(outcome, Created):
             if outcome == Code.NO_NODE and is_system_path(path):
@@ -477,7 +497,9 @@ class Machine:
 
     def _apply_numbered(self, encoded: bytes, numbers: tuple[int, int], session: Session, zxid: int) -> Outcome | Steps:
         """Decode and apply the body of a numbered command, and remember its outcome."""
-        decode, memory, outcomes = self.feature_levels.decode, self.leases.outcomes, session.outcomes
+        decode = self.feature_levels.decode
+        memory = self.leases.outcomes
+        outcomes = session.outcomes
         number, acknowledged = numbers
         try:
             body = decode.numbered(encoded)
@@ -498,7 +520,8 @@ class Machine:
 
     def _remember(self, outcome: Outcome, number: int, session: Session, zxid: int) -> Outcome:
         if session.id in self.leases.table:  # an operator may have ended its own session
-            code, reply = int(outcome) if type(outcome) is Code else 0, body_of(outcome, self.cluster)
+            code = int(outcome) if type(outcome) is Code else 0
+            reply = body_of(outcome, self.cluster)
             self.leases.outcomes.add(
                 session.outcomes, Remembered(number, zxid, code, reply, self.indexes.touches_chain)
             )
@@ -550,7 +573,8 @@ class Machine:
 
     def _end_replaced(self, zxid: int, author: Session | None) -> Iterator[None]:
         """End the sessions and leases of each application whose record the command has changed or deleted."""
-        old_records, self.indexes.old_records = self.indexes.old_records, {}
+        old_records = self.indexes.old_records
+        self.indexes.old_records = {}
         znodes = self.znodes
         replaced = {path for path, data in old_records.items() if path not in znodes or znodes[path].data != data}
         for number, lease in enumerate(list(self.leases.table.values()) if replaced else (), 1):
@@ -626,7 +650,8 @@ class Machine:
             yield
             self._removed = 0
         self.leases.remove(lease)
-        deleted, first_deleted = len(lease.znodes), tuple(islice(lease.znodes, ZNODES_NAMED))
+        deleted = len(lease.znodes)
+        first_deleted = tuple(islice(lease.znodes, ZNODES_NAMED))
         yield from self._remove_all((yield from lease.take_znodes()), zxid, author, lease, how)
         assert not lease.znodes, "the znodes are deleted with the lease"
         # Report the end only after the last pause: the report closes the session's connection, and the client still
@@ -637,7 +662,8 @@ class Machine:
         return None
 
     def _prune(self, body: bodies.Prune, zxid: int) -> Steps:
-        znodes, clock_ms = self.znodes, self.clock_ms
+        znodes = self.znodes
+        clock_ms = self.clock_ms
         expired = (path for path in body.paths if path in znodes and znodes[path].is_expired(clock_ms))
         return self._remove_all(expired, zxid, None, None, EndReason.EXPIRED)
 
@@ -656,7 +682,8 @@ class Machine:
     def _remove(self, path: str, zxid: int) -> None:
         """Delete a znode without checking its ACL."""
         parent_path = parent_of(path)
-        znode, parent = self.znodes[path], self.znodes[parent_path]
+        znode = self.znodes[path]
+        parent = self.znodes[parent_path]
         assert parent.child_count, f"{parent_path} does not count its child {path}"
         self.indexes.note_access(path)
         self.tree.remove(path, parent_path, parent, zxid)

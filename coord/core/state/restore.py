@@ -101,7 +101,8 @@ def restore_cluster(
     clock_ms = machine.clock_ms
     for session in sorted(kept):
         leases.renew(leases.table[session], leases.table[session].ttl_ms, clock_ms)
-    first, term = first_index(end.index, bootstrap_ms), Term(end.term + 1)
+    first = first_index(end.index, bootstrap_ms)
+    term = Term(end.term + 1)
     machine.applied_index = first - 1
     data = commands.batch_data(clock_ms, bootstrap_ms, [], is_jump=bootstrap_ms < machine.time_ms)
     machine.apply(EntryBatch(first, 1, term, data), _NO_ORIGIN, ignore_outcome)
@@ -164,7 +165,9 @@ def raised_sequence(creates: int) -> int:
 
 def _raise_sequences(machine: Machine) -> list[str]:
     """Raise the sequence numbers of the znodes. Return the paths of the znodes that are then near an overflow."""
-    znodes, near_overflow = machine.znodes, []
+    znodes = machine.znodes
+    near_overflow = []
+
     for path, znode in znodes.items():
         creates = raised_sequence(znode.creates)
         znodes[path] = replace(znode, creates=creates, body=None)

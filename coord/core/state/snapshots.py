@@ -218,7 +218,8 @@ class FrozenState:
             if copied >= MAX_COPIED_LEASES:
                 yield False
                 copied = 0
-        paths, znodes = iter(machine.znodes), iter(machine.znodes.values())
+        paths = iter(machine.znodes)
+        znodes = iter(machine.znodes.values())
         while len(self._paths) < self._count:
             if self._paths:
                 yield False
@@ -245,7 +246,8 @@ class FrozenState:
         """Return the next piece, or None after the last piece. A piece has at most `max_znodes` znodes, and ends with
         the znode at which paths, data and ACLs reach `max_bytes`. The same limits hold for leases."""
         if self._head is not None:
-            head, self._head = self._head, None
+            head = self._head
+            self._head = None
             return _encode(head)
         assert self.is_whole, "the state is copied before the first piece is written"
         assert max_znodes > 0, "a piece has room for a znode, or the pieces would never end"
@@ -265,7 +267,8 @@ class FrozenState:
         places: dict[Acl, int] = {}
         positions: list[int] = []
         while self._paths and len(paths) < max_znodes and size < max_bytes:
-            path, znode = self._paths.pop(), self._znodes.pop()
+            path = self._paths.pop()
+            znode = self._znodes.pop()
             paths.append(path)
             znodes.append(znode)
             known = len(places)
@@ -366,12 +369,16 @@ class Loader:
     def _take_head(self, head: _Head) -> None:
         state = self._state
         state.level = head.level
-        state.applied_index, state.clock_ms, state.time_ms = head.applied_index, head.clock_ms, head.time_ms
+        state.applied_index = head.applied_index
+        state.clock_ms = head.clock_ms
+        state.time_ms = head.time_ms
         state.tree.set_clock(head.clock_ms)
-        state.jump_zxid, state.jump_ms = head.jump_zxid, head.jump_ms
+        state.jump_zxid = head.jump_zxid
+        state.jump_ms = head.jump_ms
         state.cluster = None if head.cluster is None else ClusterIdentity(*head.cluster)
         state.members = decode_members(head.members)
-        state.merging, state.chain = head.merging, head.chain
+        state.merging = head.merging
+        state.chain = head.chain
         state.tree.max_bytes = head.max_bytes
         state.leases.imported = set(head.imported)
         state.origins = {member: LastApplied(incarnation, last_seq) for member, incarnation, last_seq in head.origins}
@@ -463,7 +470,8 @@ class Loader:
         # Most znodes follow a sibling. The root, which is its own parent, is not a child.
         for parent, siblings in groupby(paths, lambda path: None if path == ROOT else parent_of(path)):
             children = dict.fromkeys(siblings)
-            start, end = end, end + len(children)
+            start = end
+            end = end + len(children)
             if parent is not None:
                 self._children.setdefault(parent, {}).update(children)
                 size = ZNODE * len(children) + DATA_BYTE * sum(lengths[start:end]) + sum(overheads[start:end])

@@ -50,7 +50,10 @@ def _check_ranges(settings: Settings) -> Iterator[SettingWarning]:
 
 
 def _check_proportions(settings: Settings) -> Iterator[SettingWarning]:
-    election, tick, session = settings.timing.election, settings.timing.tick, settings.timing.min_session
+    election = settings.timing.election
+    tick = settings.timing.tick
+    session = settings.timing.min_session
+
     if election < BUSY_STALL and len(settings.voters) != 1:
         effect = "a busy machine can stall for as long, and the leader loses leadership"
         yield _timing("election", f"{election:g} s: {effect}", f"{BUSY_STALL:g} s or more")

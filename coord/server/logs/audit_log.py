@@ -135,8 +135,10 @@ class AuditLog:
             self._follow_rotation()
             while self._written < len(lines):
                 self._written += os.write(self._file, lines[self._written : self._written + WRITE_BYTES])
-                self._stalls_at, self._has_error = time.monotonic() + STALL_TIMEOUT, False
-            self._lines, self._written = b"", 0
+                self._stalls_at = time.monotonic() + STALL_TIMEOUT
+                self._has_error = False
+            self._lines = b""
+            self._written = 0
 
     def _follow_rotation(self) -> None:
         """Open the path again if the file was renamed, deleted or truncated. A partly written line is written again
@@ -145,7 +147,8 @@ class AuditLog:
             found = self._path.stat()
             if os.path.samestat(found, os.fstat(self._file)) and (found.st_size or not self._written):
                 return
-        old, self._file = self._file, _open(self._path)
+        old = self._file
+        self._file = _open(self._path)
         self._written = self._lines.rfind(b"\n", 0, self._written) + 1
         os.close(old)
 

@@ -115,7 +115,8 @@ class FoldingHandler(logging.Handler):
             self.handleError(record)
 
     def _fold(self, record: logging.LogRecord) -> None:
-        kind, message = str(record.msg), record.getMessage()[:MAX_CHARACTERS]
+        kind = str(record.msg)
+        message = record.getMessage()[:MAX_CHARACTERS]
         written = self._written.setdefault(kind, Counter())
         most = MAX_BULK if hasattr(record, "is_bulk") else MAX_SIMILAR
         if written[message] < MAX_EQUAL and written.total() < most:
@@ -138,7 +139,9 @@ class FoldingHandler(logging.Handler):
                 self._timer.cancel()
             for record in self._folded.values():
                 self._target.handle(record)
-            self._written, self._folded, self._timer = {}, {}, None
+            self._written = {}
+            self._folded = {}
+            self._timer = None
 
 
 class OneLine(logging.Formatter):

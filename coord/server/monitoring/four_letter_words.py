@@ -201,7 +201,8 @@ def monitored(stats: Statistics) -> dict[str, object]:
 
     Telegraf rejects a server if any line does not begin with `zk_`; other tools warn about values that are not numbers.
     """
-    status, writes = stats.status, stats.writes
+    status = stats.status
+    writes = stats.writes
     percentiles = {"p50": writes.p50_ms, "p95": writes.p95_ms, "p99": writes.p99_ms, "p999": writes.p999_ms}
     values: dict[str, object] = {
         "version": ZOOKEEPER_VERSION,

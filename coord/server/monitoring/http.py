@@ -83,7 +83,8 @@ class _SubtreeMetrics:
             while perf_counter() < begin + STEP_SECONDS:
                 next(steps)
         except StopIteration as end:
-            self._steps, self._latest = None, end.value
+            self._steps = None
+            self._latest = end.value
         self._next_count_at = max(self._next_count_at, begin) + CACHE_FACTOR * (perf_counter() - begin)
 
 
@@ -131,7 +132,8 @@ class HttpServer:
 
     async def _serve_request(self, stream: trio.SocketStream) -> None:
         http = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
-        has_body, subtrees = True, b""
+        has_body = True
+        subtrees = b""
         try:
             with trio.move_on_after(REQUEST_TIMEOUT):
                 request = http.next_event()

@@ -290,7 +290,8 @@ class Statistics:
     @property
     def writes(self) -> DurationStatistics:
         """Latency of the writes since the last `srst`."""
-        writes, before = self.status.latency, self.baseline.latency
+        writes = self.status.latency
+        before = self.baseline.latency
         if writes.samples == before.samples:
             return DurationStatistics()
         return replace(writes, samples=writes.samples - before.samples, total_ms=writes.total_ms - before.total_ms)

@@ -62,5 +62,6 @@ class ClientCertificates:
         self.check_at = min(self.check_at, now + min(certificate.not_after_s - wall, CHECK_INTERVAL))
         if needs_attention(certificate, wall) and now >= self._remind_at.get(certificate, now):
             self._remind_at[certificate] = now + REMINDER_INTERVAL
-            text, remedy = describe(certificate, wall), remedy_for(certificate, wall)
+            text = describe(certificate, wall)
+            remedy = remedy_for(certificate, wall)
             log.warning("the client at %s: %s; %s", client.address, text, remedy)

@@ -142,7 +142,9 @@ async def _listen(what: str, address: Address) -> socket.socket:
 
 async def _wait_for_name(what: str, address: Address) -> None:
     """Wait until the host has an IP address. Raises `CannotListen` after `NAME_TIMEOUT`."""
-    deadline, logged = trio.current_time() + NAME_TIMEOUT, ""
+    deadline = trio.current_time() + NAME_TIMEOUT
+    logged = ""
+
     while not (answer := await look_up(address.host).resolve(trio.sleep)).ips:
         if trio.current_time() > deadline:
             raise CannotListen(what, address, socket.gaierror(answer.problem))

@@ -65,7 +65,8 @@ class Poll(Generic[T]):
         taken = 0
         sources = self._sources
         if self._left_out:
-            ready, self._left_out = iter(self._left_out), []
+            ready = iter(self._left_out)
+            self._left_out = []
         else:
             ready = iter(self.poller.poll(wait))
         for file, events in ready:

@@ -276,7 +276,8 @@ class ClientSocket:
 
     def on_readable(self, batch: list[Input]) -> int:
         if self.tls is None:
-            data, work = receive(self.socket, READ_BYTES), 0
+            data = receive(self.socket, READ_BYTES)
+            work = 0
         else:
             begin = monotonic()
             received = receive(self.socket, self.tls.limit_read(READ_BYTES))

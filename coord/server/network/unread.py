@@ -66,7 +66,8 @@ class UnreadOutput:
         for backlog in backlogs:
             progress = backlog.client.output.progress
             if progress != backlog.progress:
-                backlog.progress, backlog.moved_at = progress, now
+                backlog.progress = progress
+                backlog.moved_at = now
         known.sort(key=lambda backlog: (backlog.moved_at, -backlog.client.output.size))
         stalled = [backlog for backlog in known if now - backlog.moved_at >= STALL_TIMEOUT]
         stalled.sort(key=lambda backlog: -backlog.client.output.size)

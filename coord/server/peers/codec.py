@@ -103,7 +103,9 @@ def _check_message(message: PeerMessage) -> None:
         _check_snapshot(message.log_id.index, message.log_id.term)
     elif isinstance(message, SnapshotChunk):
         _check_snapshot(message.log_id.index, message.log_id.term)
-        length, offset, size = len(message.data), message.offset, message.size
+        length = len(message.data)
+        offset = message.offset
+        size = message.size
         if offset + length > size:
             raise MalformedMessage(f"{length} bytes at {offset} are not part of a snapshot of {size} bytes")
 
@@ -139,7 +141,8 @@ def _check_raft_message(message: Message) -> None:
 
 def _check_append(append: Append) -> None:
     _check_log_id(append.prev_index, append.prev_term, append.term)
-    last_index, last_term = append.prev_index, append.prev_term or 1
+    last_index = append.prev_index
+    last_term = append.prev_term or 1
     for batch in append.batches:
         if batch.first != last_index + 1:
             raise MalformedMessage(f"an entry batch at index {batch.first} follows index {last_index}")
@@ -149,7 +152,8 @@ def _check_append(append: Append) -> None:
             raise MalformedMessage(f"an entry batch of term {batch.term} between terms {last_term} and {append.term}")
         if batch.is_configuration:
             _check_configuration(batch)
-        last_index, last_term = batch.last, batch.term
+        last_index = batch.last
+        last_term = batch.term
     if last_index > MAX_NUMBER:
         raise MalformedMessage(f"index {last_index} is out of range")
     if append.durable_index > last_index:

@@ -256,7 +256,8 @@ class HandshakeState:
     def is_non_member(self, member: MemberId, configuration: Index) -> bool:
         """Return whether `member` is missing from this member's configuration, and has no newer configuration itself.
         `configuration` is the index of the newest configuration in the log of `member`."""
-        index, ours = self.membership.index, self.membership.configuration
+        index = self.membership.index
+        ours = self.membership.configuration
         return ours != NO_MEMBERS and member not in ours.members and configuration <= index
 
 

@@ -14,7 +14,8 @@ def handshake_state_of(
     """Return this member's current state for a handshake. `stored_incarnations` has the incarnations of members that
     were in the log when this server started. For `address`, see `HandshakeState`."""
     machine = replica.machine
-    members, origins = machine.members.announced, machine.origins
+    members = machine.members.announced
+    origins = machine.origins
 
     def known_of(member: MemberId) -> KnownData:
         taken = origins.get(member)

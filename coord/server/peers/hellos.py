@@ -110,7 +110,8 @@ class _TlsStream:
     async def receive_some(self, size: int) -> bytes:
         while not self._content:
             await self._receive_record()
-        piece, self._content = self._content[:size], self._content[size:]
+        piece = self._content[:size]
+        self._content = self._content[size:]
         return piece
 
     async def send_all(self, data: bytes) -> None:

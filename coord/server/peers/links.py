@@ -495,7 +495,8 @@ class Links:
     async def _give_to_hub(self, stream: trio.SocketStream, peer: Authenticated, *, is_dialled: bool) -> None:
         """Hand a link to the hub. Return when it is lost."""
         hello = peer.hello
-        member, version = hello.sender, self._handshake_state().versions.common(hello.versions)
+        member = hello.sender
+        version = self._handshake_state().versions.common(hello.versions)
         gone = self._hub.adopt_peer(member, detach(stream), peer.tls)
         link = self._state.established[member] = _Link(hello, is_dialled, gone)
         how = "not authenticated" if peer.tls is None else "with TLS"

@@ -34,7 +34,10 @@ def context_of(
 ) -> ssl.SSLContext:
     """Create a TLS context from the current files. Raises `ConfigError`, which names the unusable file as a key of
     `table`."""
-    cert, key, ca = settings.cert, settings.key, settings.ca
+    cert = settings.cert
+    key = settings.key
+    ca = settings.ca
+
     assert cert is not None, "the caller creates a TLS context only if a certificate is configured"
     assert key is not None, "`settings.check` requires a key for each certificate"
     context = ssl.SSLContext(protocol)
@@ -77,7 +80,8 @@ def trusting(name: str, path: Path) -> ssl.SSLContext:
 def shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> ssl.SSLObject:
     """Start a TLS connection in memory, and return the server's end. Raises `ssl.SSLError` if the client refuses the
     server's certificate. The server checks the client's certificate in its next `do_handshake`."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     client_end = client.wrap_bio(to_client, to_server)
     server_end = server.wrap_bio(to_server, to_client, server_side=True)
     for end in (client_end, server_end, client_end):

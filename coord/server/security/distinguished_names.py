@@ -140,7 +140,8 @@ def _parts(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
     """Split a sequence of DER values. Yield tag, content, and the complete encoding of each."""
     start = 0
     while start < len(data):
-        tag, length = data[start], int.from_bytes(data[start + 1 : start + 2])
+        tag = data[start]
+        length = int.from_bytes(data[start + 1 : start + 2])
         if tag & 0x1F == 0x1F or length == 0x80:
             raise ValueError("a certificate's subject cannot contain a multi-byte DER tag or a value without a length")
         begin = start + 2

@@ -19,7 +19,8 @@ def read_member_cas(peer_tls: PeerTls) -> list[bytes]:
     """Return the certificates of the members' CAs; none without TLS between members. Raises `ConfigError`."""
     if peer_tls.ca is None or peer_tls.cert is None:
         return []
-    listed, chain = read_certificates("peer_tls.ca", peer_tls.ca), read_certificates("peer_tls.cert", peer_tls.cert)
+    listed = read_certificates("peer_tls.ca", peer_tls.ca)
+    chain = read_certificates("peer_tls.cert", peer_tls.cert)
     return listed + [each for each in chain[1:] if subject_of(each) == issuer_of(chain[0]) and chain[0] not in listed]
 
 

@@ -63,6 +63,7 @@ class SecretFiles(Generic[T]):
             log.info("%s were loaded, and are in use for new connections", self._what)
 
     def _read_with_validities(self) -> T:
-        value, validities = self._read(), self._read_validities()
+        value = self._read()
+        validities = self._read_validities()
         self.validities = validities
         return value

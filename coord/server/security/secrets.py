@@ -102,7 +102,8 @@ class Secrets:
 
     def _review(self) -> None:
         self._security = security_status(self._settings)
-        logged, self._logged_warnings = self._logged_warnings, unsafe_settings(self._settings, trusts_loopback=True)
+        logged = self._logged_warnings
+        self._logged_warnings = unsafe_settings(self._settings, trusts_loopback=True)
         for warning in self._logged_warnings:
             if warning not in logged:
                 log.warning("%s; %s", warning.text, warning.remedy)
@@ -125,7 +126,8 @@ def _fingerprint(key: bytes, value: object) -> str:
 
 
 def _super_digest_of(settings: Settings) -> SecretFiles[str]:
-    what, path = "the contents of super_digest_file", settings.super_digest_file
+    what = "the contents of super_digest_file"
+    path = settings.super_digest_file
     if path is None or not path.is_file():  # a pipe can be read only once, and the settings have its content
         return SecretFiles(what, [], lambda: settings.super_digest)
     return SecretFiles(what, [path], partial(read_super_digest, path))

@@ -71,7 +71,8 @@ def security_status(settings: Settings) -> SecurityStatus:
 def exposed_files(settings: Settings, config: Path | None) -> Iterator[SettingWarning]:
     """Yield a warning for each file that all users of the machine can change, or from which they can read a secret.
     `config` is the configuration file. These warnings are not for the status, which any client can read."""
-    tls, peer_tls = settings.tls, settings.peer_tls
+    tls = settings.tls
+    peer_tls = settings.peer_tls
     secret = [settings.super_digest_file, settings.sasl_users, settings.kerberos.keytab]
     secret += [tls.key, peer_tls.key, config if _has_secret(config) else None]
     for path in dict.fromkeys([*secret, config, tls.ca, peer_tls.ca, peer_tls.cert]):
@@ -127,7 +128,9 @@ def _check_logins(settings: Settings) -> Iterator[SettingWarning]:
 
 def _check_member_cas(settings: Settings) -> Iterator[SettingWarning]:
     """Warn of signs that one of the members' CAs also signs for clients. The files cannot prove that."""
-    tls, peer_tls = settings.tls, settings.peer_tls
+    tls = settings.tls
+    peer_tls = settings.peer_tls
+
     if tls.cert is None or peer_tls.ca is None:
         return
     risk = "each certificate of that CA gives access to all data"

@@ -72,7 +72,8 @@ def describe(validity: CertificateStatus, now: float) -> str:
     """Say when a file's certificates expire, or why they are invalid."""
     if now < validity.not_before_s:
         return f"a certificate is not valid before {_date(validity.not_before_s)}"
-    name, end = f"the certificate {validity.subject!r}", _date(validity.not_after_s)
+    name = f"the certificate {validity.subject!r}"
+    end = _date(validity.not_after_s)
     days = (validity.not_after_s - now) / DAY
     if days < 0:
         return f"{name} expired at {end}"

@@ -68,7 +68,10 @@ class HistoryFiles:
 
     def write(self, request: WriteHistory) -> HistoryWritten:
         """Remove files and write a file, durably. A removal that fails is repeated in each later call."""
-        errors, is_stored, thin = [], False, None
+        errors = []
+        is_stored = False
+        thin = None
+
         self._obsolete.update(dict.fromkeys(head.name for head in request.obsolete))
         is_changed = bool(self._obsolete) or request.file is not None or bool(request.to_thin)
         for name in [*self._obsolete]:

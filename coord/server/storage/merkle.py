@@ -81,7 +81,9 @@ class MerkleTree:
     def inclusion(self, leaf: int, size: int) -> list[bytes]:
         """Return the proof that the tree with `size` leaves contains this leaf (RFC 6962, 2.1.1)."""
         assert self.start <= leaf < size, "a proof needs a leaf that is not deleted"
-        first, end, path = 0, size, []
+        first = 0
+        end = size
+        path = []
         while end - first > 1:
             middle = first + _split(end - first)
             if leaf < middle:
@@ -95,7 +97,9 @@ class MerkleTree:
     def consistency(self, old: int, size: int) -> list[bytes]:
         """Return the proof that the tree with `size` leaves begins with all `old` leaves (RFC 6962, 2.1.2)."""
         assert max(self.start, 1) <= old <= size, "the leaves after the old tree are not deleted"
-        first, end, path = 0, size, []
+        first = 0
+        end = size
+        path = []
         while old != end:
             middle = first + _split(end - first)
             if old <= middle:

@@ -243,7 +243,10 @@ class LogRecovery:
             found.torn = TornBatch(segment.name, 0, segment.size)
             found.segments.pop()
         else:
-            found.sequence, found.seed, found.offset, found.size = sequence, seed, offset, segment.size
+            found.sequence = sequence
+            found.seed = seed
+            found.offset = offset
+            found.size = segment.size
 
     def _head_at(self, segment: Segment, sequence: int, offset: int, seed: int) -> BatchHead | None:
         data = segment.read(offset, BATCH_HEAD.size)
@@ -284,7 +287,8 @@ class LogRecovery:
                 if record.first != found.hashes.next_index:
                     raise self._corrupt(segment.name, offset, f"the log continues with index {record.first}")
                 found.hashes.append(Index(record.first), record.count, record.log_hash, Term(record.term))
-                index, term = Index(record.first), Term(record.term)
+                index = Index(record.first)
+                term = Term(record.term)
                 found.batches.append(
                     EntryBatch(index, record.count, term, record.data, record.kind == RecordKind.CONFIGURATION)
                 )

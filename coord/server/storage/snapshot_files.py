@@ -153,7 +153,8 @@ class SnapshotFiles:
         """Yield the pieces of the newest snapshot's state. They were checked when the directory was opened."""
         if self.kept:
             head = self.kept[0]
-            name, offset = name_of(head.log_id), 0
+            name = name_of(head.log_id)
+            offset = 0
             while offset < head.size:
                 kind, data, offset = self._read_piece(name, offset)
                 if kind == STATE:
@@ -231,7 +232,8 @@ class SnapshotFiles:
         if newest is None or not self._only_snapshot.index < newest.log_id.index <= self._log_id.index:
             return
         if intact_head(self._files, name_of(newest.log_id)) is not None:
-            older, self.kept = self.kept[1:], [newest]
+            older = self.kept[1:]
+            self.kept = [newest]
             for head in older:
                 self._files.remove(name_of(head.log_id))
             self._files.sync_directory()

@@ -32,7 +32,9 @@ from coord.server.storage.hash_chain import LogSummary
 from coord.server.storage.records import FORMAT
 
 MAGIC = b"CSP1"
-HEAD, STATE, END = 1, 2, 3
+HEAD = 1
+STATE = 2
+END = 3
 PIECE_HEAD = Struct(">4sIIB3xI")  # magic, check, number, kind, length
 PIECE_FIELDS = Struct(">IB3xI")  # PIECE_HEAD after its check
 HEAD_DATA = Struct(">IQQQQ16sQ")  # format, cluster, index, term, file id, log hash, entry batches; the peaks follow
@@ -91,7 +93,8 @@ def _seed(id_: int, number: int) -> int:
 
 
 def encode_head(head: Head) -> bytes:
-    log_id, summary = head.log_id, head.summary
+    log_id = head.log_id
+    summary = head.summary
     fixed = HEAD_DATA.pack(
         head.format, head.cluster, log_id.index, log_id.term, head.id, summary.log_hash, summary.batches
     )

@@ -223,7 +223,8 @@ class Store:
     def take_stored(self) -> Stored:
         """Return `stored`, and keep it without its entry batches and values. Otherwise they would stay in memory for as
         long as the server runs."""
-        stored, self.stored = self.stored, msgspec.structs.replace(self.stored, batches=[], values={})
+        stored = self.stored
+        self.stored = msgspec.structs.replace(self.stored, batches=[], values={})
         return stored
 
     def read_state(self) -> Iterator[bytes]:
@@ -337,7 +338,9 @@ def _align_log_with_snapshot(wal: Wal, snapshots: SnapshotFiles, found: Recovere
     log was restarted; or it contains committed entries that were not yet durable on this member. In both cases the log
     is restarted after the snapshot.
     """
-    newest, start = snapshots.newest, found.hashes.start
+    newest = snapshots.newest
+    start = found.hashes.start
+
     if newest is None or newest.log_id.index < start.index:
         if start.index or newest is not None:
             found_at = None if newest is None else newest.log_id.index

@@ -75,7 +75,8 @@ class TrialFiles:
         original = b"" if file.real_name is None else self._real.read(file.real_name, offset, end - offset)
         content = bytearray(original.ljust(end - offset, b"\0"))
         for at, data in file.writes:
-            first, last = max(at, offset), min(at + len(data), end)
+            first = max(at, offset)
+            last = min(at + len(data), end)
             if first < last:
                 content[first - offset : last - offset] = data[first - at : last - at]
         return bytes(content)

@@ -56,7 +56,8 @@ async def running(
     `LocalCluster` explains `options` and `timeout`.
     """
     ports = free_ports(2 * size)
-    client_ports, peer_ports = ports[:size], ports[size:]
+    client_ports = ports[:size]
+    peer_ports = ports[size:]
     async with (
         open_network(dict(enumerate(peer_ports, 1))) as network,
         LocalCluster(directory, client_ports, peer_ports, network, options, timeout=timeout) as cluster,
@@ -185,7 +186,9 @@ class LocalCluster:
 
     async def wait_serving(self, member: int) -> None:
         """Wait until the member accepts sessions, which implies that there is a leader. Raises `MemberEnded`."""
-        process, address = self.processes[member], self.address(member)
+        process = self.processes[member]
+        address = self.address(member)
+
         with trio.move_on_after(self._timeout):
             while process.poll() is None:
                 # A handshake that times out may leave a session behind until it expires, and a client logs each failed

@@ -175,7 +175,8 @@ def _sync_scope(thread: LoopThread[EmbeddedServer]) -> Iterator[EmbeddedServer]:
 async def _async_scope(thread: LoopThread[EmbeddedServer]) -> AsyncIterator[EmbeddedServer]:
     """Run the server's thread for the duration of an `async with` block, and cancel the block if the server ends."""
     call_soon = _caller_of_this_loop()
-    started, ended = anyio.Event(), anyio.Event()
+    started = anyio.Event()
+    ended = anyio.Event()
     body = anyio.CancelScope()
 
     def end() -> None:

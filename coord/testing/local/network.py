@@ -101,7 +101,8 @@ class Network:
                     return
                 beginning += piece
             self._has_seen_tls |= beginning.startswith(TLS_MAGIC)
-            there, back = self._directions[sender, receiver], self._directions[receiver, sender]
+            there = self._directions[sender, receiver]
+            back = self._directions[receiver, sender]
             if not (there.is_passable and back.is_passable):  # connecting needs packets in both directions
                 await there.passable()
                 await back.passable()

@@ -110,7 +110,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Run each simulated test once for each seed of the options, unless the test parametrizes `coord_seed` itself."""
     has_own = any("coord_seed" in str(mark.args[:1]) for mark in metafunc.definition.iter_markers("parametrize"))
     if "coord_seed" in metafunc.fixturenames and not has_own:
-        first, count = metafunc.config.getoption("coord_seed"), metafunc.config.getoption("coord_seeds")
+        first = metafunc.config.getoption("coord_seed")
+        count = metafunc.config.getoption("coord_seeds")
         metafunc.parametrize("coord_seed", range(first, first + count), ids="seed{}".format)
 
 

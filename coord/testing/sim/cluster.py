@@ -74,7 +74,8 @@ class SimulatedCluster:
 
     def add_server(self, member: MemberId, initial_members: tuple[MemberId, ...]) -> Server:
         """Create a server with an empty disk, without starting it. For `initial_members`, see `Server`."""
-        environment, rng = self.environment, self.environment.rng
+        environment = self.environment
+        rng = self.environment.rng
         clock = MachineClock(
             environment.timeline,
             rate=rng.uniform(*self.profile.rates),
@@ -119,7 +120,8 @@ class SimulatedCluster:
 
     def _configure(self, server: Server, store: Store) -> ReplicaConfig:
         """Return the configuration of a new process of `server`, which has recovered `store`."""
-        profile, member = self.profile, server.member
+        profile = self.profile
+        member = server.member
         raft = RaftConfig(
             member=member,
             voters=server.initial_members,

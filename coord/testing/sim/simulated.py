@@ -72,7 +72,8 @@ class SimulatedWorld:
         self.servers: tuple[int, ...] = cluster.initial_members
         """Numbers of the servers."""
         self._cluster = cluster
-        self._links, self._streams = cluster.environment.links, cluster.environment.streams
+        self._links = cluster.environment.links
+        self._streams = cluster.environment.streams
         self._scheduler = scheduler
         self._hosts: dict[str | Client, Host] = {}
         """Machine of each client, both by the client's name and by its object."""

@@ -155,7 +155,8 @@ class Archive(Subsystem):
         self._backfill.begin()
 
     def report(self, status: ServerStatus) -> ServerStatus:
-        history, unit = self._history, max(self._settings.max_bytes // 100, 1)
+        history = self._history
+        unit = max(self._settings.max_bytes // 100, 1)
         reach = HistoryStatus(
             zxid=history.start.complete_after,
             since_ms=history.start_ms,
@@ -173,7 +174,10 @@ class Archive(Subsystem):
 
     def _write(self, now: float, *, measures_space: bool) -> None:
         """Give the disk its next work. Thinning comes before new files, so that the size limit holds."""
-        to_thin, self._to_thin, file = self._to_thin, [], None
+        to_thin = self._to_thin
+        self._to_thin = []
+        file = None
+
         if to_thin and to_thin[0] not in self._history.files:
             to_thin = []
         if not to_thin and now >= self._retry_at:
@@ -209,9 +213,12 @@ class Archive(Subsystem):
         return self._take_file() if file.segments and file.segments[-1].end == history.flush_until else None
 
     def _take_file(self) -> HistoryFile:
-        file, self._next = self._next, _NextFile()
-        segments, body = file.segments, encode_body(file.encoded)
-        first, last = segments[0], segments[-1]
+        file = self._next
+        self._next = _NextFile()
+        segments = file.segments
+        body = encode_body(file.encoded)
+        first = segments[0]
+        last = segments[-1]
         last_acls = [entry for one in segments for entry in one.last_acls]
         cluster = self._context.machine.cluster
         limits = first.start, first.start_ms, last.end, last.end_ms
@@ -221,7 +228,10 @@ class Archive(Subsystem):
         return HistoryFile(head, body)
 
     def _on_written(self, written: HistoryWritten) -> None:
-        history, request, self._writing = self._history, self._writing, None
+        history = self._history
+        request = self._writing
+        self._writing = None
+
         assert request is not None, "the disk answers each request once"
         history.wake_archive()
         if request.file is not None:
@@ -244,7 +254,9 @@ class Archive(Subsystem):
     # Limits
 
     def _forget_by_age(self) -> None:
-        history, machine = self._history, self._context.machine
+        history = self._history
+        machine = self._context.machine
+
         if self._context.clock.now >= self._flushed_at + self._settings.max_age * AGE_PRECISION:
             self._flushed_at = self._context.clock.now
             history.flush(machine.applied_index, machine.time_ms)
@@ -279,7 +291,9 @@ class Archive(Subsystem):
 
     def _room_on_disk(self, size: int, free_bytes: int) -> int:
         """Return the size that the free space allows the files. In a brief shortage, they only stop growing."""
-        now, spare = self._context.clock.now, free_bytes - RESERVED_DISK_BYTES - self._context.machine.state_bytes
+        now = self._context.clock.now
+        spare = free_bytes - RESERVED_DISK_BYTES - self._context.machine.state_bytes
+
         if self._is_disk_tight and spare >= MIN_DISK_BYTES:
             self._is_disk_tight = False
             self._backfill.begin()
@@ -337,13 +351,17 @@ class Archive(Subsystem):
             self._context.outbox.disk_work.append(ReadHistory(self._reading.head))
 
     def _on_read(self, answer: HistoryRead) -> None:
-        history, read, self._reading = self._history, self._reading, None
+        history = self._history
+        read = self._reading
+        self._reading = None
+
         assert read is not None, "the disk answers each request once"
         history.on_read(read, answer.body, answer.segments)
         history.wake_archive()
         if not history.reads:
             self._wake_readers_at = None
-        now, name = self._context.clock.now, read.head.name
+        now = self._context.clock.now
+        name = read.head.name
         failing_since = self._unreadable_since.pop(name, now)
         if answer.is_disk_error and now < failing_since + MAX_BRIEF_TROUBLE:
             self._unreadable_since[name] = failing_since

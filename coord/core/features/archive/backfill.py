@@ -105,7 +105,8 @@ class Backfill:
 
     def end(self) -> None:
         """Ask for no more files, because the history has reached a limit."""
-        self._phase, self._file = _Ended(self._history.stored_from), None
+        self._phase = _Ended(self._history.stored_from)
+        self._file = None
         self._history.is_being_copied = False
 
     def tick(self, now: float) -> float:
@@ -135,12 +136,16 @@ class Backfill:
         return next((member for member in self._sources if member not in lacking), None)
 
     def take_file(self) -> HistoryFile | None:
-        file, self._file = self._file, None
+        file = self._file
+        self._file = None
         return file if file is not None and file.head.precedes(self._history.stored_from) else None
 
     def on_part(self, sender: MemberId, part: HistoryPart) -> None:
         """Handle a part of the wanted file, also a late part. Raises `MalformedMessage`."""
-        fetching, fetch, now = self._phase, part.fetch, self._context.clock.now
+        fetching = self._phase
+        fetch = part.fetch
+        now = self._context.clock.now
+
         if not isinstance(fetching, _Fetching) or Position(fetch.zxid, fetch.skip) != self._history.stored_from:
             return
         if fetch.offset != len(fetching.parts[sender]):
@@ -148,7 +153,8 @@ class Backfill:
         self._history.wake_archive()
         if sender == self._asked:
             self._pace.on_answer(len(part.data), now)
-            self._asked, fetching.ask_at = None, now
+            self._asked = None
+            fetching.ask_at = now
         if not part.size:
             fetching.lacking.add(sender)
             return
@@ -157,13 +163,16 @@ class Backfill:
         if len(fetching.parts[sender]) >= part.size:
             content = bytes(fetching.parts.pop(sender))
             if crc32(content) == part.checksum:
-                self._file, self._phase = _decode_file(content[: part.head_size], content[part.head_size :]), _Storing()
+                self._file = _decode_file(content[: part.head_size], content[part.head_size :])
+                self._phase = _Storing()
 
     # The sender
 
     def on_fetch(self, sender: MemberId, fetch: FetchHistory) -> None:
         """Send a part of a file, or say that the file is missing. If it does not exist yet, the sender asks again."""
-        history, before = self._history, Position(fetch.zxid, fetch.skip)
+        history = self._history
+        before = Position(fetch.zxid, fetch.skip)
+
         if before <= history.stored_from:
             self._context.outbox.send(sender, HistoryPart(fetch))
         elif (head := next(history.files_before(before), None)) is None:
@@ -183,7 +192,9 @@ class Backfill:
 
 
 def _part_of(head: bytes, body: bytes, fetch: FetchHistory) -> HistoryPart:
-    size, start, end = len(head) + len(body), fetch.offset, fetch.offset + fetch.length
+    size = len(head) + len(body)
+    start = fetch.offset
+    end = fetch.offset + fetch.length
     if size > MAX_COPIED_BYTES:
         return HistoryPart(fetch)
     data = head[start:end] + body[max(start - len(head), 0) : max(end - len(head), 0)]

@@ -98,7 +98,8 @@ class Auditor(RequestListener, Subsystem):
         """Make the records of a request, now or in later turns. `reply` is None if the outcome is unknown."""
         caller = request.caller
         session = self._machine.leases.session(caller.session)
-        identities, name = caller.identities, "" if session is None else session.name
+        identities = caller.identities
+        name = "" if session is None else session.name
         if session is not None and session.epoch == caller.epoch:
             # The session is more recent than the caller, which lacks an `auth` that is applied after a disconnect.
             identities = session.identities

@@ -80,7 +80,8 @@ class AuditedRequest(msgspec.Struct, frozen=True, gc=False):
 
 def records_of_request(request: AuditedRequest) -> Iterator[Fields | None]:
     """Yield the records of a request, and None after each step that completes no record."""
-    reply, identities = request.reply, request.identities
+    reply = request.reply
+    identities = request.identities
     code = None if reply is None else REPLY_HEADER.unpack_from(reply, LENGTH.size)[2]
     fields: Fields = {
         "session": hex(request.session),
@@ -147,7 +148,8 @@ def _records_of_multi(fields: Fields, frame: bytes, reply: bytes | None) -> Iter
     if reply and (failure := (yield from _find_failure(reply))):
         fields |= {"result": _RESULTS[failure[1]], "failed": failure[0]}
     is_refused = fields["result"] not in ("ok", "unknown")
-    first, length = 0, 0
+    first = 0
+    length = 0
     part: list[Fields] = []
     for position, operation in enumerate(_operations(frame, None if is_refused else reply)):
         if length >= PART_LENGTH:
@@ -155,7 +157,9 @@ def _records_of_multi(fields: Fields, frame: bytes, reply: bytes | None) -> Iter
                 yield fields | {"first": first, "operations": part}
             elif position > fields.get("failed", 0):
                 break
-            first, length, part = position, 0, []
+            first = position
+            length = 0
+            part = []
         part.append(operation)
         length += OPERATION_LENGTH + len(operation.get("path", "")) + sum(map(len, operation.get("acl", ())))
         yield None

@@ -102,7 +102,9 @@ class ChainMember(Subsystem):
 
     def on_progress(self) -> None:
         """Advance the stable index, and compute the next deadline."""
-        machine, backend = self._machine, self.backend
+        machine = self._machine
+        backend = self.backend
+
         if self.is_idle and machine.indexes.policies is None and not machine.chain_index:
             return  # this cluster has never had a chain subtree
         self.is_idle = not self._is_needed()
@@ -119,10 +121,12 @@ class ChainMember(Subsystem):
 
     def _is_needed(self) -> bool:
         """Return whether there is a chain subtree, or work that is left after the last policy was cleared."""
-        policies, chain_index = self._machine.indexes.policies, self._machine.chain_index
+        policies = self._machine.indexes.policies
+        chain_index = self._machine.chain_index
         if policies is not None and policies.chains:
             return True
-        has_waiting_output, owes_report = self.backend.stable_index < chain_index, self._reported.index < chain_index
+        has_waiting_output = self.backend.stable_index < chain_index
+        owes_report = self._reported.index < chain_index
         return has_waiting_output or owes_report or self._relay.has_messages()
 
     def _own_index(self) -> int:
@@ -137,7 +141,8 @@ class ChainMember(Subsystem):
 
     def _is_report_due(self) -> bool:
         """Return whether other members may wait for a report. They wait only for chain writes."""
-        reported, chain_index = self._reported, self._machine.chain_index
+        reported = self._reported
+        chain_index = self._machine.chain_index
         if reported.index < chain_index and reported.index < self._own_index():
             return True
         return self._raft.is_leader and reported.stable < chain_index and reported.stable < self.backend.stable_index
@@ -162,7 +167,8 @@ class ChainMember(Subsystem):
 
     def _on_outcome(self, requested_at: float, zxid: int, outcome: Outcome) -> None:
         assert zxid > self._request_index, "requests are applied in order"
-        self._request_index, self._request_ms = zxid, self._machine.clock_ms
+        self._request_index = zxid
+        self._request_ms = self._machine.clock_ms
         if outcome is None:
             assert self._raft.member in self._machine.chain.leases, "a granted read lease is in the state"
             # This member counts from its request. The log counts from a later time, so it ends the lease later.

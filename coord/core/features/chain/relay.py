@@ -87,7 +87,8 @@ class Relay:
 
     def tick(self, now: float) -> None:
         """Send the messages of this turn."""
-        received, self._received = self._received, []
+        received = self._received
+        self._received = []
         role = self._raft.role
         if isinstance(role, Leader):
             self._check_in_flight(role, now)
@@ -166,7 +167,9 @@ class Relay:
 
     def _pass_on(self, sender: MemberId, message: RelayedAppend, now: float) -> None:
         """Give a relayed Append to Raft, and send it to the successor."""
-        raft, append = self._raft, message.append
+        raft = self._raft
+        append = message.append
+
         assert not raft.is_leader, "the leader does not pass on a relayed Append"
         if raft.leader is None or append.term != raft.term:
             return  # only the leader itself can introduce its term

@@ -153,7 +153,9 @@ class CrdtBackend(Backend, Subsystem):
         through the log after this process started. Without a session, the data directory must be the directory that the
         member has announced, and must have lost no data.
         """
-        member, members = self._raft.member, self._machine.members
+        member = self._raft.member
+        members = self._machine.members
+
         if not members.knows(member) or members.may_be_removed(member) or not self._store.is_ready():
             return False
         if caller.has_session:
@@ -198,14 +200,18 @@ class CrdtBackend(Backend, Subsystem):
     def _unsaved_token(self) -> int:
         """Return the token of the last write to the disk that contains a delta. Other writes do not delay a reply."""
         if self._store.stored_changes != self._stored_changes:
-            self._stored_changes, self._token = self._store.stored_changes, self._raft.unsaved_token()
+            self._stored_changes = self._store.stored_changes
+            self._token = self._raft.unsaved_token()
         return self._token
 
     # Requests
 
     def _apply(self, request: Request) -> Encode:
         """Carry out a request, and return its reply."""
-        caller, opcode, frame = request.caller, request.opcode, request.frame
+        caller = request.caller
+        opcode = request.opcode
+        frame = request.frame
+
         if opcode == OpCode.CRDT:
             return self._serve_sdk(caller, CrdtRequest.decode(frame, BODY))
         if opcode == OpCode.SET_DATA:
@@ -224,7 +230,9 @@ class CrdtBackend(Backend, Subsystem):
         return partial(reply_encoding.stat, outcome=znode)
 
     def _create(self, record: CreateRequest, request: Request) -> Encode:
-        path, encode = record.path, _CREATES[request.opcode]
+        path = record.path
+        encode = _CREATES[request.opcode]
+
         if record.flags:
             raise Unsupported("a CRDT znode cannot be ephemeral or sequential")
         repeated = self._find_if_repeated(path, request)
@@ -256,7 +264,10 @@ class CrdtBackend(Backend, Subsystem):
     def _serve_sdk(self, caller: Caller, request: CrdtRequest) -> Encode:
         """Serve the SDK's request. A write creates the znode if it does not exist. Its reply contains data of
         other clients, so it needs the permission to read, too."""
-        path, type_, view = request.path, self._type(request.path, request.type), self._store.view
+        path = request.path
+        type_ = self._type(request.path, request.type)
+        view = self._store.view
+
         if not is_valid_path(path):
             raise RequestRefused(Code.BAD_ARGUMENTS)
         if not permits(view.acl_of(path), READ, caller.identities):
@@ -286,7 +297,11 @@ class CrdtBackend(Backend, Subsystem):
 
     def _accept(self, path: str, data: bytes, seen: bytes | None = None, addition: AdditionId | None = None) -> Znode:
         """Add a write to the own delta if all limits allow it, and return the znode after the write."""
-        machine, store, view, type_ = self._machine, self._store, self._store.view, self._type(path)
+        machine = self._machine
+        store = self._store
+        view = self._store.view
+        type_ = self._type(path)
+
         assert machine.indexes.policies is not None, "a znode with a data type has a policy"
         if machine.indexes.policies.is_closed(path):
             raise Unsupported(
@@ -317,7 +332,8 @@ class CrdtBackend(Backend, Subsystem):
         A text must fit even if it is shorter than the texts that it replaces. Several members can replace the same
         texts at once, and the merge keeps all new texts. So each round of such writes would multiply the usage.
         """
-        machine, view = self._machine, self._store.view
+        machine = self._machine
+        view = self._store.view
         merged = machine.znodes.get(path)  # its data counts until a shorter value is merged
         counted = max(len(before.data or b""), 0 if merged is None else len(merged.data or b""))
         replaced = counted if is_text else 0

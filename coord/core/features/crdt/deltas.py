@@ -99,7 +99,8 @@ class UnmergedDelta:
         """Unite this copy with `changes`. Return the entries that were new, and the record of each client whose
         counted additions (`Delta.counted`) may have changed."""
         assert changes.id == self.delta.id, "changes belong to one delta"
-        delta, news = self.delta, DeltaChanges(changes.id, {}, {})
+        delta = self.delta
+        news = DeltaChanges(changes.id, {}, {})
         names: list[tuple[int, _Name]] = []  # additions first, so that each stays before the entry of the same write
         for client, additions in changes.additions.items():
             old = delta.additions.get(client) or Additions(0, {})
@@ -145,7 +146,8 @@ class UnmergedDelta:
         """
         assert after < self.position, "a part is requested only if the receiver lacks a change"
         assert max_changes > 0, "each part makes progress"
-        changes, size = DeltaChanges(self.delta.id, {}, {}), 0
+        changes = DeltaChanges(self.delta.id, {}, {})
+        size = 0
         start = bisect_right(self._changes, after, key=itemgetter(0))
         for count, (position, name) in enumerate(self._changes[start : start + max_changes + 1]):
             if count == max_changes or size >= max_bytes:
@@ -211,7 +213,8 @@ class DeltaStore(MergeListener):
         self._has_replayed = self._machine.applied_index >= self._stored_index
         for id_ in [id_ for id_ in self.unmerged if self._machine.merging.has(id_)]:
             self._drop(id_)
-        self.view, self._repeated = DeltaView(self._machine), {}
+        self.view = DeltaView(self._machine)
+        self._repeated = {}
         self._rebuilding = self._show_all()
         self.continue_rebuilding()
 
@@ -264,7 +267,8 @@ class DeltaStore(MergeListener):
         """Return the change of the own delta for a client's write, without making it. Raises `Unsupported`."""
         assert self._rebuilding is None, "a write is checked against the complete view"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
-        before, version = own.delta.entries.get(path), own.version + 1
+        before = own.delta.entries.get(path)
+        version = own.version + 1
         if before is None and len(own.delta.entries) >= MAX_ENTRIES:
             raise Unsupported(
                 f"this server has unmerged writes to {MAX_ENTRIES} znodes, and accepts writes only to these znodes:"
@@ -286,7 +290,8 @@ class DeltaStore(MergeListener):
         """Make a change from `prepare`. Raises `Unsupported` if the own delta would get too long."""
         assert changes.id == self.own, "a delta does not change after it was proposed"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
-        delta, addition_count = own.delta, len(own.positions) - len(own.delta.entries)
+        delta = own.delta
+        addition_count = len(own.positions) - len(own.delta.entries)
         growth = 0
         for path, (version, entry) in changes.entries.items():
             assert version == own.version + 1, "no other write was accepted since `prepare`"
@@ -350,7 +355,8 @@ class DeltaStore(MergeListener):
         own = self.own
         if own not in self.unmerged or own._replace(number=own.number - 1) in self.unmerged:
             return None
-        self.own, self._own_bytes = own._replace(number=own.number + 1), 0
+        self.own = own._replace(number=own.number + 1)
+        self._own_bytes = 0
         return self.unmerged[own].delta
 
     def _take(self, changes: DeltaChanges) -> DeltaChanges:
@@ -417,7 +423,8 @@ def _stored_deltas(values: dict[bytes, bytes]) -> list[DeltaChanges]:
     found: dict[DeltaId, DeltaChanges] = {}
     for key, value in values.items():
         if key.startswith(_KIND):
-            id_, name = DeltaId(*_KEY.unpack_from(key)[1:]), key[_KEY.size :]
+            id_ = DeltaId(*_KEY.unpack_from(key)[1:])
+            name = key[_KEY.size :]
             changes = found.get(id_) or found.setdefault(id_, DeltaChanges(id_, {}, {}))
             if name.startswith(_CLIENT):
                 changes.additions[name[1:]] = _decode_additions(value)

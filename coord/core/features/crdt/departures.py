@@ -55,7 +55,9 @@ class Departures(ChangeGuard):
 
     def _not_handed_over(self, target: TargetMembers, present: Configuration, now: float) -> dict[MemberId, float]:
         """Return the leaving members that may have unmerged writes, with the seconds since their last answer."""
-        policies, role = self._machine.indexes.policies, self._raft.role
+        policies = self._machine.indexes.policies
+        role = self._raft.role
+
         if policies is None or not policies.types:
             return {}
         assert isinstance(role, Leader), "only the leader changes the members"

@@ -129,7 +129,8 @@ class Exchange(Subsystem):
         own = self._store.seal() if self._raft.leader is not None else None
         proposals = [commands.encode(bodies.Merge(own))] if own is not None else []
         proposals += self._hand_over_commands()
-        receivers, self._waiting = self._waiting, set()
+        receivers = self._waiting
+        self._waiting = set()
         if now >= self._due_at:
             self._due_at = now + INTERVAL
             self._store.show_hidden()
@@ -184,11 +185,14 @@ class Exchange(Subsystem):
 
     def _shared(self) -> list[DeltaId]:
         """Return the deltas that other members get from this member, the earlier deltas of a process first."""
-        has_no_leader, own = self._raft.leader is None, self._store.own
+        has_no_leader = self._raft.leader is None
+        own = self._store.own
         return sorted(id_ for id_ in self._store.unmerged if has_no_leader or id_.writer != own.writer)
 
     def _message_for(self, member: MemberId) -> Deltas:
-        peer, shared, is_merged = self._peers[member], self._shared(), self._machine.merging.has
+        peer = self._peers[member]
+        shared = self._shared()
+        is_merged = self._machine.merging.has
         number = next(self._numbers)
         parts = [] if peer.awaited_number else self._parts_for(peer, shared, number)
         positions = [(id_, self._store.unmerged[id_].position) for id_ in shared]
@@ -201,7 +205,8 @@ class Exchange(Subsystem):
         count = size = 0
         peer.unfinished = None
         for id_ in shared:
-            unmerged, after = self._store.unmerged[id_], peer.acknowledged.get(id_, 0)
+            unmerged = self._store.unmerged[id_]
+            after = peer.acknowledged.get(id_, 0)
             if after < unmerged.position and id_.writer != peer.writer:
                 part = unmerged.part(after, MAX_PART_CHANGES - count, MAX_PART_BYTES - size)
                 assert after == part.after < part.last, "a part continues at the position that the member has read"
@@ -220,7 +225,8 @@ class Exchange(Subsystem):
     def _ended_deltas(self) -> list[bytes]:
         """Return the commands that merge the deltas of ended processes, if this member has read all their copies."""
         assert self._raft.is_leader, "the leader admits the deltas of other members only from itself"
-        term, unmerged = self._raft.term, self._store.unmerged
+        term = self._raft.term
+        unmerged = self._store.unmerged
         self._proposed = {id_: term for id_, earlier in self._proposed.items() if earlier == term and id_ in unmerged}
         peers = [self._peers[member] for member in self._others()]
         running = {self._store.own.writer, *(peer.writer for peer in peers)}
@@ -240,7 +246,8 @@ class Exchange(Subsystem):
                 return []
             self._hand_over_token = None
             return [commands.encode(bodies.WritesHandedOver(self._raft.member, *self._hand_over))]
-        machine, store = self._machine, self._store
+        machine = self._machine
+        store = self._store
         policies = machine.indexes.policies
         if policies is None or not policies.types:
             return []

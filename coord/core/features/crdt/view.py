@@ -183,7 +183,8 @@ class DeltaView:
         self._hidden.pop(path, None)
         is_changed = True
         while is_changed:  # if a znode appears or disappears, its parent may do so too, or may have been merged
-            base, entries = self._machine.znodes.get(path), self._fitting(path)
+            base = self._machine.znodes.get(path)
+            entries = self._fitting(path)
             if len(entries) < len(stored := self._entries.get(path, _NO_ENTRIES)):
                 self._hidden[path] = [one for one in stored.values() if not fits_policy(self._machine.tree, path, one)]
             is_new = base is None and (bool(entries) or path in self._new_children)

@@ -98,7 +98,8 @@ class Backlog:
         assert inbox.steps in (None, steps), "a connection has at most one request that is served in steps"
         assert not inbox.is_scheduled, "a connection is scheduled at most once"
         connection.pause(Pause.IN_STEPS)
-        inbox.steps, inbox.is_scheduled = steps, True
+        inbox.steps = steps
+        inbox.is_scheduled = True
         self.long.append(connection)
 
     def count_held_output(self) -> None:

@@ -64,7 +64,10 @@ class FairQueue:
 
     def admit(self) -> None:
         """Admit waiting commands, as far as the window has room. Call this once in a turn, after its requests."""
-        queue, unapplied, waiting = self._command_queue, self._unapplied, self._waiting
+        queue = self._command_queue
+        unapplied = self._unapplied
+        waiting = self._waiting
+
         while unapplied and unapplied[0].last <= queue.applied:
             self._room += unapplied.popleft().work
         while waiting and self._turn_work < self._room:

@@ -74,7 +74,9 @@ class Intake:
 
     def receive(self, item: Received) -> None:
         """Serve the requests in bytes from a client, or keep them for later."""
-        connection, data = self._connections.table.get(item.connection), item.data
+        connection = self._connections.table.get(item.connection)
+        data = item.data
+
         if connection is None:
             return
         if connection.inbox.unread or connection.pauses or self._backlog.short or self.is_spent:
@@ -197,7 +199,8 @@ class Intake:
 
     def _serve_frames(self, connection: Connection, data: bytes) -> None:
         """Serve the complete frames in `data`, as far as the connection and the budget allow, and store the rest."""
-        offset, size = 0, len(data)
+        offset = 0
+        size = len(data)
         needed: int | None = LENGTH.size  # length of the incomplete frame at `offset`; None if the loop stops early
         slice_end = SLICE_BYTES
         while offset + 4 <= size:

@@ -94,9 +94,12 @@ class ClientOutput:
         self.gates.turn += 1
         if not (self._ready or self._closing or self._reading):
             return NO_REPLIES
-        ready, self._ready = self._ready, self._ready[MAX_CHUNKS:]
+        ready = self._ready
+        self._ready = self._ready[MAX_CHUNKS:]
         del ready[MAX_CHUNKS:]
-        replies, now, gated = Replies([]), self._clock.now, self.gates.closed
+        replies = Replies([])
+        now = self._clock.now
+        gated = self.gates.closed
         for connection in ready:
             if not connection.is_covered(now) and connection.phase is not Phase.CLOSING:
                 self.needs_keep_alive |= connection.liveness.is_touched
@@ -113,7 +116,8 @@ class ClientOutput:
         if self._closing:
             self._take_closing(replies)
         if self._reading:
-            replies.reading, self._reading = self._reading, {}
+            replies.reading = self._reading
+            self._reading = {}
         return replies
 
     def _take_closing(self, replies: Replies) -> None:

@@ -27,7 +27,9 @@ class ReadScheduler:
         self, connection: Connection, operation: Operation, xid: int, frame: bytes, answer: Answer | None = None
     ) -> Served:
         """Answer a read as soon as the earlier requests of its connection are answered, by default with its handler."""
-        answer, queue = answer or self.handlers[operation.opcode], connection.queue
+        answer = answer or self.handlers[operation.opcode]
+        queue = connection.queue
+
         if not queue.pending:
             self._replies.answer_read(connection, operation, answer, xid, frame)
             return FAST if operation.is_cheap and not connection.outbox.large_bytes else SLOW
@@ -42,7 +44,8 @@ class ReadScheduler:
 
     def serve_when_current(self, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
         """Answer a read when this server has applied all entries that are committed now."""
-        replies, queue = self._replies, connection.queue
+        replies = self._replies
+        queue = connection.queue
         weight = len(frame) + self.reads.weigh(operation, frame)
         if queue.weight + weight <= MAX_QUEUED_BYTES:
             slot = replies.reserve(connection, xid, frame=frame, weight=weight)

@@ -99,7 +99,9 @@ class ReplyQueue:
 
         `receiver` gets the outcome: see `CommandQueue.add`. For `operations`, see `Proposal`.
         """
-        connection, work = slot.connection, len(command) + SLOT_BYTES * operations
+        connection = slot.connection
+        work = len(command) + SLOT_BYTES * operations
+
         if connection.queue.held:
             connection.queue.held.append(HeldCommand(command, receiver, work))
             self._propose_held(connection)
@@ -151,7 +153,8 @@ class ReplyQueue:
     def take_latency(self) -> float | None:
         """Return the seconds from the request to this turn for the write that was answered last; None if no write was
         answered since the last call."""
-        slot, self._newest_write = self._newest_write, None
+        slot = self._newest_write
+        self._newest_write = None
         return None if slot is None else self._clock.now - slot.received_at
 
     # Requests that a handler answers later
@@ -200,7 +203,9 @@ class ReplyQueue:
 
     def withdraw(self, slot: Slot) -> None:
         """Remove a reserved slot without a reply. No other request of its connection may be pending before it."""
-        connection, queue = slot.connection, slot.connection.queue
+        connection = slot.connection
+        queue = slot.connection.queue
+
         if connection.phase is not Phase.CLOSING:
             assert queue.pending[0] is slot, "a slot is withdrawn only when all earlier requests are answered"
             assert queue.held[0] is slot, "only a reserved slot is withdrawn"
@@ -289,8 +294,10 @@ class ReplyQueue:
 
     def _drain(self, connection: Connection) -> None:
         """Send the replies at the head of a connection's queue that are available."""
-        queue, outbox = connection.queue, connection.outbox
-        pending, large_before = queue.pending, outbox.large_bytes
+        queue = connection.queue
+        outbox = connection.outbox
+        pending = queue.pending
+        large_before = outbox.large_bytes
         while pending and (answer := pending[0].answer) is not None:
             slot = pending.popleft()
             queue.weight -= slot.weight
@@ -341,7 +348,9 @@ class ReplyQueue:
                 refused = self._at_limit(caller, "one more watch", f"limits.max_watch_bytes = {error.limit}")
             case _:
                 raise AssertionError(f"{error!r} is not a refusal")
-        code, text, leader_hint = refused.code, refused.text, refused.leader_hint
+        code = refused.code
+        text = refused.text
+        leader_hint = refused.leader_hint
         if code is Code.QUOTA_EXCEEDED and caller.has_extensions:
             return lambda xid, zxid: reply_encoding.with_limit(reply_encoding.error(xid, zxid, code), text)
         return lambda xid, zxid: reply_encoding.error(xid, zxid, code, text, leader_hint)
@@ -373,6 +382,7 @@ class ReplyQueue:
 
 def _on_current(slot: Slot, *_: object) -> None:
     """Call the slot's callback, unless the quorum round or the empty command has already caused that."""
-    callback, slot.on_current = slot.on_current, None
+    callback = slot.on_current
+    slot.on_current = None
     if callback is not None:
         callback()

@@ -70,7 +70,10 @@ class Authentication:
 
     def refuse_without_identity(self, connection: Connection, frame: bytes) -> bool:
         """End the connection and return True, unless its client has a required identity or may be logging in."""
-        login, caller, required = connection.login, connection.caller, self._config.required_auth
+        login = connection.login
+        caller = connection.caller
+        required = self._config.required_auth
+
         if login.is_admitted:
             return False
         if connection.phase is Phase.HANDSHAKE:
@@ -92,8 +95,10 @@ class Authentication:
     # The request `auth`
 
     def _auth(self, connection: Connection, xid: int, frame: bytes) -> None:
-        request, caller = AuthPacket.decode(frame, BODY), connection.caller
-        scheme, data = request.scheme, request.auth or b""
+        request = AuthPacket.decode(frame, BODY)
+        caller = connection.caller
+        scheme = request.scheme
+        data = request.auth or b""
         if scheme == "digest":
             self._add(connection, xid, self._identities_of_password(connection, data))
         elif scheme == "ip":
@@ -113,7 +118,9 @@ class Authentication:
     def _identities_of_password(self, connection: Connection, credentials: bytes) -> list[Identity]:
         """Return the identities of `USER:PASSWORD`. The scheme `digest` accepts any name and password: it only proves
         that the client knows them."""
-        digest, super_digest = digest_of(credentials), self._secrets.super_digest()
+        digest = digest_of(credentials)
+        super_digest = self._secrets.super_digest()
+
         if is_digest_of(super_digest, credentials):
             return [SUPER, ("digest", digest)]
         if super_digest and digest.partition(":")[0] == super_digest.partition(":")[0]:
@@ -136,7 +143,8 @@ class Authentication:
     def _sasl(self, connection: Connection, xid: int, frame: bytes) -> None:
         """Serve one token of a SASL exchange. ZooKeeper's protocol does not name the mechanism: DIGEST-MD5 begins with
         an empty token, and Kerberos with a ticket."""
-        token, login = GetSASLRequest.decode(frame, BODY).token or b"", connection.login
+        token = GetSASLRequest.decode(frame, BODY).token or b""
+        login = connection.login
         users = self._secrets.sasl_users()
         if not users and self._secrets.kerberos is None:
             self._report(
@@ -154,7 +162,9 @@ class Authentication:
             self._refuse_sasl(connection, xid, "DIGEST-MD5", "sasl_users is not set; the server accepts only Kerberos")
 
     def _check_password(self, connection: Connection, xid: int, token: bytes) -> None:
-        nonce, connection.login.nonce = connection.login.nonce, ""
+        nonce = connection.login.nonce
+        connection.login.nonce = ""
+
         try:
             user, proof = digest_md5.check(token, nonce, self._secrets.sasl_users())
         except digest_md5.InvalidProof as error:
@@ -173,7 +183,8 @@ class Authentication:
         if len(token) > MAX_TOKEN_BYTES:
             self._refuse_sasl(connection, xid, "GSSAPI", f"the token has more than {MAX_TOKEN_BYTES} bytes")
             return
-        login.kerberos, login.xid = login.kerberos or self._secrets.kerberos(connection.id), xid
+        login.kerberos = login.kerberos or self._secrets.kerberos(connection.id)
+        login.xid = xid
         if login.kerberos(token):
             connection.pause(Pause.CHECKING_TOKEN)
         else:  # not an error reply, after which the client would not try again
@@ -224,7 +235,8 @@ class Authentication:
     def _add(self, connection: Connection, xid: int, identities: list[Identity], body: bytes = b"") -> None:
         """Add identities, and reply with `body` when the log has applied them. Raises `MarshallingError` if an identity
         is too long."""
-        caller, reply = connection.caller, reply_encoding.ok(xid, 0, body)
+        caller = connection.caller
+        reply = reply_encoding.ok(xid, 0, body)
         *earlier, last = [commands.encode(bodies.AddAuth(*one), caller.session, caller.epoch) for one in identities]
         caller.is_operator |= SUPER in identities
         caller.logins.update(identity for identity in identities if identity[0] in ("digest", "sasl"))

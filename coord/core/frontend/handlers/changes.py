@@ -239,14 +239,16 @@ class ChangesHandler:
         return self._reply(xid, request.path, files, partial(self._page_of_changes, caller, request))
 
     def _page_of_changes(self, caller: Caller, request: ReadChangesRequest, segments: Iterable[Segment]) -> bytes:
-        machine, start = self._machine, self._history.start
+        machine = self._machine
+        start = self._history.start
         scope = HistoryScope.SUBTREE if request.is_recursive else HistoryScope.CHILDREN
         selection = _Selection(machine, caller, request.path, scope)
         policies = machine.indexes.policies
         is_partial = policies is not None and policies.has_writes_outside_log(request.path)
         page = ChangesPage(changes=[], after=machine.applied_index, skip=0, has_more=False, is_partial=is_partial)
         if request.after >= machine.applied_index:  # the client may come from a member that is ahead
-            page.after, page.skip = request.after, request.skip
+            page.after = request.after
+            page.skip = request.skip
         elif (request.after, request.skip) >= start:
             reached = _add_changes(page, selection, request, segments)
             if reached.zxid < machine.applied_index:
@@ -254,7 +256,9 @@ class ChangesHandler:
         elif self._is_unchanged(caller, request):
             page.is_partial = True  # a new ACL leaves no zxid in the tree
         elif self._history.is_being_copied:
-            page.after, page.skip, page.has_more = request.after, request.skip, True
+            page.after = request.after
+            page.skip = request.skip
+            page.has_more = True
         else:
             text = f"this server has only the changes after zxid {start.complete_after}, not after {request.after}"
             raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
@@ -268,7 +272,9 @@ class ChangesHandler:
         So a watch on quiet znodes survives a history that has moved on, or a server that has started from a snapshot.
         Only znodes that the client may read can prove this, because the result tells something about their zxids.
         """
-        znodes, paths = self._machine.znodes, [request.path]
+        znodes = self._machine.znodes
+        paths = [request.path]
+
         if request.after < restored_at(self._machine):
             return False  # the cluster was restored from a backup, which may have undone changes
         if request.path not in znodes:
@@ -300,7 +306,8 @@ class ChangesHandler:
     def _page_of_history(
         self, caller: Caller, request: ReadHistoryRequest, before: Position, segments: Iterable[Segment]
     ) -> bytes:
-        start, start_ms = self._history.start, self._history.start_ms
+        start = self._history.start
+        start_ms = self._history.start_ms
         selection = _Selection(self._machine, caller, request.path, HistoryScope(request.scope))
         page = HistoryPage(
             changes=[],
@@ -363,7 +370,8 @@ def _add_history(
     """Add the changes before the page's position to `page`. Return the position that the page has reached, or None if
     the page has reached the request's `since_ms`."""
     position = first = Position(page.before, page.skip)
-    since, period = Position(request.since_zxid), _Period.of(request)
+    since = Position(request.since_zxid)
+    period = _Period.of(request)
     for segment in reversed([*segments]):
         if segment.start >= position:
             continue

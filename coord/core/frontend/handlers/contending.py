@@ -32,7 +32,8 @@ class Contending:
 
     def _command(self, caller: Caller, frame: bytes) -> Proposal:
         """Return the body of a contend. It has the limits of a multi that creates the same znodes."""
-        request, most = ContendRequest.decode(frame, BODY), self._rules.max_operations
+        request = ContendRequest.decode(frame, BODY)
+        most = self._rules.max_operations
         count = count_operations(caller, request.acl) * (weight_of(request.root) + weight_of(request.path))
         if count > most:
             raise LimitExceeded("a lock whose path or ACL is too long", f"limits.max_multi_operations = {most}")

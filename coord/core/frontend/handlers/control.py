@@ -133,7 +133,9 @@ class ControlRequests:
     def _on_session_closed(self, slot: Slot, zxid: int, outcome: Outcome) -> None:
         """Reply to a closeSession, after the replies to all earlier requests. `ReplyQueue` then closes the
         connection."""
-        connection, gates = slot.connection, self._output.gates
+        connection = slot.connection
+        gates = self._output.gates
+
         if outcome is not None:  # the session has expired, or has moved to another connection
             self._connections.close(connection)
         elif connection.phase is OPEN:

@@ -28,7 +28,9 @@ _WORK_OF_AN_ITEM: Final = 4
 
 def list_items(machine: Machine, caller: Caller, request: ListItemsRequest) -> ListItemsResponse:
     """Return one page. The caller has checked that the directory exists, and that the client may read it."""
-    path, clock_ms, after = request.path or "/", machine.clock_ms, request.after
+    path = request.path or "/"
+    clock_ms = machine.clock_ms
+    after = request.after
     directory = machine.indexes.queues.directories.get(path)
     if request.state not in list(ListedState):
         raise MarshallingError(path, f"unknown state of items {request.state}")
@@ -65,21 +67,26 @@ class _ItemReader:
         return self._work >= pages.MAX_PAGE_ITEMS or self._characters >= pages.MAX_PAGE_CHARACTERS
 
     def read(self, path: str) -> ItemInfo:
-        znodes, time_ms = self._machine.znodes, self._machine.time_ms
-        item, info = znodes[path], ItemInfo(split(path)[1])
+        znodes = self._machine.znodes
+        time_ms = self._machine.time_ms
+        item = znodes[path]
+        info = ItemInfo(split(path)[1])
         self._work += _WORK_OF_AN_ITEM
         if not self._may_read(item):
             info.is_hidden = True
             return info
-        info.attempts, info.age_ms = item.attempts, max(0, time_ms - item.ctime_ms)
+        info.attempts = item.attempts
+        info.age_ms = max(0, time_ms - item.ctime_ms)
         info.delay_ms = max(0, item.due_ms - self._machine.clock_ms)
-        info.data, info.data_length = (item.data or b"")[:LISTED_DATA_BYTES], len(item.data or b"")
+        info.data = (item.data or b"")[:LISTED_DATA_BYTES]
+        info.data_length = len(item.data or b"")
         if (error := znodes.get(f"{path}/{ERROR}")) is not None:
             info.error = self._text_of(error, info)
         # Only an error can be older than the claim. Clients may have added any number of other children.
         children = (znodes[child] for child in islice(item.children or (), 2))
         if (claim := next((child for child in children if child.owner), None)) is not None:
-            info.holder, info.held_ms = self._text_of(claim, info), max(0, time_ms - claim.ctime_ms)
+            info.holder = self._text_of(claim, info)
+            info.held_ms = max(0, time_ms - claim.ctime_ms)
         self._characters += len(info.data) + len(info.error) + len(info.holder)
         return info
 

@@ -93,7 +93,8 @@ class Listing:
         copied, paths = self._paths
         if not _update_chunks(self.chunks, self.path, paths, CHUNK, limit):
             return False
-        self.state, self._paths = copied, None
+        self.state = copied
+        self._paths = None
         self.passes += 1
         return copied == state
 
@@ -190,7 +191,8 @@ def _update_chunks(chunks: list[_Chunk], parent: str, paths: list[str], chunk_si
                 del chunks[number]
                 continue
             chunks[number] = _chunk(parent, paths[position:end])
-        number, position = number + 1, end
+        number = number + 1
+        position = end
     if chunks and position < len(paths) and len(chunks[-1].paths) < chunk_size:
         position -= len(chunks.pop().paths)
     while position < len(paths) and encoded < limit:

@@ -27,10 +27,13 @@ def read_quotas(machine: Machine, caller: Caller, xid: int, frame: bytes) -> byt
 
 
 def _page(machine: Machine, caller: Caller, path: str, skip: int) -> ReadQuotasResponse:
-    quotas, viewer = machine.indexes.quotas, Viewer.of(caller, machine.znodes)
+    quotas = machine.indexes.quotas
+    viewer = Viewer.of(caller, machine.znodes)
+
     if quotas is None:
         return ReadQuotasResponse([], 0, is_filtered=False)
-    above, prefix = quotas.containing(path), path.removesuffix("/") + "/"
+    above = quotas.containing(path)
+    prefix = path.removesuffix("/") + "/"
     subtrees = sorted({*above, *(subtree for subtree in quotas.limits if subtree.startswith(prefix))})
     records: list[QuotaRecord] = []
     is_filtered = False

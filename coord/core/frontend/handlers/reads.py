@@ -201,10 +201,12 @@ class ReadHandler:
         # by 27 % with the decoder of its record, and by 2 % each with calls of `TreeView.find` and `reply_encoding.ok`.
         try:
             end = _PATH + _unpack_size(frame, BODY)[0]
-            path, watch = frame[_PATH:end].decode(), frame[end]
+            path = frame[_PATH:end].decode()
+            watch = frame[end]
         except (struct_error, IndexError, UnicodeDecodeError):  # the path is null, truncated, or not UTF-8
             request = GetDataRequest.decode(frame, BODY)
-            path, watch = request.path, request.watch
+            path = request.path
+            watch = request.watch
         znode = self._machine.znodes.get(path or "/") if self._is_tree else self._view.find(path or "/")
         zxid = self._machine.applied_index
         if znode is None:
@@ -279,7 +281,8 @@ class ReadHandler:
         return self._ok(xid, self._view.list_page(Page(self._machine, caller), path, found, request.before))
 
     def _read_children(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
-        request, tree = ReadChildrenRequest.decode(frame, BODY), self._machine.tree
+        request = ReadChildrenRequest.decode(frame, BODY)
+        tree = self._machine.tree
         path = request.path or "/"
         find = self._view.find if request.omits_data else tree.znodes.get
         while (parent := find(path)) is not None:

@@ -203,7 +203,8 @@ def _multi(rules: MultiRules, caller: Caller, frame: bytes) -> Proposal:
 def _multi_in_steps(rules: MultiRules, caller: Caller, frame: bytes) -> Generator[None, None, Proposal]:
     """Return the body of a multi. Pauses after every `STEP` operations: 10,000 take 50 ms."""
     operations: list[bytes] = []
-    count, pause_at = 1, STEP
+    count = 1
+    pause_at = STEP
     for count in _add_operations(rules, caller, frame, operations):
         if count >= pause_at:
             pause_at = count + STEP
@@ -218,7 +219,8 @@ def _add_operations(rules: MultiRules, caller: Caller, frame: bytes, operations:
     body: Body
     for opcode, request in iterate_multi_request(frame, BODY):
         if type(request) is CheckLeaseRequest:
-            body, weight = bodies.CheckLease(rules.proven_lease(request.secret, request.lease_id)), 1
+            body = bodies.CheckLease(rules.proven_lease(request.secret, request.lease_id))
+            weight = 1
         else:
             body, weight = _OPERATIONS[type(request)](caller, request)
             rules.check_path(caller, request.path)

@@ -118,7 +118,10 @@ class ClientDeadlines:
             self._on_event(ClientsDisconnected(len(overdue), self._connections.has_leader))
 
     def _find_overdue_handshakes(self) -> list[Connection]:
-        now, overdue, earliest = self._clock.now, [], inf
+        now = self._clock.now
+        overdue = []
+        earliest = inf
+
         for connection_id, own_deadline in self._connections.attaching.items():
             deadline = min(own_deadline, self.outage_at)
             if deadline <= now:
@@ -134,7 +137,10 @@ class ClientDeadlines:
     def _find_overdue_sessions(self) -> list[Connection]:
         """Return the overdue connections with a session. While a leader is known, a silent client is not overdue: it
         keeps its connection until its session expires."""
-        now, connections, overdue, earliest = self._clock.now, self._connections, [], inf
+        now = self._clock.now
+        connections = self._connections
+        overdue = []
+        earliest = inf
         # The reply to a closeSession may still wait behind a gate when the session is gone.
         ending = [connection for connection in self._gates.closed if Pause.ENDING in connection.pauses]
         for connection in dict.fromkeys([*connections.by_session.values(), *ending]):
@@ -150,7 +156,8 @@ class ClientDeadlines:
     def _deadline_of(self, connection: Connection, waiting_since: float) -> float:
         """Return the time at which a client with a session is disconnected, unless the log confirms a message."""
         liveness = connection.liveness
-        covered_at, timeout = liveness.covered_at, liveness.timeout_ms / 1000
+        covered_at = liveness.covered_at
+        timeout = liveness.timeout_ms / 1000
         usual = max(covered_at + timeout * 2 / 3, max(waiting_since, covered_at) + self._election)
         in_outage = max(covered_at + liveness.reply_window, self.outage_at)
         # kazoo does not give up while it sends requests, and must not believe in a session that has expired.
@@ -160,7 +167,8 @@ class ClientDeadlines:
 
 def _waiting_since(connection: Connection) -> float:
     """Return the time since which the client waits for a confirmation or a reply; infinity if it does not wait."""
-    liveness, pending = connection.liveness, connection.queue.pending
+    liveness = connection.liveness
+    pending = connection.queue.pending
     if Pause.ENDING in connection.pauses and not pending:
         return liveness.touched_at
     since = liveness.unconfirmed_since if liveness.touched_at > liveness.covered_at else inf

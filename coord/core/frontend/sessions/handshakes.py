@@ -109,7 +109,8 @@ class Handshakes:
         connection.phase = Phase.ATTACHING
         connection.pause(Pause.ATTACHING)
         connection.knows_read_only = request.read_only is not None
-        low, high = self._config.timing.min_session, self._config.timing.max_session
+        low = self._config.timing.min_session
+        high = self._config.timing.max_session
         connection.liveness.timeout_ms = round(min(max(request.timeout_ms / 1000, low), high) * 1000)
         return request
 
@@ -194,7 +195,8 @@ class Handshakes:
                 # A shorter timeout would not be safe: a client that misses the reply relies on ZooKeeper's timeout.
                 shortest_ms = round(self._config.timing.min_session * 1000)
                 connection.liveness.timeout_ms = max(leases.table[request.session_id].ttl_ms, shortest_ms)
-            caller, timeout_ms = connection.caller, connection.liveness.timeout_ms
+            caller = connection.caller
+            timeout_ms = connection.liveness.timeout_ms
             identity = _identity_of_socket(caller)
             self._propose(connection, bodies.AttachSession(request.session_id, timeout_ms, caller.address, *identity))
 
@@ -204,7 +206,8 @@ class Handshakes:
         return compare_digest(request.password or b"", password_of_session(self._machine, request.session_id))
 
     def _create_session(self, connection: Connection) -> None:
-        caller, timeout_ms = connection.caller, connection.liveness.timeout_ms
+        caller = connection.caller
+        timeout_ms = connection.liveness.timeout_ms
         identity = _identity_of_socket(caller)
         self._propose(connection, bodies.CreateSession(timeout_ms, caller.address, connection.session_name, *identity))
 
@@ -227,9 +230,13 @@ class Handshakes:
         """Answer a handshake. `proposed_at`: time of the command that has created or attached the session."""
         assert connection.phase is Phase.ATTACHING, "a connection is attached once"
         assert session.is_session, "a plain lease has no connection"
-        caller, liveness, by_session = connection.caller, connection.liveness, self._connections.by_session
+        caller = connection.caller
+        liveness = connection.liveness
+        by_session = self._connections.by_session
         connection.phase = Phase.OPEN
-        caller.session, caller.epoch, caller.identities = session.id, session.epoch, session.identities
+        caller.session = session.id
+        caller.epoch = session.epoch
+        caller.identities = session.identities
         caller.application = session.application
         liveness.reply_window = (session.ttl_ms / 3 + grace_ms(session.ttl_ms)) / 1000
         liveness.covered_at = proposed_at
@@ -280,7 +287,8 @@ class Handshakes:
         body = response.encode()
         if has_extensions and connection.knows_read_only:
             cluster = 0 if self._machine.cluster is None else self._machine.cluster.id
-            limit, zxid = self._config.limits.max_frame_bytes, self._machine.applied_index
+            limit = self._config.limits.max_frame_bytes
+            zxid = self._machine.applied_index
             application = connection.caller.application
             body += ConnectExtension(limit, cluster, zxid, self._is_ready(), application, is_refused).encode()
         self._output.enqueue(connection, frame(body))

@@ -78,7 +78,9 @@ class KeepAlives:
 
     def touch(self, connection: Connection) -> None:
         """Record that a message of the client has arrived in this turn."""
-        liveness, now = connection.liveness, self._clock.now
+        liveness = connection.liveness
+        now = self._clock.now
+
         if liveness.touched_at <= liveness.covered_at:
             liveness.unconfirmed_since = now
         liveness.touched_at = now
@@ -93,7 +95,9 @@ class KeepAlives:
 
         Without a leader the connections stay on the list, which has at most one item for each connection.
         """
-        now, is_urgent = self._clock.now, self._output.needs_keep_alive
+        now = self._clock.now
+        is_urgent = self._output.needs_keep_alive
+
         assert self.touched, "a keep-alive command confirms at least one connection"
         if not self._connections.has_leader or not (is_urgent or now >= self._propose_at):
             return
@@ -103,7 +107,8 @@ class KeepAlives:
         for connection in self.touched:
             liveness = connection.liveness
             signs.append(_SignOfLife(connection, liveness.touched_at, min(liveness.pings, MAX_PINGS)))
-            liveness.is_touched, liveness.pings = False, 0
+            liveness.is_touched = False
+            liveness.pings = 0
         alive = [(one.caller.session, one.caller.epoch) for one in self.touched if one.caller.session]
         self.touched = []
         number = self._command_queue.last_number + 1
@@ -171,7 +176,8 @@ class KeepAlives:
     def answer_pings(self, connection: Connection, count: int) -> None:
         """Reply to pings. The replies pass closed gates, so that a client whose output waits stays connected."""
         output = self._output
-        is_gated, inbox = connection in output.gates.closed, connection.inbox
+        is_gated = connection in output.gates.closed
+        inbox = connection.inbox
         # After a higher zxid, a client that reconnects would not ask for the events that the ping has overtaken: those
         # behind the gates, and those of an unfinished `setWatches`.
         zxid = 0 if is_gated or inbox.unread or inbox.steps else self._machine.applied_index

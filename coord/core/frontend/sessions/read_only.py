@@ -84,7 +84,8 @@ class ReadOnlyMode:
         self._has_begun = False
         for connection in self._accepted:
             self._connections.close(connection)
-        self._accepted, self._silent_at = [], inf
+        self._accepted = []
+        self._silent_at = inf
 
     def next_deadline(self) -> float:
         """Return the time at which `tick` has work."""

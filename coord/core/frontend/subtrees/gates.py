@@ -68,7 +68,8 @@ class Gates:
         """
         if index <= self.barrier.stable_index or connection.phase is Phase.READ_ONLY:
             return
-        gates, position = self.closed.setdefault(connection, deque()), len(connection.outbox.frames)
+        gates = self.closed.setdefault(connection, deque())
+        position = len(connection.outbox.frames)
         if gates and (index <= gates[-1].index or gates[-1].turn == self.turn):
             gates[-1].index = max(index, gates[-1].index)
         else:
@@ -96,14 +97,17 @@ class Gates:
 
     def pass_last_output(self, connection: Connection) -> None:
         """Move the newest frame of a connection's output in front of its closed gates."""
-        gates, frames = self.closed[connection], connection.outbox.frames
+        gates = self.closed[connection]
+        frames = connection.outbox.frames
         frames.insert(gates[0].position, frames.pop())
         for gate in gates:
             gate.position += 1
 
     def take_output(self, connection: Connection) -> bytes:
         """Remove and return the output before the first closed gate of a connection."""
-        gates, frames = self.closed[connection], connection.outbox.frames
+        gates = self.closed[connection]
+        frames = connection.outbox.frames
+
         assert gates[0].index > self.barrier.stable_index, "gates with a stable index are open"
         count = gates[0].position
         output = b"".join(frames[:count])

@@ -59,7 +59,9 @@ class MountedRequests:
 
     def read(self, route: Route, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
         """Serve a read of a backend's znodes."""
-        backend, queue = route.backend, connection.queue
+        backend = route.backend
+        queue = connection.queue
+
         if connection.phase is not OPEN and not backend.has_own_data:
             self._context.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
             return FAST
@@ -68,7 +70,8 @@ class MountedRequests:
             self._context.reply_to(connection, operation, xid, frame).refuse(explained(connection.caller, text))
             return SLOW
         scheduler = self.schedulers[backend]
-        is_confirmed, queue.confirmed_xid = queue.confirmed_xid == xid, None
+        is_confirmed = queue.confirmed_xid == xid
+        queue.confirmed_xid = None
         plan = backend.plan_read()
         if plan is ReadPlan.NOW or (is_confirmed and not backend.has_own_data):
             served = scheduler.serve(connection, operation, xid, frame)
@@ -110,7 +113,9 @@ class MountedRequests:
         self, backend: Backend, connection: Connection, operation: Operation, xid: int, request: Request
     ) -> Served:
         """Give a write to `Backend.serve`, unless it must wait for the earlier requests of its connection."""
-        queue, frame = connection.queue, request.frame
+        queue = connection.queue
+        frame = request.frame
+
         if queue.pending and queue.pending[-1].backend is not backend:
             return connection.block()
         reply = self._context.reply_to(connection, operation, xid, frame, backend)

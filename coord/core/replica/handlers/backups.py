@@ -28,7 +28,8 @@ class BackupRequests:
 
     def _snapshot(self, request: Request, reply: Reply) -> None:
         """Reply when a snapshot of the present state is on the disk, or when the disk has not taken it."""
-        snapshots, member = self._context.snapshots, self._context.raft.member
+        snapshots = self._context.snapshots
+        member = self._context.raft.member
 
         def on_snapshot(log_id: LogId | None) -> None:
             if log_id is None:
@@ -46,5 +47,6 @@ class BackupRequests:
         def on_read(chunk: ChunkRead) -> None:
             reply.succeed(ReadSnapshotResponse(chunk.id, chunk.size, chunk.offset, chunk.data).encode())
 
-        offset, length = max(0, asked.offset), max(1, min(asked.length, PIECE_BYTES))
+        offset = max(0, asked.offset)
+        length = max(1, min(asked.length, PIECE_BYTES))
         self._context.snapshots.read(asked.zxid, asked.file_id, offset, length, on_read, self._context.clock.now)

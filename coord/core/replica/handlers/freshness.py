@@ -61,7 +61,9 @@ class FreshnessRequests(Subsystem):
     def _encode_reply(self, max_age_ms: int, xid: int, zxid: int) -> bytes:
         """Return the age of the present state, or an error if it exceeds `max_age_ms`. A negative value means no
         limit."""
-        age_ms, member = self._age_ms(), self._raft.member
+        age_ms = self._age_ms()
+        member = self._raft.member
+
         if max_age_ms < 0 or (age_ms != UNKNOWN_AGE and age_ms <= max_age_ms):
             return reply_encoding.ok(xid, zxid, Freshness(member, age_ms).encode())
         age = "of unknown age, as it has not heard from a leader yet" if age_ms == UNKNOWN_AGE else f"{age_ms} ms old"
@@ -76,7 +78,8 @@ class FreshnessRequests(Subsystem):
 
     def tick(self, now: float) -> None:
         """Advance `_current_at`. A busy server never reaches the newest index, so it also waits for an older index."""
-        applied, newest = self._machine.applied_index, self._newest_known(now)
+        applied = self._machine.applied_index
+        newest = self._newest_known(now)
         reached = [heard_at for index, heard_at in (self._awaited, newest) if applied >= index]
         if reached:
             self._current_at = max(self._current_at, *reached)
@@ -88,7 +91,10 @@ class FreshnessRequests(Subsystem):
         A follower may acknowledge writes beyond the leader's commit index (`coord.core.raft.follower`), and a learner
         is not told how far. So every entry that the leader has sent counts.
         """
-        raft, role, log = self._raft, self._raft.role, self._raft.log
+        raft = self._raft
+        role = self._raft.role
+        log = self._raft.log
+
         if raft.leader is None or log.term_at(raft.commit_index) != raft.term:
             return self._awaited  # before the first commit of a term, the commit index may be too low
         if isinstance(role, Leader):
@@ -107,6 +113,7 @@ def check_leader(raft: Raft, machine: Machine) -> Leader:
         return raft.role
     if leader is None:
         raise RequestRefused(Code.NOT_LEADER, "no leader is known")
-    announced, info = machine.members.announced.get(leader), raft.configuration.info_of(leader)
+    announced = machine.members.announced.get(leader)
+    info = raft.configuration.info_of(leader)
     address = (announced.client if announced else "") or (info.client if info else "")
     raise RequestRefused(Code.NOT_LEADER, f"member {leader} leads: ask {address or 'that server'}", leader_hint=address)

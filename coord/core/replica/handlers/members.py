@@ -113,7 +113,8 @@ class MemberRequests(Subsystem):
         """Answer the `reconfig` requests whose change is done or given up."""
         members = self._machine.members
         if self._waiting and members.target is None:
-            waiting, self._waiting = self._waiting, []
+            waiting = self._waiting
+            self._waiting = []
             for reply in waiting:
                 if members.failure:
                     reply.fail(Code.NEW_CONFIG_NO_QUORUM)

@@ -44,7 +44,9 @@ class ProofRequests:
         self.handlers: Mapping[int, Handler] = {OpCode.PROVE: self._prove}
 
     def _prove(self, request: Request, reply: Reply) -> None:
-        asked, connection = ProveRequest.decode(request.frame, BODY), request.caller.connection
+        asked = ProveRequest.decode(request.frame, BODY)
+        connection = request.caller.connection
+
         if self._counts[connection] >= MAX_WAITING:
             text = f"this connection waits for {MAX_WAITING} proofs already: request them in turn"
             raise RequestRefused(Code.PROOF_UNAVAILABLE, text)
@@ -58,7 +60,8 @@ class ProofRequests:
             return
         self._is_disk_busy = True
         connection, asked, reply = self._waiting.popleft()
-        on_proof, applied = partial(self._on_proof, connection, reply), Index(self._machine.applied_index)
+        on_proof = partial(self._on_proof, connection, reply)
+        applied = Index(self._machine.applied_index)
         self._outbox.disk_work.append(ReadProof(on_proof, applied, asked.old_size, asked.zxid))
 
     def _on_proof(self, connection: ConnectionId, reply: Reply, proof: LogProof | Index) -> None:

@@ -78,7 +78,9 @@ class DiskSpace(Subsystem):
         return self._report_at
 
     def tick(self, now: float) -> None:
-        raft, proposer = self._raft, self._context.sender.proposer
+        raft = self._raft
+        proposer = self._context.sender.proposer
+
         if raft.leader is not None and now >= self._report_at:
             self._report_at = now + REPORT_INTERVAL
             if not raft.is_leader:
@@ -95,10 +97,12 @@ class DiskSpace(Subsystem):
 
     def _make_room(self, now: float) -> None:
         """Request a snapshot if it can free space."""
-        machine, snapshots = self._context.machine, self._context.snapshots
+        machine = self._context.machine
+        snapshots = self._context.snapshots
         self._state_bytes = max(self._state_bytes, machine.state_bytes)  # the other members may still accept writes
         if machine.state_bytes <= self._state_bytes - MIN_FREED_BYTES:
-            self._missing_snapshots, self._state_bytes = NEEDED_SNAPSHOTS, machine.state_bytes
+            self._missing_snapshots = NEEDED_SNAPSHOTS
+            self._state_bytes = machine.state_bytes
         is_useful = self._missing_snapshots and machine.applied_index > snapshots.newest.index
         if is_useful and now >= self._snapshot_at and not snapshots.is_being_fetched(now):
             self._missing_snapshots -= 1
@@ -112,7 +116,8 @@ class DiskSpace(Subsystem):
 
     def _on_disk_space_changed(self, change: DiskSpaceChanged) -> None:
         self.has_room = change.has_room
-        self._missing_snapshots, self._state_bytes = NEEDED_SNAPSHOTS, self._context.machine.state_bytes
+        self._missing_snapshots = NEEDED_SNAPSHOTS
+        self._state_bytes = self._context.machine.state_bytes
         self._report_at = inf if change.has_room else self._context.clock.now
         self._context.environment.on_event(change)
 
@@ -124,7 +129,9 @@ class DiskSpace(Subsystem):
 
     def _limit_commands(self, proposer: Proposer, now: float) -> None:
         """As the leader, refuse the commands that need space while most disks are full, and warn the other members."""
-        raft, full = self._raft, self._full_majority(now)
+        raft = self._raft
+        full = self._full_majority(now)
+
         if bool(full) is not proposer.is_disk_full:
             proposer.is_disk_full = bool(full)
             self._context.environment.on_event(DiskFull(full))

@@ -72,8 +72,10 @@ class StateComparison(Subsystem):
         """Begin to copy the state if this batch has reached the index to compare."""
         if self._is_waiting and batch.last >= self._target:
             assert self._frozen is None, "one state is compared at a time"
-            self._target, self._is_waiting = batch.last, False
-            self._frozen, self.is_freezing = FrozenState(self._context.machine), True
+            self._target = batch.last
+            self._is_waiting = False
+            self._frozen = FrozenState(self._context.machine)
+            self.is_freezing = True
             self._step_at = self._context.clock.now
             self._context.schedule.wake_now()
 
@@ -92,7 +94,8 @@ class StateComparison(Subsystem):
 
     def _on_request(self, sender: MemberId, request: CompareState) -> None:
         if request.index > self._context.machine.applied_index and self._frozen is None:
-            self._target, self._is_waiting = request.index, True
+            self._target = request.index
+            self._is_waiting = True
             self._digests = {}
 
     def _take_step(self, frozen: FrozenState) -> None:
@@ -129,7 +132,10 @@ class StateComparison(Subsystem):
 
     def _end(self) -> None:
         """Forget the state that is being compared."""
-        self._frozen, self.is_freezing, self._is_waiting, self._step_at = None, False, False, inf
+        self._frozen = None
+        self.is_freezing = False
+        self._is_waiting = False
+        self._step_at = inf
 
 
 def _outvoted(digests: Mapping[MemberId, bytes], configuration: Configuration) -> list[MemberId]:

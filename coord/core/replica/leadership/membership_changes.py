@@ -86,7 +86,8 @@ class _NewMember:
         assert committed >= self.goal, "the commit index never decreases"
         if peer.match_index >= self.goal:
             self.is_ready = now - self.round_since <= max_round_seconds
-            self.goal, self.round_since = committed, now
+            self.goal = committed
+            self.round_since = now
 
 
 class MembershipChanges:
@@ -118,7 +119,8 @@ class MembershipChanges:
     def tick(self, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the next step, at most once per heartbeat interval. Return the command that gives up a change, if the
         leader has decided that."""
-        raft, members = self._raft, self._machine.members
+        raft = self._raft
+        members = self._machine.members
         newest = raft.log.memberships[-1]
         # A new cluster writes its first configuration without the pause, so that its first clients find the
         # configuration complete.
@@ -202,7 +204,8 @@ class MembershipChanges:
         if target == self._given_up:
             return None  # the command that reverts the change is not applied yet
         if target.index != self._change_index:
-            self._change_index, self._change_since = target.index, now
+            self._change_index = target.index
+            self._change_since = now
             self._new_members = {}
             self._without_quorum_since = inf
             self._leadership_transfers = 0
@@ -210,7 +213,7 @@ class MembershipChanges:
             reason := guard.why_impossible(target, present, now, has_new_members=bool(self._new_members))
         ):
             return self._give_up(reason)
-        raft, members = self._raft, self._machine.members
+        members = self._machine.members
         new_members = target.new_members(present)
         if new_members:
             # Nothing else changes yet, so that giving up has no other effect.
@@ -219,7 +222,7 @@ class MembershipChanges:
             infos = _infos(wanted, present, (*present.voters, *learners), members)
             prepared = Configuration(present.voters, learners=learners, infos=infos)
             if prepared != present:
-                raft.change_members(prepared, now)
+                self._raft.change_members(prepared, now)
                 return None
             if not self._are_ready(new_members, now):
                 absent = self._absent(target, new_members, now)
@@ -240,7 +243,8 @@ class MembershipChanges:
 
     def _complete(self, target: TargetMembers, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the last step of a change. Return the command that gives up the change, or None."""
-        raft, members = self._raft, self._machine.members
+        raft = self._raft
+        members = self._machine.members
         infos = _infos(target.infos, present, (*target.voters, *target.learners), members)
         final = Configuration(target.voters, learners=target.learners, infos=infos)
         if final == present and not target.is_reconfig:

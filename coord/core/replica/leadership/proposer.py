@@ -97,7 +97,9 @@ class Proposer:
     def lease_deadline(self, now: float) -> float:
         """Return the time at which an entry is needed so that a lease or a delay ends on time, or so that the log
         records the lease clock."""
-        ends_ms, indexes = self._machine.next_deadline_ms, self._machine.indexes
+        ends_ms = self._machine.next_deadline_ms
+        indexes = self._machine.indexes
+
         if indexes.queues.directories or indexes.expirable:
             record_ms = self._machine.clock_ms + MAX_UNRECORDED_MS
             ends_ms = record_ms if ends_ms is None else min(ends_ms, record_ms)
@@ -129,11 +131,14 @@ class Proposer:
         lease is due, or if the time has jumped. The blocks wait during a leadership transfer, and for group commit."""
         is_due = self._is_lease_due or self._time.has_jumped
         if not (self._blocks or is_due) or not self._raft.can_propose:
-            self._held_until, self._has_waited_for_disk = inf, False
+            self._held_until = inf
+            self._has_waited_for_disk = False
             return
         if not is_due and self._hold_blocks(now):
             return
-        self._proposed_at, self._held_until, self._has_waited_for_disk = now, inf, False
+        self._proposed_at = now
+        self._held_until = inf
+        self._has_waited_for_disk = False
         self._is_lease_due = False
         self._clock_in_flight = self.clock_ms
         batch: list[bytes] = []
@@ -141,7 +146,9 @@ class Proposer:
         for block, commands_in_it in self._blocks:
             if batch and size + len(block) > MAX_PROPOSAL_BYTES:
                 self._propose_batch(batch, count, now)
-                batch, size, count = [], 0, 0
+                batch = []
+                size = 0
+                count = 0
             batch.append(block)
             size += len(block)
             count += commands_in_it

@@ -56,7 +56,8 @@ class Successors(Subsystem):
         """Prefer the members that do not avoid the leadership, that answer, and that keep up with the log."""
         max_delay = MAX_DELAY * self._timeout
         if now >= self._next_due_at:
-            self._due_index, self._next_due_index = self._next_due_index, self._raft.commit_index
+            self._due_index = self._next_due_index
+            self._next_due_index = self._raft.commit_index
             self._next_due_at = now + max_delay
         for member, peer in leader.progress.items():
             announced = self._machine.members.announced.get(member)
@@ -73,7 +74,8 @@ class Successors(Subsystem):
 
         No voter is ready during a change of the members, because the change may remove that voter.
         """
-        raft, leader = self._raft, self._raft.role
+        raft = self._raft
+        leader = self._raft.role
         if not isinstance(leader, Leader) or not raft.can_propose or self._machine.members.target is not None:
             return None
         successor = leader.best_successor(raft)

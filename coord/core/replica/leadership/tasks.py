@@ -51,7 +51,9 @@ class _TermTasks:
     """The tasks of one leadership."""
 
     def __init__(self, context: ReplicaContext, proposer: Proposer, now: float) -> None:
-        config, raft, machine = context.config, context.raft, context.machine
+        config = context.config
+        raft = context.raft
+        machine = context.machine
         self.proposer = proposer
         self._changes = MembershipChanges(config, raft, machine, context.snapshots, context.environment)
         self._upgrades = Upgrades(raft, machine, self._changes.is_running)
@@ -163,7 +165,8 @@ class Upgrades:
         levels = self._machine.feature_levels
         if levels.active >= levels.known:
             return None
-        configuration, have_run = self._raft.configuration, self._machine.members.announced
+        configuration = self._raft.configuration
+        have_run = self._machine.members.announced
         members = configuration.members
         if now >= self._answers_due_at:
             members = tuple(member for member in members if member in have_run or self._is_running(member))

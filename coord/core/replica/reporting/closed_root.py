@@ -34,6 +34,7 @@ class ClosedRootCheck(Subsystem):
             self._context.environment.on_event(RootOpen(paths))
 
     def _has_caught_up(self) -> bool:
-        raft, machine = self._context.raft, self._context.machine
+        raft = self._context.raft
+        machine = self._context.machine
         is_applied = machine.cluster is not None and machine.applied_index == raft.commit_index
         return is_applied and raft.leader is not None and raft.log.has(raft.commit_index, raft.term)

@@ -72,9 +72,12 @@ class StatusCollector:
 
     def collect(self, viewer: Viewer) -> ServerStatus:
         """Return the status, without the paths that `viewer` may not see."""
-        context, connections = self._context, self._frontend.connections
-        raft, machine = context.raft, context.machine
-        levels, cluster = machine.feature_levels, machine.cluster
+        context = self._context
+        connections = self._frontend.connections
+        raft = context.raft
+        machine = context.machine
+        levels = machine.feature_levels
+        cluster = machine.cluster
         sessions, leases, lease_znodes = machine.leases.count()
         received, sent = connections.count_traffic()
         subtrees = self._subtrees(viewer)
@@ -158,11 +161,13 @@ class StatusCollector:
 
     def _member(self, member: MemberId) -> MemberStatus:
         context = self._context
-        raft, configuration = context.raft, context.raft.configuration
+        raft = context.raft
+        configuration = context.raft.configuration
         info = configuration.info_of(member) or MemberInfo(member, "")
         announced = context.machine.members.announced.get(member, NOTHING_ANNOUNCED)
         without_vote = Part.LEARNER if member in configuration.learners else Part.LEAVING
-        client, peer_address = announced.client or info.client, info.address or announced.peer
+        client = announced.client or info.client
+        peer_address = info.address or announced.peer
         status = MemberStatus(
             client=without_wildcard(client, peer_address) or client,
             peer=peer_address,

@@ -115,7 +115,9 @@ class SnapshotInstaller:
         limit = min(self.written + CHUNKS_UNDER_WAY * self._chunk_bytes, end)
         if self._asked > self._arrived or self._asked >= limit:
             return []
-        self._asked_from, self._asked_at, fetches = self._asked, now, []
+        self._asked_from = self._asked
+        self._asked_at = now
+        fetches = []
         limit = min(limit, self._asked + self._pace.ask(now))
         while self._asked < limit:
             length = min(self._chunk_bytes, limit - self._asked)
@@ -124,7 +126,8 @@ class SnapshotInstaller:
         return fetches
 
     def take_work(self) -> list[DiskRequest]:
-        work, self.work = self.work, []
+        work = self.work
+        self.work = []
         return work
 
     def next_deadline(self) -> float:
@@ -201,7 +204,8 @@ class SnapshotInstaller:
             self.is_read = True
 
     def _reset(self) -> None:
-        self.log_id, self.is_under_way = BEGINNING, False
+        self.log_id = BEGINNING
+        self.is_under_way = False
         self._is_fetching = self.is_read = False
         self._loader = None
         self._id = self.size = self.written = self._arrived = self._asked = 0

@@ -38,7 +38,8 @@ class Pace:
         """Return the length of the next request. If the previous request has no answer, it may still occupy the link.
         The transfer then begins again with a probe, so a repetition costs little."""
         if self._asked_at is not None:
-            self._bytes, self._answers = self._min_bytes, 0
+            self._bytes = self._min_bytes
+            self._answers = 0
         self._asked_at = now
         return self._bytes if self._answers % PROBE_EVERY else self._min_bytes
 
@@ -46,7 +47,8 @@ class Pace:
         """Record that the whole answer has arrived, with `length` bytes."""
         if self._asked_at is None:
             return
-        seconds, self._asked_at = now - self._asked_at, None
+        seconds = now - self._asked_at
+        self._asked_at = None
         self._base = min(self._base, seconds) if self._answers % PROBE_EVERY else seconds
         self._answers += 1
         if seconds - self._base > MAX_DELAY:

@@ -176,7 +176,8 @@ class SnapshotWriter:
             self.chunks.append((read.requester, chunk))
 
     def take_chunks(self) -> list[tuple[MemberId, SnapshotChunk]]:
-        chunks, self.chunks = self.chunks, []
+        chunks = self.chunks
+        self.chunks = []
         return chunks
 
     # One step per turn
@@ -203,7 +204,8 @@ class SnapshotWriter:
             self._compact_some()
         is_busy = self._frozen is not None or self._is_ending or self._waiting or self._compact_until
         self.is_idle = not is_busy and self._log_bytes < self._config.snapshots.log_bytes
-        work, self._work = self._work, []
+        work = self._work
+        self._work = []
         return work
 
     @property
@@ -236,7 +238,8 @@ class SnapshotWriter:
         machine.history.flush(index, machine.time_ms)
         self._frozen = FrozenState(machine)
         self._continue_freezing(self._frozen)
-        self._current, self._waiting = _Current(log_id, now, self._log_bytes, tuple(self._waiting)), []
+        self._current = _Current(log_id, now, self._log_bytes, tuple(self._waiting))
+        self._waiting = []
         cluster = machine.cluster
         self._work.append(BeginSnapshot(self._current.log_id, cluster.id if cluster is not None else 0))
 
@@ -309,7 +312,8 @@ class SnapshotWriter:
             waiter(None)
 
     def _take_waiters(self) -> tuple[Waiter, ...]:
-        waiters, self._current = self._current.waiters, self._current._replace(waiters=())
+        waiters = self._current.waiters
+        self._current = self._current._replace(waiters=())
         return waiters
 
     def _drop(self) -> None:
@@ -327,7 +331,8 @@ class SnapshotWriter:
         self._log_bytes = 0
         self.size = 0
         self._previous = self.newest
-        self.newest, self._current = log_id, _Current(log_id)
+        self.newest = log_id
+        self._current = _Current(log_id)
 
     def _become_newest(self, saved: SnapshotSaved) -> None:
         assert saved.keeps_from.index <= saved.log_id.index, "the log after the newest snapshot is kept"

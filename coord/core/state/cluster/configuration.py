@@ -80,7 +80,8 @@ def configuration_text(membership: Membership, announced: Mapping[MemberId, Addr
     >>> configuration_text(two, {1: Addresses("a:2181"), 2: Addresses("b:2181")})
     b'server.1=a:7001:1:participant\nserver.2=b:7001:1:participant\nversion=1a'
     """
-    peers, clients = {}, {}
+    peers = {}
+    clients = {}
     infos = _infos(membership, announced)
     for info in infos:
         own = announced.get(info.member, NOTHING_ANNOUNCED)

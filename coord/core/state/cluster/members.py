@@ -234,7 +234,9 @@ class Members:
 
         Two successive leaders may both give up a change. So the target may already be the reverted one.
         """
-        target, present = self.target, self.membership.configuration
+        target = self.target
+        present = self.membership.configuration
+
         if target is None or target.index != index or present.is_joint:
             return
         learners = [member for member in present.learners if member in (*target.learners_before, *target.learners)]
@@ -245,7 +247,9 @@ class Members:
 
     def doing(self) -> str:
         """Return a description of the change in progress for messages, or "" if no change is in progress."""
-        target, present = self.target, self.membership.configuration
+        target = self.target
+        present = self.membership.configuration
+
         if target is None:
             return ""
         new_members = target.new_members(present)

@@ -73,7 +73,8 @@ class FileRead:
     """Functions to call when the disk has answered, or has taken too long."""
 
     def wake(self) -> None:
-        waiters, self.waiters = self.waiters, []
+        waiters = self.waiters
+        self.waiters = []
         for waiter in waiters:
             waiter()
 
@@ -143,7 +144,9 @@ class ChangeHistory:
 
     def record(self, change: RecordedChange) -> None:
         """Add the newest change."""
-        path, replaced = change.path, change.replaced
+        path = change.path
+        replaced = change.replaced
+
         self._rows.append(change)
         self._zxids.append(change.zxid)
         self._paths.append(path)
@@ -164,15 +167,20 @@ class ChangeHistory:
     def repeat_write(self, path: str, znode: Znode, old: Znode | None, author: Session) -> bool:
         """Add a setData as a `RepeatedWrite`, if that is possible. Otherwise return False: the caller must then
         `record` the write."""
-        run, index = self._runs.get(path), len(self._rows)
+        run = self._runs.get(path)
+        index = len(self._rows)
+
         if run is None or run.znode is not old or znode.owner:  # an owner can change its name
             self._runs[path] = _Run(znode, path, index, index)
             return False
-        zxid, data, by = znode.mzxid, znode.data, author.identification or author.describe()
+        zxid = znode.mzxid
+        data = znode.data
+        by = author.identification or author.describe()
         self._rows.append(RepeatedWrite(zxid, znode.mtime_ms, by, data, znode.version, run.first, run.last))
         self._zxids.append(zxid)
         self._paths.append(run.path)
-        run.znode, run.last = znode, index
+        run.znode = znode
+        run.last = index
         length = len(data or b"")
         if length > self._segment.most_data_bytes:
             self._segment.most_data_bytes = length
@@ -206,7 +214,8 @@ class ChangeHistory:
 
     def flush(self, zxid: int, time_ms: int) -> None:
         """Let the archive store all changes. The arguments are the machine's `applied_index` and `time_ms`."""
-        self.flush_until, self.has_work = max(Position(zxid), self._recorded_until), True
+        self.flush_until = max(Position(zxid), self._recorded_until)
+        self.has_work = True
         if self._segment.start < self.flush_until:
             self._close(self.flush_until, time_ms)
 
@@ -233,7 +242,9 @@ class ChangeHistory:
 
     def _close(self, end: Position, time_ms: int) -> None:
         segment = self._segment
-        segment.end, segment.end_ms, segment.memory = end, time_ms, self._segment_bytes - self._room
+        segment.end = end
+        segment.end_ms = time_ms
+        segment.memory = self._segment_bytes - self._room
         self._closed_bytes += max(segment.memory, CHANGE_BYTES)
         self._open(end, time_ms)
         self.has_work = True
@@ -257,7 +268,8 @@ class ChangeHistory:
     def forget_segments(self, is_too_old: Callable[[Segment], bool] = lambda _: False) -> None:
         """Remove the oldest segments from memory, as far as the limit or their age requires it."""
         while len(self.segments) > 1:
-            oldest, excess = self.segments[0], self._closed_bytes + self._segment_bytes - self.memory_bytes
+            oldest = self.segments[0]
+            excess = self._closed_bytes + self._segment_bytes - self.memory_bytes
             is_stored = oldest.end <= self.stored_until
             if excess <= (0 if is_stored else MAX_BACKLOG_BYTES) and not (is_stored and is_too_old(oldest)):
                 break
@@ -299,7 +311,8 @@ class ChangeHistory:
 
     def take_obsolete(self) -> list[FileHead]:
         """Return the files that the disk is to remove."""
-        obsolete, self._obsolete = self._obsolete, []
+        obsolete = self._obsolete
+        self._obsolete = []
         return obsolete
 
     def on_archive_tick(self) -> None:
@@ -323,7 +336,8 @@ class ChangeHistory:
     def on_thinned(self, old: Sequence[FileHead], new: FileHead) -> None:
         """Replace consecutive files. `new` has the first file's name, so it is obsolete if that file is obsolete."""
         if old[0] in self.files:
-            files, first = [*self.files], self.files.index(old[0])
+            files = [*self.files]
+            first = self.files.index(old[0])
             self.files = deque([*files[:first], new, *files[first + len(old) :]])
             self._obsolete += old[1:]
             self._cache.clear()
@@ -380,7 +394,8 @@ class ChangeHistory:
         """End a read. `body` is None if the disk could not read the file."""
         del self.reads[read.head.name]
         if body is not None and read.head.start >= self.stored_from:  # the file may have been erased meanwhile
-            read.body, read.segments = body, segments
+            read.body = body
+            read.segments = segments
             self._cache.append(read)
             while len(self._cache) > MAX_CACHED_FILES:
                 self._cache.popleft()

@@ -177,7 +177,8 @@ class Segment:
         row = self.rows[index]
         if isinstance(row, RecordedChange):
             return row
-        first, old = self.rows[row.first], self.rows[row.previous]
+        first = self.rows[row.first]
+        old = self.rows[row.previous]
         assert isinstance(first, RecordedChange), "repeated writes begin with a complete record"
         return replace(
             first,

@@ -191,7 +191,8 @@ def encode_segment(segment: Segment) -> EncodedSegment:
     encode, (rows, large) = msgspec.msgpack.Encoder(enc_hook=indexes_of).encode, split_values(segment)
     starts = range(0, len(rows), _ROWS_PER_CHUNK)
     chunks = [compress(encode(rows[start : start + _ROWS_PER_CHUNK])) for start in starts]
-    values, long = _encode_values(large), long_acls(acls, len(rows))
+    values = _encode_values(large)
+    long = long_acls(acls, len(rows))
     short, encoded_long = (
         [DROPPED_ACL if n in long else acl for n, acl in enumerate(acls)],
         _encode(long) if long else b"",
@@ -258,7 +259,8 @@ def thinned(heads: Sequence[FileHead], bodies: Iterable[bytes]) -> tuple[FileHea
         for stored in _stored_segments(head, body):
             segments.append(_encode(replace(stored, long_acls=b"", values={})))
             paths.update(stored.paths.split(SEPARATOR))
-    first, body = heads[0], encode_body(segments)
+    first = heads[0]
+    body = encode_body(segments)
     last_acls = [*chain.from_iterable(head.last_acls for head in heads)]
     limits = first.start, first.start_ms, heads[-1].end, heads[-1].end_ms
     joined_paths = path_filter.filter_of(paths, secret=first.paths[: path_filter.SECRET_BYTES])

@@ -51,7 +51,9 @@ def with_value(row: Row, data: Data, *, is_old: bool) -> Row:
 
 def long_acls(acls: Sequence[Acl], changes: int) -> dict[int, Acl]:
     """Return the large parts among the distinct ACLs of a segment, by their indexes. The shortest ACLs stay."""
-    room, found = KEPT_ACL_BYTES + KEPT_ACL_BYTES_PER_CHANGE * changes, {}
+    room = KEPT_ACL_BYTES + KEPT_ACL_BYTES_PER_CHANGE * changes
+    found = {}
+
     for memory, index in sorted((memory_of(acl), index) for index, acl in enumerate(acls)):
         room -= memory
         if room < 0:

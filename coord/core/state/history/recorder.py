@@ -82,6 +82,7 @@ class Recorder:
     ) -> RecordedChange:
         """Describe the deletion of a znode whose `owner` has ended, or which has expired by itself."""
         change = self.written(path, zxid, replace(old, owner=0), None, author)  # the owner has left the table
-        change.type, change.reason = EventType.DELETED, _REASONS[how]
+        change.type = EventType.DELETED
+        change.reason = _REASONS[how]
         change.owner = None if owner is None else owner.describe()
         return change

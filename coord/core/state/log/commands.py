@@ -332,7 +332,8 @@ def check_forwarded(data: bytes, sender: int, level: int) -> tuple[bytes, str]:
     reason = ""
     for position, command in enumerate(forwarded.commands):
         if not command.session and (objection := _objection(body_of(command), sender, level)):
-            forwarded.commands[position], reason = Command(b""), objection
+            forwarded.commands[position] = Command(b"")
+            reason = objection
     return _encode(forwarded) if reason else data, reason
 
 

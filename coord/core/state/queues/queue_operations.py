@@ -48,7 +48,9 @@ _REMOVALS: Final = Settlement.CONSUME, Settlement.TO_DEAD, Settlement.TO_ITEMS
 
 def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     """Give the first due item of a directory to the transaction's session. Return None if there is no such item."""
-    tree, directory = transaction.tree, request.path
+    tree = transaction.tree
+    directory = request.path
+
     if refusal := _directory_refusal(tree, directory) or _consumer_refusal(transaction, directory):
         return refusal
     if not session_may_write(tree.znodes, transaction.session, directory):
@@ -57,7 +59,8 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     if path is None:
         return None
     item = tree.znodes[path]
-    attempt, claim_path = min(item.attempts + 1, MAX_INT32), f"{path}/{CLAIM_PREFIX}{transaction.zxid}"
+    attempt = min(item.attempts + 1, MAX_INT32)
+    claim_path = f"{path}/{CLAIM_PREFIX}{transaction.zxid}"
     if not _has_room(transaction, claim_path, item.acl):  # a refusal would also block the items behind this item
         transaction.schedule(path, item.attempts, _due_after(tree, MAX_RETRY_DELAY_MS), item.standing)
         return None
@@ -75,7 +78,8 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
 
 def _choose(transaction: Transaction, request: Claim) -> str | None:
     """Return the path of the first due item that this consumer may take, or None."""
-    queues, clock_ms = transaction.tree.indexes.queues, transaction.tree.clock_ms
+    queues = transaction.tree.indexes.queues
+    clock_ms = transaction.tree.clock_ms
     items = queues.directories.get(request.path)
     if items is None:
         return None
@@ -123,7 +127,9 @@ def settle(transaction: Transaction, request: Settle) -> Code | None:
 
 def _reschedule(transaction: Transaction, path: str, claim: Znode, request: Settle) -> None:
     """Decide when an item that returns to its directory is due, and for which consumers."""
-    item, due_ms = transaction.tree.znodes[path], _due_after(transaction.tree, request.delay_ms)
+    item = transaction.tree.znodes[path]
+    due_ms = _due_after(transaction.tree, request.delay_ms)
+
     if request.how is Settlement.UNDO:
         due_ms = due_ms if request.delay_ms else min(due_ms, item.due_ms)
         transaction.schedule(path, max(0, item.attempts - 1), due_ms, claim.standing)
@@ -134,7 +140,8 @@ def _reschedule(transaction: Transaction, path: str, claim: Znode, request: Sett
 
 def _remove(transaction: Transaction, path: str, request: Settle) -> Code | None:
     """Delete an item that has no claim, or move it."""
-    item, error = transaction.tree.znodes[path], transaction.tree.znodes.get(f"{path}/{ERROR}")
+    item = transaction.tree.znodes[path]
+    error = transaction.tree.znodes.get(f"{path}/{ERROR}")
     directory, name = split(path)
     if refusal := _remove_if_exists(transaction, f"{path}/{ERROR}") or _remove_if_exists(transaction, path):
         return refusal
@@ -213,7 +220,8 @@ def _text_of(error: Znode | None) -> str:
 def _set_error(transaction: Transaction, path: str, text: str) -> None:
     """Replace the error of an item, unless `text` is empty. An error that cannot be stored is dropped, because the
     claim must end."""
-    error, acl = f"{path}/{ERROR}", transaction.tree.znodes[path].acl
+    error = f"{path}/{ERROR}"
+    acl = transaction.tree.znodes[path].acl
     if text and not _remove_if_exists(transaction, error) and _has_room(transaction, error, acl):
         transaction.add(error, _data_of(transaction, error, text), acl)
 
@@ -228,7 +236,9 @@ def _remove_if_exists(transaction: Transaction, path: str) -> Code | None:
 
 def _add_moved(transaction: Transaction, source: str, path: str, item: Znode) -> Code | None:
     """Add an item at `path` that was removed from the directory `source`."""
-    tree, target = transaction.tree, parent_of(path)
+    tree = transaction.tree
+    target = parent_of(path)
+
     if refusal := _directory_refusal(tree, target):
         return refusal
     nearest = tree.znodes.get(target) or tree.znodes[parent_of(target)]

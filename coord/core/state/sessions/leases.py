@@ -362,7 +362,8 @@ class Leases:
         """Rename a session. Return False if the memory limit is reached."""
         if not self._reserve(session, _size_of(name) - _size_of(session.name)):
             return False
-        session.name, session.identification = name, None
+        session.name = name
+        session.identification = None
         return True
 
     def identify(self, session: Session, identities: tuple[Identity, ...]) -> bool:
@@ -378,7 +379,8 @@ class Leases:
             self.bytes_by_kind[session.kind] += more
         elif len(identities) > MAX_IDENTITIES or not self._reserve(session, more):
             return False
-        session.identities, session.identification = identities, None
+        session.identities = identities
+        session.identification = None
         assert self.bytes_by_kind[session.kind] >= session.size, "the total memory includes this session's memory"
         return True
 

@@ -104,5 +104,6 @@ class OutcomeMemory:
     def forget_all(self, outcomes: SessionOutcomes) -> None:
         """Forget the outcomes of a session that has ended."""
         self.size -= outcomes.size
-        outcomes.kept, outcomes.size = [], 0
+        outcomes.kept = []
+        outcomes.size = 0
         assert self.size >= 0, "the memory of an outcome is released once"

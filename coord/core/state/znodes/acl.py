@@ -367,7 +367,9 @@ _is_principal: Final = re.compile(f"{_PART}(?:/{_PART})?(?:@{_PART})?", re.DOTAL
 
 def _is_inside(address: str, network: str) -> bool:
     """Return whether the address is in the network. False if one is IPv4 and the other IPv6."""
-    this, that = _network(address), _network(network)
+    this = _network(address)
+    that = _network(network)
+
     if this is None or that is None or this[0] != that[0]:
         return False
     bits, number, _ = this

@@ -103,7 +103,8 @@ class Contenders:
 
         The tree must not change before the iterator ends.
         """
-        removed, self.removed = self.removed, []
+        removed = self.removed
+        self.removed = []
         locks: dict[str, None] = {}
         for contender in removed:
             if contender not in self._queues:

@@ -205,7 +205,9 @@ class Indexes:
 
         The loader fills the other indexes piece by piece, because they need a visit of each znode.
         """
-        self.memory, self._tenants, self.old_records = self._count_memory(), None, {}
+        self.memory = self._count_memory()
+        self._tenants = None
+        self.old_records = {}
         self.quotas = Quotas(self.znodes, self.sizes) if self.znodes[QUOTA_PATH].children else None
         self.policies = Policies(self.znodes) if POLICY_PATH in self.znodes else None
 
@@ -228,7 +230,8 @@ class Indexes:
 
     def take_chain_access(self) -> bool:
         """Return `touches_chain` at the end of a command, and reset it for the next command."""
-        touches_chain, self.touches_chain = self.touches_chain, False
+        touches_chain = self.touches_chain
+        self.touches_chain = False
         return touches_chain
 
     # ACLs
@@ -238,7 +241,8 @@ class Indexes:
         above = path.rpartition("/")[0]
         acls = self._ancestor_acls.get(above)
         if acls is None:
-            acls, acl = self.ancestor_acls(above) if above else (), self.znodes[above or ROOT].acl
+            acls = self.ancestor_acls(above) if above else ()
+            acl = self.znodes[above or ROOT].acl
             if not permits(acl, READ, ()):
                 acls = (*acls, (len(above or ROOT), acl))
             if len(self._ancestor_acls) >= MAX_CACHED_PARENTS:
@@ -282,5 +286,6 @@ class Indexes:
 
     def take_alerts(self) -> list[Alert]:
         """Return the alerts since the last call."""
-        alerts, self.alerts = self.alerts, []
+        alerts = self.alerts
+        self.alerts = []
         return alerts

@@ -58,7 +58,8 @@ def apply_multi(transaction: Transaction, multi: bodies.Multi, decode: BodyDecod
         step_bytes += len(encoded)
         # Long ACLs take long, and one operation may make many changes.
         if len(results) % STEP == 0 or step_bytes > STEP_BYTES or transaction.size > paused_size + 2 * STEP:
-            step_bytes, paused_size = 0, transaction.size
+            step_bytes = 0
+            paused_size = transaction.size
             yield
     yield from transaction.commit()
     return MultiDone(results)
@@ -90,7 +91,10 @@ def apply_contend(transaction: Transaction, body: bodies.Contend) -> Steps:
 
 def _join_queue(transaction: Transaction, body: bodies.Contend) -> QueuedContender | Code:
     """Return the session's contender. Create it and its parents if they are missing."""
-    tree, session, lock = transaction.tree, transaction.session, parent_of(body.path)
+    tree = transaction.tree
+    session = transaction.session
+    lock = parent_of(body.path)
+
     if body.root and not is_within(lock, body.root):
         return Code.BAD_ARGUMENTS
     if tree.indexes.contenders.find(session.id, body.path) is None:
@@ -149,7 +153,10 @@ def _raise_sequence(transaction: Transaction, body: bodies.RaiseSequence) -> Out
 
 def _ensure_path(transaction: Transaction, body: bodies.EnsurePath) -> Code | None:
     """Apply ensurePath: see `EnsurePathRequest`."""
-    path, mode, znodes = body.path, body.mode, transaction.tree.znodes
+    path = body.path
+    mode = body.mode
+    znodes = transaction.tree.znodes
+
     transaction.tree.indexes.note_access(path)
     if path in znodes:
         return None

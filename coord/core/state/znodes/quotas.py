@@ -181,7 +181,9 @@ class QuotaUse(NamedTuple):
     def raising_command(self) -> str:
         """Return the command after which at most half of each hard limit is used. It repeats the other limits, because
         `coord quota set` replaces all limits."""
-        quota, used = self.quota, self.used
+        quota = self.quota
+        used = self.used
+
         if quota.hard_znodes >= 0:
             quota = quota._replace(hard_znodes=max(quota.hard_znodes, 2 * used.znodes))
         if quota.hard_data_bytes >= 0:
@@ -270,10 +272,12 @@ class Quotas:
         while self.outdated:
             subtree, _ = self.outdated.popitem()
             path = f"{QUOTA_PATH}{subtree}{STATS}"
-            stats, limits = self._znodes.get(path), self.limits.get(subtree)
+            stats = self._znodes.get(path)
+            limits = self.limits.get(subtree)
             if stats is None or limits is None:
                 continue
-            before, used = parse_quota(stats.data), self.usage(subtree)
+            before = parse_quota(stats.data)
+            used = self.usage(subtree)
             if limits.znodes >= 0 and before.znodes <= limits.znodes < used.znodes:
                 alerts.append(SoftQuotaPassed(subtree, "znodes", used.znodes, limits.znodes))
             if limits.data_bytes >= 0 and before.data_bytes <= limits.data_bytes < used.data_bytes:

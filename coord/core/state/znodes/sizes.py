@@ -96,7 +96,8 @@ class Sizes:
 
     def propagate(self) -> None:
         """Add the recorded changes to all ancestors."""
-        pending, self.pending = self.pending, defaultdict(int)
+        pending = self.pending
+        self.pending = defaultdict(int)
         emptied: list[str] = []
         for parent, change in pending.items():
             if change:

@@ -97,7 +97,10 @@ class Transaction:
         self, path: str, data: bytes | None, acl: Acl, mode: int, lease_id: int = 0, ttl_ms: int = 0
     ) -> Created | Code:
         """Create a znode. A system znode is created together with its missing parents."""
-        tree, session, parent_path = self.tree, self.session, parent_of(path)
+        tree = self.tree
+        session = self.session
+        parent_path = parent_of(path)
+
         if parent_path not in tree.znodes:
             for missing in system.missing_parents(tree.znodes, session.identities, path):
                 self.add(missing, b"", tree.znodes[parent_of(missing)].acl, expiry=AUTOMATIC_EXPIRY)
@@ -111,8 +114,10 @@ class Transaction:
         return outcome
 
     def delete(self, path: str, version: int = ANY_VERSION) -> Code | None:
-        tree, parent_path = self.tree, parent_of(path)
-        parent, znode = tree.znodes.get(parent_path), tree.znodes.get(path)
+        tree = self.tree
+        parent_path = parent_of(path)
+        parent = tree.znodes.get(parent_path)
+        znode = tree.znodes.get(path)
         order = self._order_of(path, znode)
         outcome = znode_operations.delete(tree, self.leases, self.session, path, version, self.zxid)
         if not isinstance(outcome, Znode):
@@ -123,7 +128,8 @@ class Transaction:
         return None
 
     def set_data(self, path: str, data: bytes | None, version: int = ANY_VERSION) -> Znode | Code:
-        tree, zxid = self.tree, self.zxid
+        tree = self.tree
+        zxid = self.zxid
         old = tree.znodes.get(path)
         outcome = znode_operations.set_data(tree, self.leases, self.session, path, data, version, zxid, self._time_ms)
         if not isinstance(outcome, Znode):
@@ -136,7 +142,8 @@ class Transaction:
         return outcome
 
     def raise_sequence(self, path: str, creates: int) -> Code | None:
-        tree, zxid = self.tree, self.zxid
+        tree = self.tree
+        zxid = self.zxid
         old = tree.znodes.get(path)
         outcome = znode_operations.raise_sequence(tree, self.session, path, creates, zxid)
         if not isinstance(outcome, Znode):
@@ -158,10 +165,13 @@ class Transaction:
         self, path: str, data: bytes | None, acl: Acl, *, is_ephemeral: bool = False, expiry: Expiry = NO_EXPIRY
     ) -> None:
         """Add a znode without a TTL below an existing parent."""
-        tree, parent_path = self.tree, parent_of(path)
+        tree = self.tree
+        parent_path = parent_of(path)
+
         assert path not in tree.znodes, "a znode is created once"
         owner = self.session.id if is_ephemeral else 0
-        parent, znode = tree.znodes[parent_path], Znode.new(data, acl, self.zxid, self._time_ms, owner, expiry)
+        parent = tree.znodes[parent_path]
+        znode = Znode.new(data, acl, self.zxid, self._time_ms, owner, expiry)
         tree.indexes.note_access(path)
         if is_ephemeral:
             self.leases.add_znode(self.session, path)
@@ -171,8 +181,10 @@ class Transaction:
 
     def remove(self, path: str) -> None:
         """Remove an existing znode without children."""
-        tree, parent_path = self.tree, parent_of(path)
-        parent, znode = tree.znodes[parent_path], tree.znodes[path]
+        tree = self.tree
+        parent_path = parent_of(path)
+        parent = tree.znodes[parent_path]
+        znode = tree.znodes[path]
         order = self._order_of(path, znode)
         tree.indexes.note_access(path)
         if znode.owner:

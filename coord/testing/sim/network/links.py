@@ -267,7 +267,8 @@ class SimulatedLinks:
     def _resume(self, link: Link) -> None:
         """Connect the members of a link whose last cut has ended, and send the frames that the cut has blocked."""
         self._soon(self._connect, link.sender, link.receiver)
-        stalled, link.stalled = link.stalled, 0
+        stalled = link.stalled
+        link.stalled = 0
         for _ in range(stalled):
             self._schedule(link)
 
@@ -314,12 +315,14 @@ class SimulatedLinks:
         """Continue to send the first waiting frame, which has begun at `since`. `left` of its bytes have not passed."""
         if link.resets != resets or not link.waiting:
             return
-        now, bandwidth = self._timeline.now, self._bandwidth_of(link)
+        now = self._timeline.now
+        bandwidth = self._bandwidth_of(link)
         if not left:
             self._transmit(link, link.waiting.popleft())
             if not link.waiting:
                 return
-            left, since = len(link.waiting[0]), now
+            left = len(link.waiting[0])
+            since = now
         elif now > since and not link.cuts and link.max_bytes and link.receiver in self._ports:
             self._trace.mark("long frame on a slow link")
             self._ports[link.receiver].on_sending(link.sender, now - since)
@@ -335,7 +338,8 @@ class SimulatedLinks:
             link.in_transit.append(frame)
             self._schedule(link)
             return
-        network, rng = self.network, self._rng
+        network = self.network
+        rng = self._rng
         copies = 0 if rng.random() < network.loss else 2 if rng.random() < network.duplicate else 1
         for _ in range(copies):
             arrival = self._timeline.now + self._travel_time(link)
@@ -348,7 +352,8 @@ class SimulatedLinks:
         self._timeline.at(link.last_arrival, self._arrive, link, link.resets)
 
     def _travel_time(self, link: Link) -> float:
-        rng, spike = self._rng, self.network.spike
+        rng = self._rng
+        spike = self.network.spike
         delay = link.delay * (1.0 - log(1.0 - rng.random()))
         if spike and rng.random() < spike:
             delay += 100 * link.delay * rng.random()
@@ -399,7 +404,8 @@ class SimulatedLinks:
 
     def _connect(self, one: MemberId, other: MemberId) -> None:
         """Establish a connection, if neither direction is cut and both members run."""
-        there, back = self._link(one, other), self._link(other, one)
+        there = self._link(one, other)
+        back = self._link(other, one)
         pair = _pair(one, other)
         if pair in self._connected or there.cuts or back.cuts or one not in self._ports or other not in self._ports:
             return

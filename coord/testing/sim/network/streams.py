@@ -188,7 +188,8 @@ class Streams:
         """Deliver the items that were blocked by a cut, unless another cut still blocks them."""
         for wire in self._wires.values():
             for flow in (wire.up, wire.down):
-                stalled, flow.stalled = flow.stalled, 0
+                stalled = flow.stalled
+                flow.stalled = 0
                 for _ in range(stalled):
                     self._schedule(wire, flow)
 
@@ -265,13 +266,15 @@ class Streams:
             wire.client_end.on_open(wire)
 
     def _report_closed_to_client(self, wire: Wire) -> None:
-        end, wire.client_end = wire.client_end, None
+        end = wire.client_end
+        wire.client_end = None
         self._drop_if_done(wire)
         if end is not None:
             end.on_closed(wire)
 
     def _report_closed_to_server(self, wire: Wire) -> None:
-        listener, wire.listener = wire.listener, None
+        listener = wire.listener
+        wire.listener = None
         self._drop_if_done(wire)
         if listener is not None:
             listener.closed(wire)

@@ -152,8 +152,10 @@ class DiskImage:
 
     def _lose_writes(self, inode: Inode, survives: Survives, *, keeps_parts: bool) -> None:
         """Make the surviving changes of a file durable, and drop its other changes."""
-        rng, durable = self.rng, inode.durable
-        synced_size, size = len(durable), len(inode.cached)
+        rng = self.rng
+        durable = inode.durable
+        synced_size = len(durable)
+        size = len(inode.cached)
         if synced_size < size:
             if not survives():
                 size = rng.choice((synced_size, rng.randint(synced_size, size))) if keeps_parts else synced_size
@@ -162,7 +164,8 @@ class DiskImage:
             for start, piece in _sectors(offset, data):
                 if not survives():
                     continue
-                at, kept = start, piece
+                at = start
+                kept = piece
                 if keeps_parts and rng.random() < 0.5:
                     # A torn sector. It is mostly cut early, because the end of a sector is often only padding.
                     cut = rng.randint(0, rng.randint(0, len(piece)))
@@ -334,7 +337,8 @@ class VirtualFiles:
         for files in self._subdirectories.values():
             if files._calls is not self._calls:
                 files.crash()
-        rng, count = self._image.rng, len(self._calls)
+        rng = self._image.rng
+        count = len(self._calls)
         # In half of the cases, stop just before the last call: the last call is usually a sync, so all data that it
         # should make durable is at risk.
         cut = rng.choice((max(0, count - 1), rng.randint(0, count)))

@@ -169,7 +169,8 @@ class VirtualDisk:
         if self._loop.has_ended:
             return
         self.files.settle()
-        done, self._in_progress = self._in_progress, []
+        done = self._in_progress
+        self._in_progress = []
         self._loop.environment.trace.record(self._timeline.now, "durable", self._loop.member, done[-1].token)
         if self._observer is not None:
             self._observer.on_durable(done)

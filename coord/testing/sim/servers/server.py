@@ -75,9 +75,12 @@ class Server:
 
     def _recover(self, files: VirtualFiles) -> Store | None:
         """Open the data directory. If a disk fault prevents that, schedule another start and return None."""
-        environment, timeline, rng = self.environment, self.environment.timeline, self.environment.rng
+        environment = self.environment
+        timeline = self.environment.timeline
+        rng = self.environment.rng
         self.disk_faults.fails_next_sync = False
-        self.disk_faults.calls_until_power_loss, self.start_fails_after = self.start_fails_after, None
+        self.disk_faults.calls_until_power_loss = self.start_fails_after
+        self.start_fails_after = None
         try:
             store = Store.open(
                 files,
@@ -104,7 +107,9 @@ class Server:
 
     def kill(self, loses_power: bool) -> None:
         """Kill the process at once. With `loses_power`, the disk may also lose any data that was not synced."""
-        process, self.process = self.process, None
+        process = self.process
+        self.process = None
+
         if process is not None:
             process.end()
             process.disk.files.crash()
@@ -114,7 +119,9 @@ class Server:
 
     def stop(self) -> None:
         """Stop the process gracefully: finish its writes, and mark its log as complete."""
-        process, self.process = self.process, None
+        process = self.process
+        self.process = None
+
         if process is None:
             return
         process.end()

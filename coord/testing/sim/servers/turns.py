@@ -73,7 +73,8 @@ class TurnLoop:
     def take_inputs(self) -> list[Input]:
         """Remove and return the inputs of the turn that begins."""
         self.kill_point("wake")
-        batch, self._inbox = self._inbox, []
+        batch = self._inbox
+        self._inbox = []
         if self._takes_clients:
             batch += self._client_inbox
             self._client_inbox = []
@@ -83,7 +84,8 @@ class TurnLoop:
         """Draw the duration of the turn, and schedule the next turn. `deadline` is a time by the machine's clock."""
         if self._observer is not None:
             self._observer.on_turn_end()
-        self._deadline, self._takes_clients = deadline, takes_clients
+        self._deadline = deadline
+        self._takes_clients = takes_clients
         self._busy_until = self._timeline.now + self.environment.hardware.turn * 2 * self.environment.rng.random()
         self.reschedule()
 

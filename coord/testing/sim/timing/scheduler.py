@@ -193,7 +193,8 @@ class Scheduler(trio.abc.Clock):
 async def virtual_time(timeline: Timeline, seed: int, time_limit: float = inf) -> AsyncIterator[Scheduler]:
     """Run all tasks of this trio run on `timeline`, in an order that `seed` determines, until the scope ends."""
     runner = _current_runner()
-    clock, queue = runner.clock, runner.runq
+    clock = runner.clock
+    queue = runner.runq
     if isinstance(clock, Scheduler):
         raise RuntimeError("this trio run has a simulation already: end it first, or use another `trio.run`")
     try:
@@ -201,7 +202,8 @@ async def virtual_time(timeline: Timeline, seed: int, time_limit: float = inf) -
             scheduler = Scheduler(timeline, seed, time_limit, nursery)
             scheduler.queue.woken += queue
             queue.clear()
-            runner.clock, runner.runq = scheduler, scheduler.queue
+            runner.clock = scheduler
+            runner.runq = scheduler.queue
             try:
                 yield scheduler
             except trio.Cancelled:
@@ -212,6 +214,7 @@ async def virtual_time(timeline: Timeline, seed: int, time_limit: float = inf) -
                 scheduler.stop()
     finally:
         queue += scheduler.queue.remaining()
-        runner.clock, runner.runq = clock, queue
+        runner.clock = clock
+        runner.runq = queue
     if scheduler.failure is not None:
         raise scheduler.failure

@@ -130,7 +130,8 @@ class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown
             problem = f"{_quoted(write.data)} is not +N or -N with at most 18 digits"
             raise Unsupported(problem if write.data.startswith((b"+", b"-")) else f"{problem}: {_ONLY_ADDITIONS}")
         change = int(write.data)
-        added, subtracted = old.added + max(change, 0), old.subtracted + max(-change, 0)
+        added = old.added + max(change, 0)
+        subtracted = old.subtracted + max(-change, 0)
         if max(added, subtracted) > MAX_TOTAL:
             raise Unsupported(f"the totals of a CRDT counter are limited to {MAX_TOTAL}")
         return cls(old.writes + 1, added, subtracted)
