@@ -110,25 +110,26 @@ class Losses:
 def most_up_to_date(survivors: Sequence[Survivor]) -> Survivor:
     """Return the survivor with the most up-to-date log. Raises `BootstrapError` if the directories belong to different
     clusters, or if two intact directories belong to one member."""
-    clusters = {one.cluster for one in survivors if one.cluster}
+    clusters = {survivor.cluster for survivor in survivors if survivor.cluster}
     if len(clusters) > 1:
-        listed = ", ".join(f"{one.directory} of {one.cluster:016x}" for one in survivors)
+        listed = ", ".join(f"{survivor.directory} of {survivor.cluster:016x}" for survivor in survivors)
         raise BootstrapError(f"the directories belong to different clusters: {listed}")
     # A damaged directory may no longer know its member.
-    intact = [one for one in survivors if one.identity.integrity == Integrity.INTACT]
-    members = [one.member for one in intact]
-    for one in intact:
-        if members.count(one.member) > 1:
+    intact = [survivor for survivor in survivors if survivor.identity.integrity == Integrity.INTACT]
+    members = [survivor.member for survivor in intact]
+    for survivor in intact:
+        if members.count(survivor.member) > 1:
             raise BootstrapError(
-                f"{one.directory} is not the only directory of member {one.member}: name only its latest directory"
+                f"{survivor.directory} is not the only directory of member {survivor.member}: "
+                "name only its latest directory"
             )
-    return max(survivors, key=lambda one: (one.end.term, one.end.index))
+    return max(survivors, key=lambda survivor: (survivor.end.term, survivor.end.index))
 
 
 def losses(survivors: Sequence[Survivor], machine: Machine) -> Losses:
     """Return which members are missing, and whether acknowledged writes may be lost. `machine`: the state of the most
     up-to-date survivor."""
-    present = {one.member for one in survivors if one.identity.integrity == Integrity.INTACT}
+    present = {survivor.member for survivor in survivors if survivor.identity.integrity == Integrity.INTACT}
     configuration = machine.members.membership.configuration
     # The configuration is empty until all initial members have announced their data directories.
     members = configuration.members or tuple(sorted(machine.members.announced))

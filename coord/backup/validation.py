@@ -141,7 +141,7 @@ def _impossible_rest(machine: Machine) -> Iterator[str]:
         yield f"the lease clock is at {machine.clock_ms:,} ms"
     if not all(machine.merging.numbers.values()):
         yield "a writer of CRDT subtrees has no numbers"
-    if any(each.applied_index > machine.applied_index for each in machine.merging.hand_overs.values()):
+    if any(hand_over.applied_index > machine.applied_index for hand_over in machine.merging.hand_overs.values()):
         yield "a member has handed over CRDT writes of the future"
 
 
@@ -209,13 +209,13 @@ class _Validation:
             # An ACL that a client chose for its own /zookeeper/ext must not hide the server's document.
             self._replace(path, data=fresh.data, acl=fresh.acl if path == EXTENSIONS_PATH else znode.acl)
             self.dropped.append(
-                DroppedItem(path, _bytes_of(znode), "this znode belongs to the server", _COPY_ELSEWHERE)
+                DroppedItem(path, _describe_data_size(znode), "this znode belongs to the server", _COPY_ELSEWHERE)
             )
 
     def _check_created(self, path: str) -> bool:
         """Check a system znode that a client has created. Return whether the znode stays."""
         znode = self._znodes[path]
-        remedy = _COPY_ELSEWHERE if system.subtree_of(path) is None else _SET_AGAIN
+        remedy = _COPY_ELSEWHERE if system.parse_subtree(path) is None else _SET_AGAIN
         if znode.owner or znode.expiry not in (NO_EXPIRY, AUTOMATIC_EXPIRY):
             code: Code | None = Code.BAD_ARGUMENTS
         else:
@@ -251,12 +251,12 @@ class _Validation:
             return False
         znodes = [self._znodes[path] for path in self._walk(subtree)]
         return all(
-            not one.owner and not one.expiry and is_value_of(policy.type, Value(one.data, one.siblings))
-            for one in znodes
+            not znode.owner and not znode.expiry and is_value_of(policy.type, Value(znode.data, znode.siblings))
+            for znode in znodes
         )
 
     def _drop_data(self, path: str, reason: str, remedy: str) -> None:
-        self.dropped.append(DroppedItem(path, _bytes_of(self._znodes[path]), reason, remedy))
+        self.dropped.append(DroppedItem(path, _describe_data_size(self._znodes[path]), reason, remedy))
         self._replace(path, data=b"")
 
     def _drop_subtree(self, root: str, reason: str, remedy: str) -> None:
@@ -288,5 +288,5 @@ def _shown(path: str) -> str:
     return printable(path if len(path) <= _SHOWN_CHARACTERS else f"{path[:_SHOWN_CHARACTERS]}…")
 
 
-def _bytes_of(znode: Znode) -> str:
+def _describe_data_size(znode: Znode) -> str:
     return f"{len(znode.data or b''):,} bytes of data"

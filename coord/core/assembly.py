@@ -37,6 +37,7 @@ from coord.core.replica.leadership.successors import Successors
 from coord.core.replica.leadership.tasks import LeaderTasks
 from coord.core.replica.replica import Replica
 from coord.core.replica.reporting.closed_root import ClosedRootCheck
+from coord.core.replica.subsystem import Subsystem
 from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.subtrees.policies import SubtreeKind
@@ -117,25 +118,25 @@ def build_server(
         listener=auditor,
     )
     frontend = Frontend(_frontend_context(context, environment), features)
-    replica: Replica = Replica(
-        context,
-        frontend,
-        subsystems=[
-            state_comparison,
-            disk_space,
-            exchange,
-            LeaderTasks(context, Departures(context)),
-            Successors(context),
-            chain,
-            crdt_backend,
-            members,
-            freshness,
-            Archive(context),
-            *([ClosedRootCheck(context)] if config.closed_root else []),
-            *([] if auditor is None else [auditor]),
-        ],
-        state_comparison=state_comparison,
-    )
+
+    subsystems: list[Subsystem] = [
+        state_comparison,
+        disk_space,
+        exchange,
+        LeaderTasks(context, Departures(context)),
+        Successors(context),
+        chain,
+        crdt_backend,
+        members,
+        freshness,
+        Archive(context),
+    ]
+    if config.closed_root:
+        subsystems.append(ClosedRootCheck(context))
+    if auditor is not None:
+        subsystems.append(auditor)
+
+    replica: Replica = Replica(context, frontend, subsystems=subsystems, state_comparison=state_comparison)
     return ServerParts(replica, chain, deltas, exchange, auditor)
 
 

@@ -41,7 +41,8 @@ class Durations:
 
     def statistics(self) -> DurationStatistics:
         """Return the totals and the recent quantiles in milliseconds, for the status."""
-        p50, p95, p99, p999 = (None if each is None else _ms(each) for each in self.quantiles(0.5, 0.95, 0.99, 0.999))
+        quantiles = self.quantiles(0.5, 0.95, 0.99, 0.999)
+        p50, p95, p99, p999 = (None if seconds is None else _ms(seconds) for seconds in quantiles)
         return DurationStatistics(
             samples=self.count,
             total_ms=_ms(self.total),

@@ -96,12 +96,12 @@ def is_included(leaf: int, batch: Batch, size: int, root: bytes, path: Sequence[
         if node & 1 or node == last:
             found = node_hash(sibling, found)
             while node and not node & 1:
-                node = node >> 1
-                last = last >> 1
+                node >>= 1
+                last >>= 1
         else:
             found = node_hash(found, sibling)
-        node = node >> 1
-        last = last >> 1
+        node >>= 1
+        last >>= 1
     return not last and found == root
 
 
@@ -120,8 +120,8 @@ def is_extension(old_size: int, old_root: bytes, size: int, root: bytes, path: S
     node = old_size - 1
     last = size - 1
     while node & 1:
-        node = node >> 1
-        last = last >> 1
+        node >>= 1
+        last >>= 1
     old_found = found = hashes[0]
     for sibling in hashes[1:]:
         if not last:
@@ -130,10 +130,10 @@ def is_extension(old_size: int, old_root: bytes, size: int, root: bytes, path: S
             old_found = node_hash(sibling, old_found)
             found = node_hash(sibling, found)
             while node and not node & 1:
-                node = node >> 1
-                last = last >> 1
+                node >>= 1
+                last >>= 1
         else:
             found = node_hash(found, sibling)
-        node = node >> 1
-        last = last >> 1
+        node >>= 1
+        last >>= 1
     return not last and (old_found, found) == (old_root, root)

@@ -185,8 +185,10 @@ class PortablePoller:
 
 def is_readable(what: HasFileno) -> bool:
     """Return whether a socket has data or a connection to take; False if the socket is closed."""
-    descriptor, poll = what.fileno(), select.poll()  # `select.select` refuses descriptors from 1024 on
+    descriptor = what.fileno()
     if descriptor < 0:
         return False
+
+    poll = select.poll()  # `select.select` refuses descriptors from 1024 on
     poll.register(descriptor, select.POLLIN)
     return bool(poll.poll(0))

@@ -154,7 +154,7 @@ def _exit_if_incomplete(streams: list[_Stream]) -> None:
             continue
         # The reader, such as `head`, wants no more.
         if IS_UNIX and stream.error.errno == errno.EPIPE:
-            _die_of(signal.SIGPIPE)
+            _exit_by_signal(signal.SIGPIPE)
         if not IS_UNIX and stream.error.errno in (errno.EPIPE, errno.EINVAL):
             os._exit(CLOSED_PIPE)
         _exit_with_error(stream.name, stream.error)
@@ -199,11 +199,11 @@ def checking_for_signals() -> Iterator[None]:
 def is_interruption(error: BaseException | None) -> bool:
     """Return whether a signal has caused this exception. Nurseries and imports wrap a `KeyboardInterrupt`."""
     related = [error]
-    for each in related:  # the list grows; an exception can have its own group as its context
-        if each is not None:
-            members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
-            related += [other for other in (*members, each.__context__) if other not in related]
-    return any(isinstance(each, KeyboardInterrupt) for each in related)
+    for exception in related:  # the list grows; an exception can have its own group as its context
+        if exception is not None:
+            members = exception.exceptions if isinstance(exception, BaseExceptionGroup) else ()
+            related += [other for other in (*members, exception.__context__) if other not in related]
+    return any(isinstance(exception, KeyboardInterrupt) for exception in related)
 
 
 def _on_signal(number: int, frame: FrameType | None) -> None:
@@ -212,7 +212,9 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
     _ending_signals.append(number)
     # trio and asyncio install a handler for SIGINT, which raises the exception at a place where that is safe.
     handler = signal.getsignal(signal.SIGINT)
-    (handler if callable(handler) else signal.default_int_handler)(signal.SIGINT, frame)
+    if not callable(handler):
+        handler = signal.default_int_handler
+    handler(signal.SIGINT, frame)
 
 
 def _on_unraisable(unraisable: "sys.UnraisableHookArgs") -> None:
@@ -225,11 +227,11 @@ def _on_unraisable(unraisable: "sys.UnraisableHookArgs") -> None:
 def _exit_interrupted() -> NoReturn:
     """Exit without Python's own cleanup, which waits for threads and complains about unfinished coroutines."""
     if _ending_signals:
-        _die_of(_ending_signals[0])
+        _exit_by_signal(_ending_signals[0])
     os._exit(INTERRUPTED)
 
 
-def _die_of(number: int) -> NoReturn:
+def _exit_by_signal(number: int) -> NoReturn:
     """End by the signal's default action. systemd counts that as a clean stop, but not the exit code 143."""
     signal.signal(number, signal.SIG_DFL)
     signal.raise_signal(number)

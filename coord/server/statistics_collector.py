@@ -19,7 +19,7 @@ from coord.core.raft.leader import Leader
 from coord.core.raft.ready import BecameFollower, BecameLeader, ElectionStarted, QuorumLost
 from coord.core.replica.replica import Replica
 from coord.core.replica.reporting.events import Event
-from coord.core.replica.reporting.status import hung_disk_seconds, role_of
+from coord.core.replica.reporting.status import determine_role, hung_disk_seconds
 from coord.core.state.sessions.leases import EndedLease, EndReason
 from coord.core.state.znodes.tree import CONFIG_PATH
 from coord.core.status import Role, ServerStatus
@@ -110,7 +110,7 @@ class StatisticsCollector:
             baseline=self._baseline,
             configuration=partial(_configuration, self._settings, self._directory, mode),
             mode=mode,
-            leading=_leading(replica),
+            leading=_collect_leader_statistics(replica),
             membership=(machine.znodes[CONFIG_PATH].data or b"").decode(),
             clients=_clients(replica, self._hub.clients),
             resources=Resources(
@@ -144,12 +144,16 @@ class StatisticsCollector:
 
     def _totals(self) -> Totals:
         replica = self._replica
+        leader_searches = self._elections.count
+        if self._searching_since is not None:
+            leader_searches += 1  # the search that is in progress
+
         return Totals(
             started_ms=self.started_ms,
             rejected_connections=self._hub.acceptor.refused_connections,
             dropped_connections=self._hub.clients.dropped_connections,
             long_replies=replica.frontend.count_long_replies(),
-            leader_searches=self._elections.count + (self._searching_since is not None),
+            leader_searches=leader_searches,
             expired_sessions=self._expired["session"],
             expired_leases=self._expired["lease"],
             lost_audit_records=0 if self._audit is None else self._audit.lost,
@@ -164,7 +168,7 @@ class StatisticsCollector:
 
 def why_not_ready(replica: Replica) -> str:
     """Return why clients should use another server, and a rolling restart should wait; "" if this server is ready."""
-    role = role_of(replica.raft)
+    role = determine_role(replica.raft)
     if role in _NOT_READY:
         return _NOT_READY[role]
     if seconds := hung_disk_seconds(replica.raft, replica.now):
@@ -236,7 +240,7 @@ def _mode(status: ServerStatus, replica: Replica) -> Mode | None:
     return modes.get(status.role, Mode.OBSERVER)
 
 
-def _leading(replica: Replica) -> LeaderStatistics | None:
+def _collect_leader_statistics(replica: Replica) -> LeaderStatistics | None:
     """Return the leader's view of the other members; None unless this server leads a cluster of several members."""
     raft = replica.raft
     if not isinstance(raft.role, Leader) or raft.configuration.members == (raft.member,):

@@ -59,7 +59,8 @@ def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Virt
         state.tree.indexes.track(path, znode)
     _add_own(state.tree, {path: own[path] for path in sorted(SYSTEM_PATHS) if path not in tree.znodes})
     znodes = state.tree.znodes
-    assert sum(one.child_count for one in znodes.values()) == len(znodes) - 1, "each znode except the root has a parent"
+    child_count = sum(znode.child_count for znode in znodes.values())
+    assert child_count == len(znodes) - 1, "each znode except the root has a parent"
     # An owner without a session belongs to a session that ended while the snapshot was written. It is not marked as
     # imported, and so ends with the first entry of the new cluster.
     state.leases.imported = {session for session, timeout_ms in tree.sessions.items() if session and timeout_ms > 0}

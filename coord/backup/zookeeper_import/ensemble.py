@@ -58,7 +58,8 @@ class Ensemble:
         earlier = [server.found for server in self.servers]
         self.servers = []
         listed = [ServerFiles(data, logs) for data, logs in self._directories]
-        if len(listed) > 1 and (alone := [files for files in listed if files.epoch is None]):
+        alone = [files for files in listed if files.epoch is None]
+        if len(listed) > 1 and alone:
             raise BootstrapError(
                 f"{alone[0].directory} has no file currentEpoch, so it is not from an ensemble: name only one directory"
                 " for a standalone server, or copy the whole dataDir"
@@ -68,7 +69,9 @@ class Ensemble:
     @property
     def newest(self) -> EnsembleServer:
         """The server that ZooKeeper would elect."""
-        return max(self.servers, key=lambda one: (one.files.epoch or 0, one.found.zxid, one.files.server_id or 0))
+        return max(
+            self.servers, key=lambda server: (server.files.epoch or 0, server.found.zxid, server.files.server_id or 0)
+        )
 
     @property
     def peers(self) -> list[Peer]:

@@ -151,11 +151,11 @@ class ServerFiles:
         """Return whether the logs up to the bookmark are still those that were read. In a copy, the end of a log can
         arrive later than the next log, and at a change of epochs the zxids do not reveal that gap."""
         before = takewhile(lambda name: name != bookmark.name, (name for _, name in self._logs))
-        if any(log_times.get(name) != self._time_of(name) for name in before):
+        if any(log_times.get(name) != self._read_mtime_ns(name) for name in before):
             return False
         return zxid_at(self.log_directory / bookmark.name, bookmark.offset) == bookmark.zxid
 
-    def _time_of(self, log: str) -> int:
+    def _read_mtime_ns(self, log: str) -> int:
         return (self.log_directory / log).stat().st_mtime_ns
 
     def _read_snapshot(self) -> tuple[LoadedTree, int]:
@@ -193,8 +193,8 @@ class ServerFiles:
 
     def _read_logs(self, found: LoadedTree) -> None:
         """Apply the transactions after `found.zxid`."""
-        found.log_times = {name: self._time_of(name) for _, name in self._logs}
-        needed = self._needed(found)
+        found.log_times = {name: self._read_mtime_ns(name) for _, name in self._logs}
+        needed = self._find_needed_logs(found)
         if not needed:
             found.warnings.append(f"{self.log_directory} has no log: writes after the snapshot are not imported")
         for name, start in needed:
@@ -210,7 +210,7 @@ class ServerFiles:
                     " is left out, as ZooKeeper does; it was never acknowledged to a client"
                 )
 
-    def _needed(self, found: LoadedTree) -> list[tuple[str, int]]:
+    def _find_needed_logs(self, found: LoadedTree) -> list[tuple[str, int]]:
         """Return the names of the logs that may have transactions after `found.zxid`, each with the offset at which to
         begin."""
         first = max([zxid for zxid, _ in self._logs if zxid <= found.zxid], default=0)

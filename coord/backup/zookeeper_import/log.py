@@ -68,7 +68,7 @@ class TransactionLogFile:
             _check_header(content)
             offset = FILE_HEADER.size
         while offset < written:
-            end = _end_of(content, offset, written)
+            end = _find_entry_end(content, offset, written)
             if end is None:
                 if _hides_an_entry(content[:written], offset):
                     raise MalformedFile(offset, "a transaction has a wrong length")
@@ -95,7 +95,7 @@ def _check_header(content: bytes) -> None:
         raise MalformedFile(4, f"a transaction log of version {version}; ZooKeeper 3.4 to 3.9 have {VERSION}")
 
 
-def _end_of(content: bytes, offset: int, written: int) -> int | None:
+def _find_entry_end(content: bytes, offset: int, written: int) -> int | None:
     """Return the end of the entry at `offset`, or None if the entry is unfinished. After `written` there are only
     zeros. Raises `MalformedFile`."""
     begin = offset + ENTRY_HEAD.size

@@ -180,13 +180,13 @@ class OldTree:
         return sum(self._digests()) & 0xFFFF_FFFF_FFFF_FFFF
 
     def _digests(self) -> Iterator[int]:
-        for path, one in self.znodes.items():
-            if one.digest is None and not path.startswith(_SYSTEM):
-                start = crc32(one.data or b"", crc32(b"" if path == "/" else path.encode()))
-                numbers = (one.czxid, one.mzxid, one.pzxid, one.ctime, one.mtime)
-                versions = (one.version, one.cversion, one.aversion)
-                one.digest = crc32(_DIGESTED.pack(*numbers, *versions, one.owner), start)
-            yield one.digest or 0
+        for path, znode in self.znodes.items():
+            if znode.digest is None and not path.startswith(_SYSTEM):
+                start = crc32(znode.data or b"", crc32(b"" if path == "/" else path.encode()))
+                numbers = (znode.czxid, znode.mzxid, znode.pzxid, znode.ctime, znode.mtime)
+                versions = (znode.version, znode.cversion, znode.aversion)
+                znode.digest = crc32(_DIGESTED.pack(*numbers, *versions, znode.owner), start)
+            yield znode.digest or 0
 
     def _to_change(self, path: str) -> OldZnode | None:
         """Return the znode that the caller will change, without its cached results; None if it does not exist."""

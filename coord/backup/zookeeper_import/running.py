@@ -40,7 +40,7 @@ def signs_of_life(ensemble: Ensemble, own_ports: Collection[int]) -> Iterator[st
     for server in ensemble.servers:
         yield from _local_signs(server.files)
     addresses = [peer.election for peer in ensemble.peers if peer.election.port not in own_ports]
-    for address in _listening(addresses):
+    for address in _find_listening(addresses):
         yield f"its election port {address} accepts connections"
 
 
@@ -50,12 +50,12 @@ def _local_signs(files: ServerFiles) -> Iterator[str]:
         yield f"a process has {log} open for writing"
     for program in running_programs():
         with suppress(OSError):  # the process has ended, or its files are not readable
-            data = _data_directory_of(program)
+            data = _find_data_directory(program)
             if data is not None and (data / VERSION_DIRECTORY).samefile(files.directory):
                 yield f"process {program.pid} serves {files.directory}"
 
 
-def _data_directory_of(program: Program) -> Path | None:
+def _find_data_directory(program: Program) -> Path | None:
     """Return the dataDir of a ZooKeeper server, or None for another program. Raises `OSError`."""
     match list(dropwhile(lambda argument: not argument.endswith(_MAIN_CLASSES), program.arguments)):
         case [_, configuration] if program.file(configuration).is_file():
@@ -78,7 +78,7 @@ def _data_directory_in(configuration: str) -> str:
     return re.sub(r"\\(.)", r"\1", values[-1].strip()) if values else ""
 
 
-def _listening(addresses: Sequence[Address]) -> list[Address]:
+def _find_listening(addresses: Sequence[Address]) -> list[Address]:
     """Return the addresses that accept a connection within `PROBE_SECONDS`."""
 
     def accepts(address: Address) -> bool:

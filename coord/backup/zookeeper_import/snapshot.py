@@ -143,4 +143,6 @@ def _read_digest(fields: Fields) -> FuzzyEnd | None:
         fields.text()  # hexadecimal, as in early releases
         return FuzzyEnd(zxid, None) if zxid else None
     digest = fields.int64() & 0xFFFF_FFFF_FFFF_FFFF
-    return FuzzyEnd(zxid, digest if version == 2 else None) if zxid else None
+    if not zxid:
+        return None
+    return FuzzyEnd(zxid, digest if version == 2 else None)

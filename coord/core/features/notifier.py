@@ -24,13 +24,13 @@ class Notifier:
         """
         watches = self._machine.watches
         zxid = self._machine.applied_index
-        acl_of = self._machine.tree.nearest_acl
+        nearest_acl = self._machine.tree.nearest_acl
 
         if kind is EventType.DATA_CHANGED:
-            watches.fire_data_changed(path, zxid, acl or acl_of(path))
+            watches.fire_data_changed(path, zxid, acl or nearest_acl(path))
         else:
             fire = watches.fire_created if kind is EventType.CREATED else watches.fire_deleted
-            fire(path, parent_of(path), zxid, acl or acl_of(path), acl or acl_of(parent_of(path)))
+            fire(path, parent_of(path), zxid, acl or nearest_acl(path), acl or nearest_acl(parent_of(path)))
 
     def finish(self) -> None:
         """Send the events that still wait because there were many. Call this after a series of calls of `fire`."""

@@ -17,7 +17,7 @@ These modules keep the state of connections:
 
     connection       the state of one connection
     connections      the table of all connections, and their watches
-    sessions/        handshakes, signs of life, and the read-only mode
+    sessions/        handshakes, heartbeats, and the read-only mode
 
 These modules have shared types and helpers:
 

@@ -250,7 +250,7 @@ class ClientOutbox:
 
 @dataclass(slots=True)
 class Liveness:
-    """The signs of life of the client, and how far the log has recorded them
+    """The client's heartbeats, and how far the log has recorded them
     (`coord.core.frontend.sessions.keep_alives`)."""
 
     timeout_ms: int = 0
@@ -261,13 +261,13 @@ class Liveness:
     reply could make the client trust a session that has expired."""
 
     covered_at: float = 0.0
-    """Arrival time of the newest request that the log is known to have recorded as a sign of life."""
+    """Arrival time of the newest request that the log is known to have recorded as a heartbeat."""
 
     touched_at: float = 0.0
     """Arrival time of the newest request."""
 
     unconfirmed_since: float = 0.0
-    """Arrival time of the first request since the log last caught up with the client's signs of life. A client that
+    """Arrival time of the first request since the log last caught up with the client's heartbeats. A client that
     waits too long from this time on is disconnected, so that it can try another server before its session expires."""
 
     is_touched: bool = False

@@ -81,10 +81,9 @@ class Connections:
 
     def count_traffic(self) -> Traffic:
         """Return the traffic with the clients of this server since its start."""
-        return Traffic(
-            self._closed_traffic.received + sum(connection.inbox.received for connection in self.table.values()),
-            self._closed_traffic.sent + sum(connection.outbox.sent for connection in self.table.values()),
-        )
+        received = sum(connection.inbox.received for connection in self.table.values())
+        sent = sum(connection.outbox.sent for connection in self.table.values())
+        return Traffic(self._closed_traffic.received + received, self._closed_traffic.sent + sent)
 
     def reset_counters(self) -> None:
         """Reset the counters of all connections. The totals of `count_traffic` continue."""

@@ -95,7 +95,7 @@ class DispatchContext:
     mounted: MountedRequests
 
     def touch(self, connection: Connection) -> None:
-        """Count a request that does not enter the log as a sign of life."""
+        """Count a request that does not enter the log as a heartbeat."""
         if connection.liveness.touched_at != self.clock.now:
             self.keep_alives.touch(connection)
 
@@ -161,7 +161,7 @@ class Dispatcher:
             self._context.reply.connections.close(connection)
             return FAST
         if self._listener is not None and self._must_wait_for(self._listener, connection.caller, opcode):
-            self._context.touch(connection)  # each retry is a sign of life, because the client's pings may not be read
+            self._context.touch(connection)  # each retry is a heartbeat, because the client's pings may not be read
             return self._context.backlog.postpone(connection, self._context.clock.now)
         connection.inbox.received += 1
         if connection.queue.weight > MAX_QUEUED_BYTES and not (opcode in OPERATIONS and OPERATIONS[opcode].overtakes):
@@ -286,7 +286,7 @@ class ReadDispatcher:
                     return self._context.mounted.read(route, connection, operation, xid, frame)
                 connection.queue.confirmed_xid = None
         if connection.queue.pending or not self._operation.is_cheap:
-            return self._scheduler.serve(connection, self._operation, xid, frame, self._answer_in_turn)
+            return self._scheduler.serve(connection, self._operation, xid, frame, self._answer_in_order)
         # `ReadScheduler.serve` would do the same for a cheap read, but a pipelined read would take 29 % longer.
         handler = self._handler
         try:
@@ -297,7 +297,7 @@ class ReadDispatcher:
         self._output.enqueue(connection, reply)  # type: ignore[arg-type]  # a cheap read has no steps
         return SLOW if connection.outbox.large_bytes else FAST
 
-    def _answer_in_turn(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
+    def _answer_in_order(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
         """Answer a read that may have waited. Its znode may have got a backend with data of its own meanwhile."""
         router = self._router
         operation = self._operation

@@ -81,7 +81,7 @@ class Page:
     def children(self, path: str, children: dict[str, None], before: int) -> ChildrenPage:
         """Return the newest children before the position `before`. The caller has checked the ACL of `path`."""
         end = _position(children, before)
-        start = len(path) + (path != ROOT)
+        start = len(ROOT) if path == ROOT else len(path) + len("/")
         names = [child[start:] for child in self._take(children, end)]
         return ChildrenPage(names, end - len(names))
 
@@ -121,8 +121,8 @@ def page_by_name(
             not request.omits_data and permits(znode.acl, READ, caller.identities) and caller.reaches(znodes, path)
         )
         data = znode.data if is_readable else None
-        size = size + len(name) + len(data or b"")
-        work = work + (1 if request.omits_data else len(znode.acl))
+        size += len(name) + len(data or b"")
+        work += 1 if request.omits_data else len(znode.acl)
         if page.names and (size > MAX_PAGE_CHARACTERS or work > MAX_PAGE_ITEMS):
             page.has_more = True
             break

@@ -115,5 +115,5 @@ def recalled(xid: int, zxid: int, outcome: Outcome) -> bytes:
     if type(outcome) is Code:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Recalled)
-    outcomes = [RecalledOutcome(each.number, each.zxid, each.code, each.body) for each in outcome.outcomes]
+    outcomes = [RecalledOutcome(kept.number, kept.zxid, kept.code, kept.body) for kept in outcome.outcomes]
     return ok(xid, zxid, RecallResponse(outcomes).encode())

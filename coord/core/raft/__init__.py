@@ -127,7 +127,7 @@ recovery also belongs in the model, `tests/model/raft.pml`.
 Speed
 -----
 In the steady state, each Append continues the follower's log, and the wanted entry batch is the newest batch. Three
-functions recognize that case before they search the log. Together they save 4 % of the processor time for a single
+functions recognize that case before they search the log. Together they save 4 % of the CPU time for a single
 write on three members.
 """
 

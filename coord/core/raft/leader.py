@@ -65,7 +65,9 @@ class Majority:
         self._others = others
         self._with_us = with_us
         integrities = [Integrity.INTACT if peer.recovery is None else peer.recovery.integrity for peer in others]
-        self._integrities = [*integrities, *([Integrity.INTACT] if with_us else [])] if any(integrities) else None
+        if with_us:
+            integrities.append(Integrity.INTACT)
+        self._integrities = integrities if any(integrities) else None
         """Integrity of each voter; None if all are intact."""
 
     def agrees_on(self, ours: Value, of: Callable[[Progress], Value]) -> Value:
@@ -424,7 +426,7 @@ class Leader:
             index = self.read_index(raft)
             # A follower has confirmed this leader by asking. If the two are a majority, its reads need no round.
             confirmed = {read.asker for read in self.reads.waiting if self._is_majority_with(read.asker)}
-            self._answer(raft, self.reads.take_of(confirmed, index))
+            self._answer(raft, self.reads.take_from(confirmed, index))
             if self.reads.waiting:
                 self.round = Round(self.round + 1)
                 self.reads.start(self.round, index)

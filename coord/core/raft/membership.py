@@ -71,7 +71,10 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         return member in self.voters or member in self.outgoing
 
     def info_of(self, member: MemberId) -> MemberInfo | None:
-        return next((info for info in self.infos if info.member == member), None)
+        for info in self.infos:
+            if info.member == member:
+                return info
+        return None
 
     def problems(self) -> Iterator[str]:
         """Yield the reasons why this configuration is invalid; none if it is valid."""

@@ -46,7 +46,7 @@ class ReadRounds:
         self.under_way.append((round_, read_index, self.waiting))
         self.waiting = []
 
-    def take_of(self, askers: Container[MemberId | None], read_index: Index) -> list[tuple[Index, ReadRequest]]:
+    def take_from(self, askers: Container[MemberId | None], read_index: Index) -> list[tuple[Index, ReadRequest]]:
         """Remove and return the waiting reads of these followers."""
         found = [(read_index, request) for request in self.waiting if request.asker in askers]
         self.waiting = [request for request in self.waiting if request.asker not in askers]

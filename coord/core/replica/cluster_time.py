@@ -55,8 +55,8 @@ class ClusterTime:
     @property
     def now_ms(self) -> int:
         clock = self._clock
-        offset = self._offset
-        return max(clock.wall_ms if offset is None else round((clock.now + offset) * 1000), self._machine.time_ms)
+        estimate_ms = clock.wall_ms if self._offset is None else round((clock.now + self._offset) * 1000)
+        return max(estimate_ms, self._machine.time_ms)
 
     def has_lasted(self, at_most: float) -> bool:
         """Return whether the time has run without a jump for `JUMP_DELAY`, or for `at_most` seconds if that is less."""
@@ -66,7 +66,9 @@ class ClusterTime:
         """Take the time of the batch that was just applied. That batch must be younger than this process."""
         machine = self._machine
         now = self._clock.now
-        offset, source = machine.time_ms / 1000 - now, (term, machine.jump_zxid)
+        offset = machine.time_ms / 1000 - now
+        source = (term, machine.jump_zxid)
+
         if self._offset is None or abs(offset - self._offset) > MAX_SKEW:
             if self._offset is not None and offset < self._offset and source == self._source:
                 return  # the batch was delayed, for example because all machines were suspended
@@ -111,5 +113,5 @@ class LeaderTime:
             self._unsure_until = -inf
             self.has_jumped = True
         else:
-            self._ms = self._ms + elapsed_ms
+            self._ms += elapsed_ms
             self._jump_at = min(self._jump_at, now + JUMP_DELAY)

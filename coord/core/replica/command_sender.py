@@ -95,9 +95,9 @@ class CommandSender:
     def waits_for_disks(self) -> bool:
         """Return whether the leader has appended commands of this member, which a quorum has not stored yet."""
         raft = self._raft
-        origin = Origin(self._raft.member, self._queue.incarnation)
+        origin = Origin(raft.member, self._queue.incarnation)
         uncommitted = takewhile(lambda batch: batch.last > raft.commit_index, reversed(raft.log.batches))
-        blocks = (block for batch in uncommitted for block in commands.blocks_of(batch))
+        blocks = (block for batch in uncommitted for block in commands.decode_blocks(batch))
         return raft.leader is not None and any(origin == (block.member, block.incarnation) for block in blocks)
 
     def next_deadline(self) -> float:

@@ -56,7 +56,7 @@ from coord.core.replica.inputs import (
 from coord.core.replica.integrity.state_comparison import StateComparison
 from coord.core.replica.messages import REPLICA_MESSAGES, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
 from coord.core.replica.reporting.events import PeerRefused
-from coord.core.replica.reporting.status import StatusCollector, role_of
+from coord.core.replica.reporting.status import StatusCollector, determine_role
 from coord.core.replica.subsystem import Subsystem, Subsystems
 from coord.core.state.log.origins import Origin
 from coord.core.status import Role, ServerStatus
@@ -225,7 +225,7 @@ class Replica:
     def next_deadline(self) -> float:
         """Return the time of the next turn without any input. It may be in the past."""
         context = self.context
-        now = self.context.clock.now
+        now = context.clock.now
 
         if (
             self._applier.has_more
@@ -252,7 +252,7 @@ class Replica:
         """Return the work that follows from the inputs of this turn. Raises `RestartNeeded`."""
         context = self.context
         raft = self.raft
-        now = self.context.clock.now
+        now = context.clock.now
 
         # Raft's timeouts come after all inputs. After a long turn, or a pause of the process, acknowledgements and
         # heartbeats are still in the sockets, and they must count before an election starts.
@@ -351,7 +351,8 @@ class Replica:
 
     def _on_leader_changed(self) -> None:
         leader = self.raft.leader
-        self._led_by, self.led_since = (self.raft.term, leader), self.now
+        self._led_by = (self.raft.term, leader)
+        self.led_since = self.now
         self.frontend.on_leader(is_known=leader is not None)
         self.context.sender.on_leader_changed()
 
@@ -361,7 +362,7 @@ class Replica:
         The log and the report may both be outdated or uncommitted. So they count only while no leader replicates to
         this member. The other members repeat their report at each attempt to connect.
         """
-        if self.raft.leader is None and (self._is_removal_reported or role_of(self.raft) is Role.REMOVED):
+        if self.raft.leader is None and (self._is_removal_reported or determine_role(self.raft) is Role.REMOVED):
             self.frontend.on_removed()
         self._is_removal_reported = False
 

@@ -119,10 +119,14 @@ class Subsystems:
         self._schedule = schedule
         self._urgent = [subsystem for subsystem in subsystems if subsystem.is_urgent]
         self._background = [subsystem for subsystem in subsystems if not subsystem.is_urgent]
-        self._progress_listeners = [one for one in subsystems if type(one).on_progress is not Subsystem.on_progress]
+        self._progress_listeners = [
+            subsystem for subsystem in subsystems if type(subsystem).on_progress is not Subsystem.on_progress
+        ]
         """The subsystems that override `on_progress`. Only these are called, because each write causes two calls on
         each member."""
-        self._by_message = {message_type: one for one in subsystems for message_type in one.message_handlers}
+        self._by_message = {
+            message_type: subsystem for subsystem in subsystems for message_type in subsystem.message_handlers
+        }
 
     def on_message(self, sender: MemberId, message: ReplicaMessage) -> None:
         """Give a message of another member to the subsystem that has the handler for its type."""

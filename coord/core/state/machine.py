@@ -272,6 +272,7 @@ class Machine:
         self.time_ms = state.time_ms
         self.jump_zxid = state.jump_zxid
         self.jump_ms = state.jump_ms
+
         self.tree.set_clock(self.clock_ms)
         self.feature_levels = FeatureLevels(self.feature_levels.known)
         self.feature_levels.activate(state.level, f"the snapshot at index {state.applied_index}")
@@ -422,6 +423,7 @@ class Machine:
         mode = body.mode
         lease_id = body.lease
         ttl_ms = body.ttl_ms
+
         outcome = create(self.tree, self.leases, session, path, data, acl, mode, lease_id, ttl_ms, zxid, self.time_ms)
         if not isinstance(outcome, Created):
             if outcome == Code.NO_NODE and is_system_path(path):

@@ -43,7 +43,7 @@ from coord.core.state.sessions.remembered import Remembered
 from coord.core.state.subtrees.chain import Chain
 from coord.core.state.subtrees.crdt.entries import Value, is_value_of
 from coord.core.state.znodes.acl import Acl, Identity, shared
-from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
+from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, count_overhead
 from coord.core.state.znodes.tree import SYSTEM_PATHS
 from coord.core.state.znodes.znode import (
     AUTOMATIC_EXPIRY,
@@ -465,13 +465,13 @@ class Loader:
         """Add znodes to the children and sizes of their parents. `lengths` has the length of each znode's data."""
         tree = self._state.tree
         tree.indexes.longest_data = max(tree.indexes.longest_data, *lengths)
-        overheads = list(map(overhead_of, paths, acls))
+        overheads = list(map(count_overhead, paths, acls))
         end = 0
         # Most znodes follow a sibling. The root, which is its own parent, is not a child.
         for parent, siblings in groupby(paths, lambda path: None if path == ROOT else parent_of(path)):
             children = dict.fromkeys(siblings)
             start = end
-            end = end + len(children)
+            end += len(children)
             if parent is not None:
                 self._children.setdefault(parent, {}).update(children)
                 size = ZNODE * len(children) + DATA_BYTE * sum(lengths[start:end]) + sum(overheads[start:end])

@@ -59,7 +59,7 @@ def load_settings(path: Path | None, flags: Mapping[str, Any], default_id: int |
         _resolve_paths(raw, path.absolute().parent)
     for dotted, value in flags.items():
         if value is not None:
-            table, key = _place_of(dotted, raw)
+            table, key = _locate_setting(dotted, raw)
             table[key] = value
     if default_id is not None:
         raw.setdefault("id", default_id)
@@ -76,12 +76,12 @@ def _resolve_paths(raw: dict[str, Any], folder: Path) -> None:
         return  # /dev/stdin and pipes have no folder, and data in /dev would be lost at the next boot
     for dotted, setting in KEYS.items():
         if setting.type in (Path, Path | None):
-            table, key = _place_of(dotted, raw)
+            table, key = _locate_setting(dotted, raw)
             if isinstance(table.get(key), str):
                 table[key] = str(folder / table[key])
 
 
-def _place_of(dotted: str, raw: dict[str, Any]) -> tuple[dict[str, Any], str]:
+def _locate_setting(dotted: str, raw: dict[str, Any]) -> tuple[dict[str, Any], str]:
     """Return the table in `raw` that holds a setting, and the setting's key in it."""
     name, _, key = dotted.rpartition(".")
     table = raw.setdefault(name, {}) if name else raw
@@ -118,19 +118,21 @@ def _structure(kind: type[Settings], raw: Mapping[str, Any], prefix: str) -> Set
     converter.register_structure_hook(Address, lambda value, _: Address.parse(_text(value), lowest_port=0))
     converter.register_structure_hook(int, lambda value, _: _number(value, int))
     converter.register_structure_hook(float, lambda value, _: _number(value, float))
-    converter.register_structure_hook_func(lambda wanted: wanted == Seconds, lambda value, _: parse_duration(value))
-    converter.register_structure_hook_func(lambda wanted: wanted == Bytes, lambda value, _: parse_size(value))
+    converter.register_structure_hook_func(
+        lambda annotation: annotation == Seconds, lambda value, _: parse_duration(value)
+    )
+    converter.register_structure_hook_func(lambda annotation: annotation == Bytes, lambda value, _: parse_size(value))
     converter.register_structure_hook(bool, lambda value, _: _switch(value))
     converter.register_structure_hook(str, lambda value, _: _text(value))
     converter.register_structure_hook(Path, lambda value, _: Path(_text(value)))
     converter.register_structure_hook_func(
-        lambda wanted: wanted == Mapping[int, Address],
+        lambda annotation: annotation == Mapping[int, Address],
         lambda value, _: {
             _number(key, int, text=True): Address.parse(_text(item)) for key, item in _table(value).items()
         },
     )
     converter.register_structure_hook_func(
-        lambda wanted: wanted == Sequence[str],
+        lambda annotation: annotation == Sequence[str],
         lambda value, _: [_text(item) for item in _list(value)],
     )
     try:
@@ -149,7 +151,8 @@ def _explain(group: cattrs.ClassValidationError, kind: Any, raw: Any, prefix: st
             sentences += [f"{prefix}{key}: no such key; expected one of {known}" for key in sorted(error.extra_fields)]
             continue
         notes: list[Any] = getattr(error, "__notes__", [])
-        name = next((note.name for note in notes if isinstance(note, cattrs.AttributeValidationNote)), "?")
+        names = [note.name for note in notes if isinstance(note, cattrs.AttributeValidationNote)]
+        name = names[0] if names else "?"
         value = raw.get(name) if isinstance(raw, Mapping) else raw
         if isinstance(error, cattrs.ClassValidationError):
             sentences += _explain(error, types.get(name), value, f"{prefix}{name}.")

@@ -41,10 +41,19 @@ class PrincipalRule:
         """Return the short name of a principal; None if the rule does not apply to the principal."""
         if len(parts) != self.parts:
             return None
-        text = _PARAMETER.sub(lambda found: (realm, *parts)[int(found[1])], self.template)
-        return (
-            self.old.sub(self.new, text, count=0 if self.is_global else 1) if self.condition.fullmatch(text) else None
-        )
+
+        parameters = (realm, *parts)
+        text = _PARAMETER.sub(lambda found: parameters[int(found[1])], self.template)
+        if not self.condition.fullmatch(text):
+            return None
+        return self.old.sub(self.new, text, count=0 if self.is_global else 1)
+
+
+def _translate_escape(found: re.Match[str]) -> str:
+    """Translate a group reference or an escaped character of a Java replacement text to Python's syntax."""
+    if found[2]:
+        return rf"\g<{found[2]}>"
+    return found[1].replace("\\", r"\\")
 
 
 def parse_rules(text: str) -> list[PrincipalRule | None]:
@@ -62,7 +71,7 @@ def parse_rules(text: str) -> list[PrincipalRule | None]:
         if any(int(number) > int(parts) for number in _PARAMETER.findall(template)):
             raise ValueError(f"{template!r} names a part that a principal with {parts} parts does not have")
         # In Java's replacements, $1 is a group, and a backslash quotes the next character.
-        new = re.sub(r"\\(.)|\$(\d)", lambda m: rf"\g<{m[2]}>" if m[2] else m[1].replace("\\", r"\\"), new or "")
+        new = re.sub(r"\\(.)|\$(\d)", _translate_escape, new or "")
         try:
             pattern = re.compile(old or "")
             pattern.sub(new, "")  # checks the replacement
@@ -97,9 +106,12 @@ class UserNames:
         short = self._short_name(realm, (name, host) if host else (name,))
         if not short or "/" in short or "@" in short:
             return principal
-        return (
-            short + (f"/{host}" if host and not self.remove_host else "") + ("" if self.remove_realm else f"@{realm}")
-        )
+        user = short
+        if host and not self.remove_host:
+            user += f"/{host}"
+        if not self.remove_realm:
+            user += f"@{realm}"
+        return user
 
     def _short_name(self, realm: str, parts: Sequence[str]) -> str | None:
         for rule in self.rules:

@@ -18,7 +18,9 @@ def parse_size(value: object) -> int:
     """
     if found := _SIZE.fullmatch(str(value).strip()):
         number, prefix, is_binary = found.groups()
-        size = Decimal(number) * (1024 if is_binary else 1000) ** ("kmgt".index(prefix.lower()) + 1 if prefix else 0)
+        base = 1024 if is_binary else 1000
+        exponent = "kmgt".index(prefix.lower()) + 1 if prefix else 0
+        size = Decimal(number) * base**exponent
         if prefix or "." not in number:
             return int(size)
     raise ValueError(f"{value!r}: expected {EXPECTED_SIZE}")

@@ -15,7 +15,7 @@ FEW_BYTES: Final = 16 * 1024  # a size up to this number is probably meant in Ki
 LOW_DRIFT: Final = 0.001  # NTP changes the speed of each clock by up to 0.0005
 
 _RANGES: Final = {
-    "heartbeat": (0.005, "heartbeats keep a processor busy", 2, "the election timeout must be even longer"),
+    "heartbeat": (0.005, "heartbeats keep a CPU core busy", 2, "the election timeout must be even longer"),
     "election": (0.02, "a short delay causes an election", 20, "a frozen leader stops all writes for that long"),
     "tick": (0.005, "keep-alives flood the log", 2, "sessions are confirmed late"),
     "min_session": (0.05, "such sessions expire at once", 120, "each dead client keeps its locks for that long"),
@@ -26,7 +26,7 @@ _RANGES: Final = {
         "a dead client can keep locks for that long",
     ),
     "member_change_timeout": (1, "a new member has no time to start", 21_600, "a failed change blocks other changes"),
-    "prune": (0.01, "the search keeps a processor busy", 3600, "expired znodes remain for that long"),
+    "prune": (0.01, "the search keeps a CPU core busy", 3600, "expired znodes remain for that long"),
 }
 """For each duration in [timing]: the lowest and the highest plausible seconds, each with the effect of passing it."""
 
@@ -42,11 +42,11 @@ def _check_ranges(settings: Settings) -> Iterator[SettingWarning]:
     for name, (lowest, if_less, highest, if_more) in _RANGES.items():
         seconds = getattr(settings.timing, name)
         if seconds < lowest:
-            yield _timing(name, f"{seconds:g} s is implausibly short: {if_less}", f"{lowest:g} s or more")
+            yield _build_timing_warning(name, f"{seconds:g} s is implausibly short: {if_less}", f"{lowest:g} s or more")
         elif seconds > highest:
             hint = f"; a number without a unit means seconds, so write {seconds:g}ms for milliseconds"
             remedy = f"{highest:g} s or less{hint if lowest <= seconds / 1000 <= highest else ''}"
-            yield _timing(name, f"{seconds:g} s is implausibly long: {if_more}", remedy)
+            yield _build_timing_warning(name, f"{seconds:g} s is implausibly long: {if_more}", remedy)
 
 
 def _check_proportions(settings: Settings) -> Iterator[SettingWarning]:
@@ -56,25 +56,25 @@ def _check_proportions(settings: Settings) -> Iterator[SettingWarning]:
 
     if election < BUSY_STALL and len(settings.voters) != 1:
         effect = "a busy machine can stall for as long, and the leader loses leadership"
-        yield _timing("election", f"{election:g} s: {effect}", f"{BUSY_STALL:g} s or more")
+        yield _build_timing_warning("election", f"{election:g} s: {effect}", f"{BUSY_STALL:g} s or more")
     # A client disconnects from a server that has been silent for 2/3 of the session timeout. An election takes up to
     # two election timeouts.
     if session * 2 / 3 < 2 * election:
         effect = f"such clients lose their connection in every election (election = {election:g} s)"
-        yield _timing("min_session", f"{session:g} s: {effect}", f"{3 * election:g} s or more")
+        yield _build_timing_warning("min_session", f"{session:g} s: {effect}", f"{3 * election:g} s or more")
     # A client pings after 1/3 of the session timeout, so the answer may take another third.
     if tick * 10 > session:
         effect = f"confirmations of sessions of {session:g} s come late"
-        yield _timing("tick", f"{tick:g} s: {effect}", f"{session / 10:g} s or less")
+        yield _build_timing_warning("tick", f"{tick:g} s: {effect}", f"{session / 10:g} s or less")
 
 
 def _check_drift(settings: Settings) -> Iterator[SettingWarning]:
     if (drift := settings.timing.max_clock_drift) < LOW_DRIFT:
         effect = "real clocks differ more, and reads in a chain subtree can then be stale"
-        yield _timing("max_clock_drift", f"{drift:g}: {effect}", f"{LOW_DRIFT:g} or more")
+        yield _build_timing_warning("max_clock_drift", f"{drift:g}: {effect}", f"{LOW_DRIFT:g} or more")
 
 
-def _timing(name: str, observation: str, better: str) -> SettingWarning:
+def _build_timing_warning(name: str, observation: str, better: str) -> SettingWarning:
     return SettingWarning(
         table="timing", text=f"timing.{name} = {observation}", remedy=f"set timing.{name} to {better}"
     )

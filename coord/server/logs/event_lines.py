@@ -118,15 +118,18 @@ def log_end(ended: EndedLease, at_ms: int) -> None:
     lease, how, deleted, paths = ended
     if how not in (EndReason.EXPIRED, EndReason.REVOKED) or (lease.is_session and not deleted):
         return
+
+    origin = f" from {lease.address}" if lease.address else ""
+    cause = f", no keep-alive for {lease.ttl_ms / 1000:g} s" if how is EndReason.EXPIRED else ""
     log.info(
         "%s %s: %#x %r%s at %s%s; deleted znodes: %d %s",
         lease.kind,
         how,
         lease.id,
         lease.name[:MAX_QUOTED],
-        f" from {lease.address}" if lease.address else "",
+        origin,
         timestamp(printable_time(at_ms).timestamp()),
-        f", no keep-alive for {lease.ttl_ms / 1000:g} s" if how is EndReason.EXPIRED else "",
+        cause,
         deleted,
         [path[:MAX_QUOTED] for path in paths],  # `repr` quotes and escapes each path
         extra=BULK,

@@ -118,12 +118,13 @@ class FoldingHandler(logging.Handler):
         kind = str(record.msg)
         message = record.getMessage()[:MAX_CHARACTERS]
         written = self._written.setdefault(kind, Counter())
-        most = MAX_BULK if hasattr(record, "is_bulk") else MAX_SIMILAR
-        if written[message] < MAX_EQUAL and written.total() < most:
+        max_lines = MAX_BULK if hasattr(record, "is_bulk") else MAX_SIMILAR
+        if written[message] < MAX_EQUAL and written.total() < max_lines:
             written[message] += 1
             self._target.handle(record)
         else:
-            record.folded = getattr(self._folded.pop(kind, None), "folded", 0) + 1
+            previous = self._folded.pop(kind, None)
+            record.folded = getattr(previous, "folded", 0) + 1
             self._folded[kind] = record
         if self._timer is None:
             timer = threading.Timer(self._period, self.flush)

@@ -25,9 +25,9 @@ class MembershipLog:
         if configuration == NO_MEMBERS:
             log.info("not a member yet: joining the cluster of %s", self._settings.join)
         elif membership.index == BEFORE_FIRST:
-            log.info("initial configuration: %s", _described(configuration))
+            log.info("initial configuration: %s", _describe(configuration))
         else:
-            log.info("configuration %d: %s", membership.index, _described(configuration))
+            log.info("configuration %d: %s", membership.index, _describe(configuration))
             if not self._has_logged:
                 self._compare(configuration)
         if self._was_member and not is_member:
@@ -60,10 +60,10 @@ class MembershipLog:
             )
 
 
-def _described(configuration: Configuration) -> str:
+def _describe(configuration: Configuration) -> str:
     """Return the members of a configuration as text.
 
-    >>> _described(Configuration((MemberId(1), MemberId(2)), learners=(MemberId(3),)))
+    >>> _describe(Configuration((MemberId(1), MemberId(2)), learners=(MemberId(3),)))
     'voters 1, 2; learners 3'
     """
     parts = (

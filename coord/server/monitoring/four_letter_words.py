@@ -46,9 +46,9 @@ from coord.server.monitoring.statistics import (
     Mode,
     Statistics,
     StatisticsSource,
-    first_of,
     first_paths,
     group,
+    take_first,
 )
 from coord.version import __version__
 
@@ -125,7 +125,9 @@ class FourLetterWords:
 
 
 def _isro(stats: Statistics) -> str:
-    return "null" if stats.mode is None else "ro" if stats.mode is Mode.READ_ONLY else "rw"
+    if stats.mode is None:
+        return "null"
+    return "ro" if stats.mode is Mode.READ_ONLY else "rw"
 
 
 def _srvr(stats: Statistics) -> str:
@@ -133,7 +135,7 @@ def _srvr(stats: Statistics) -> str:
 
 
 def _stat(stats: Statistics) -> str:
-    connections, has_more = first_of(stats.clients.connections)
+    connections, has_more = take_first(stats.clients.connections)
     clients = "".join(f" {_connection_summary(client)})\n" for client in connections)
     return f"{_version(stats)}Clients:\n{clients}{_AND_MORE if has_more else ''}\n{_summary(stats)}"
 
@@ -161,7 +163,7 @@ def _summary(stats: Statistics) -> str:
 
 
 def _cons(stats: Statistics) -> str:
-    connections, has_more = first_of(stats.clients.connections)
+    connections, has_more = take_first(stats.clients.connections)
     clients = "".join(f" {_connection_summary(client)}{_connection_details(client)})\n" for client in connections)
     return f"{clients}{_AND_MORE if has_more else ''}\n"
 
@@ -225,9 +227,9 @@ def monitored(stats: Statistics) -> dict[str, object]:
         "connection_rejected": stats.totals.rejected_connections,
         "connection_drop_count": stats.totals.dropped_connections,
         "uptime": round(status.uptime_s * 1000),
-        **_summarized("updatelatency", writes),
+        **_summarize("updatelatency", writes),
         **{f"{name}_updatelatency": round(ms) for name, ms in percentiles.items() if ms is not None},
-        **_summarized("fsynctime", status.disk),
+        **_summarize("fsynctime", status.disk),
     }
     doing = {Mode.LEADER: "leading", Mode.FOLLOWER: "following", Mode.OBSERVER: "observing"}
     if stats.mode in doing:
@@ -258,7 +260,7 @@ def monitored(stats: Statistics) -> dict[str, object]:
     }
 
 
-def _summarized(name: str, timing: DurationStatistics) -> dict[str, object]:
+def _summarize(name: str, timing: DurationStatistics) -> dict[str, object]:
     return {
         f"avg_{name}": timing.mean_ms,
         f"min_{name}": round(timing.min_ms),
@@ -279,23 +281,24 @@ def _dirs(stats: Statistics) -> str:
 
 
 def _dump(stats: Statistics) -> str:
-    sessions, has_more = first_of(stats.clients.sessions)
+    sessions, has_more = take_first(stats.clients.sessions)
     if stats.mode in {Mode.LEADER, Mode.STANDALONE}:
-        expiring = _by_expiry("Session", ((each.expires_ms, f"{each.id:#x}") for each in sessions))
+        expiring = _by_expiry("Session", ((session.expires_ms, f"{session.id:#x}") for session in sessions))
     else:
-        lines = [f"{each.id:#x}\t{each.timeout_ms}ms\n" for each in sessions]
+        lines = [f"{session.id:#x}\t{session.timeout_ms}ms\n" for session in sessions]
         expiring = f"Global Sessions({len(lines)}):\n{''.join(lines)}"
     paths, has_more_paths = first_paths(stats.clients.ephemeral_paths, stats.clients.anonymous)
-    connections, has_more_connections = first_of(stats.clients.connections)
+    connections, has_more_connections = take_first(stats.clients.connections)
     owners = group(paths)
     clients = _by_expiry(
         "Connections",
-        ((each.expires_ms, f"ip: /{each.address} sessionId: {each.session:#x}") for each in connections),
+        ((client.expires_ms, f"ip: /{client.address} sessionId: {client.session:#x}") for client in connections),
     )
+    ephemerals = _format_groups({f"{owner:#x}:": own for owner, own in owners.items()})
     return (
         f"SessionTracker dump:\n{expiring}{_AND_MORE if has_more else ''}"
         f"ephemeral nodes dump:\nSessions with Ephemerals ({len(owners)}):\n"
-        f"{_listed({f'{owner:#x}:': own for owner, own in owners.items()})}{_AND_MORE if has_more_paths else ''}"
+        f"{ephemerals}{_AND_MORE if has_more_paths else ''}"
         f"Connections dump:\n{clients}{_AND_MORE if has_more_connections else ''}"
     )
 
@@ -306,7 +309,7 @@ def _by_expiry(what: str, items: Iterable[tuple[int, str]]) -> str:
     lines = [f"{what} Sets ({len(seconds)})/({sum(map(len, seconds.values()))}):\n"]
     for second, texts in sorted(seconds.items()):
         date = time.strftime("%a %b %d %H:%M:%S UTC %Y", time.gmtime(second))
-        lines.append(_listed({f"{len(texts)} expire at {date}:": texts}))
+        lines.append(_format_groups({f"{len(texts)} expire at {date}:": texts}))
     return "".join(lines)
 
 
@@ -318,16 +321,16 @@ def _wchs(stats: Statistics) -> str:
 def _wchc(stats: Statistics) -> str:
     watched, has_more = first_paths(stats.clients.watched_paths, stats.clients.anonymous)
     sessions = {f"{session:#x}": paths for session, paths in group(watched).items()}
-    return f"{_listed(sessions)}{_AND_MORE if has_more else ''}\n"
+    return f"{_format_groups(sessions)}{_AND_MORE if has_more else ''}\n"
 
 
 def _wchp(stats: Statistics) -> str:
     watched, has_more = first_paths(stats.clients.watched_paths, stats.clients.anonymous)
     paths = group((path, f"{session:#x}") for session, path in watched)
-    return f"{_listed(paths)}{_AND_MORE if has_more else ''}\n"
+    return f"{_format_groups(paths)}{_AND_MORE if has_more else ''}\n"
 
 
-def _listed(groups: Mapping[str, Iterable[str]]) -> str:
+def _format_groups(groups: Mapping[str, Iterable[str]]) -> str:
     return "".join("\n\t".join([head, *items]) + "\n" for head, items in groups.items())
 
 

@@ -110,12 +110,12 @@ class HttpServer:
                 if len(self._connections) >= MAX_CONNECTIONS:
                     self._drop_one()
                 scope = trio.CancelScope(deadline=trio.current_time() + CONNECTION_TIMEOUT)
-                self._connections[scope] = _host_of(stream)
+                self._connections[scope] = _read_peer_host(stream)
                 nursery.start_soon(self._serve, stream, scope)
 
     def _drop_one(self) -> None:
         """Close the oldest connection of the address with the most connections."""
-        (busiest, _), *_ = Counter(self._connections.values()).most_common(1)
+        busiest, _ = Counter(self._connections.values()).most_common(1)[0]
         oldest = next(scope for scope, host in self._connections.items() if host == busiest)
         del self._connections[oldest]
         oldest.cancel()
@@ -202,7 +202,7 @@ def _text(status: int, text: str, *headers: tuple[str, str]) -> _Answer:
     return _Answer(status, "text/plain; charset=utf-8", text.encode(), headers)
 
 
-def _host_of(stream: trio.SocketStream) -> str:
+def _read_peer_host(stream: trio.SocketStream) -> str:
     try:
         return str(stream.socket.getpeername()[0])
     except OSError:

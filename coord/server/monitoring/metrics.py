@@ -162,7 +162,7 @@ TOPICS: Final = {
         ),
     },
     "The process": {
-        "process_cpu_seconds_total": Metric("counter", "Processor time."),
+        "process_cpu_seconds_total": Metric("counter", "CPU time."),
         "process_resident_memory_bytes": Metric("gauge", "Resident memory."),
         "process_start_time_seconds": Metric("gauge", "Start of the server, in seconds since 1970."),
         "process_open_fds": Metric("gauge", "Number of open files."),
@@ -186,7 +186,7 @@ def exposition(stats: Statistics) -> bytes:
         _add_lines(lines, part(stats))
     for name, durations in stats.totals.durations.items():
         lines[name] += f"{name}_count {durations.count}\n", f"{name}_sum {round(durations.total * 1000, 3)}\n"
-    return _joined(lines)
+    return _join_lines(lines)
 
 
 def subtree_exposition(subtrees: Iterable[SubtreeStatistics | None]) -> Generator[None, None, bytes]:
@@ -196,7 +196,7 @@ def subtree_exposition(subtrees: Iterable[SubtreeStatistics | None]) -> Generato
         if subtree is not None:
             _add_lines(lines, _subtree(subtree))
         yield
-    return _joined(lines)
+    return _join_lines(lines)
 
 
 def _add_lines(lines: dict[str, list[str]], samples: Iterable[Sample]) -> None:
@@ -206,7 +206,7 @@ def _add_lines(lines: dict[str, list[str]], samples: Iterable[Sample]) -> None:
             lines[name].append(f"{name}{{{pairs}}} {value}\n" if pairs else f"{name} {value}\n")
 
 
-def _joined(lines: dict[str, list[str]]) -> bytes:
+def _join_lines(lines: dict[str, list[str]]) -> bytes:
     return "".join(
         f"# HELP {name} {metric.text}\n# TYPE {name} {metric.kind}\n{''.join(lines[name])}"
         for name, metric in METRICS.items()

@@ -43,11 +43,11 @@ CACHE_FACTOR = 20
 twentieth of the server's time."""
 
 
-def first_of(items: Iterable[T], length: Callable[[T], int] = lambda item: 0) -> tuple[list[T], bool]:
+def take_first(items: Iterable[T], length: Callable[[T], int] = lambda item: 0) -> tuple[list[T], bool]:
     """Return the first `MAX_LISTED` items, with a total `length` of at most `MAX_LISTED_CHARACTERS`, and whether there
     are more.
 
-    >>> first_of("abc")
+    >>> take_first("abc")
     (['a', 'b', 'c'], False)
     """
     first: list[T] = []
@@ -61,9 +61,9 @@ def first_of(items: Iterable[T], length: Callable[[T], int] = lambda item: 0) ->
 
 
 def first_paths(paths: Iterable[tuple[int, str]], viewer: Viewer) -> tuple[list[tuple[int, str]], bool]:
-    """Return the first pairs of owner and path as `first_of` does, without the paths that are hidden from `viewer`. An
-    owner is the id of a session or lease."""
-    first, has_more = first_of(paths, lambda pair: len(pair[1]))
+    """Return the first pairs of owner and path as `take_first` does, without the paths that are hidden from `viewer`.
+    An owner is the id of a session or lease."""
+    first, has_more = take_first(paths, lambda pair: len(pair[1]))
     shown = [(owner, path) for owner, path in first if not viewer.is_spent and viewer.sees_place(path)]
     return shown, has_more or viewer.is_spent
 

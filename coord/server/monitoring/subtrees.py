@@ -53,11 +53,15 @@ def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics
     quotas = indexes.quotas
     clock_ms = machine.clock_ms + idle_ms
     time_ms = machine.time_ms + idle_ms
-    subtrees = {path: SubtreeStatistics(path) for path in (ROOT, *(() if quotas is None else quotas.limits))}
+    quota_paths = () if quotas is None else quotas.limits
+    subtrees = {path: SubtreeStatistics(path) for path in (ROOT, *quota_paths)}
 
     def find_subtree(path: str) -> SubtreeStatistics:
-        above = ROOT, *(() if quotas is None else quotas.containing(path))
-        return next(subtrees[ancestor] for ancestor in reversed(above) if ancestor in subtrees)
+        if quotas is not None:
+            for ancestor in reversed(quotas.containing(path)):
+                if ancestor in subtrees:
+                    return subtrees[ancestor]
+        return subtrees[ROOT]
 
     for contender in list(indexes.lock_statistics.tracked.values()):
         subtree = find_subtree(contender.lock)
@@ -89,7 +93,7 @@ def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics
             subtree.used = {**dict(zip(Resource, indexes.sizes.below(ROOT), strict=True)), MEMORY: machine.state_bytes}
             subtree.limits = {MEMORY: machine.tree.max_bytes}
         elif quotas is not None and path in quotas.limits:
-            use = quotas.use_of(path)
+            use = quotas.measure_use(path)
             subtree.used = dict(zip(Resource, use.used, strict=True))
-            subtree.limits = {each.resource: each.limit for each in use.limits}
+            subtree.limits = {hard_limit.resource: hard_limit.limit for hard_limit in use.limits}
         yield subtree

@@ -43,7 +43,9 @@ class ClientCertificates:
 
     def first_to_expire(self) -> tuple[CertificateStatus, ...]:
         """Return the certificate that expires first, or nothing. So a metric has one series for all clients."""
-        return (min(self._clients, key=lambda each: each.not_after_s),) if self._clients else ()
+        if not self._clients:
+            return ()
+        return (min(self._clients, key=lambda certificate: certificate.not_after_s),)
 
     def find_expired(self, now: float, limit: int) -> list[ClientSocket]:
         """Log the warnings that are due, and return up to `limit` connections that the caller must close."""

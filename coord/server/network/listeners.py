@@ -86,7 +86,9 @@ async def listen(settings: Settings, resources: ExitStack) -> Listeners:
         tls_clients,
         members,
         http,
-        open_operator_socket([address_of(port) for port in (clients, tls_clients) if port is not None], resources),
+        open_operator_socket(
+            [read_bound_address(port) for port in (clients, tls_clients) if port is not None], resources
+        ),
     )
 
 
@@ -119,7 +121,7 @@ def _addresses(settings: Settings) -> dict[str, Address | None]:
     }
 
 
-def address_of(listener: socket.socket) -> Address:
+def read_bound_address(listener: socket.socket) -> Address:
     """Return the address of a socket, with the port that the kernel chose if the configured port is 0."""
     return Address(*listener.getsockname()[:2])
 
@@ -131,11 +133,16 @@ async def _listen(what: str, address: Address) -> socket.socket:
     except OSError as error:
         raise CannotListen(what, address, error) from error
     listener.setblocking(False)
-    if is_loopback_alias(address.host, ip := address_of(listener).host):
+    ip = read_bound_address(listener).host
+    if is_loopback_alias(address.host, ip):
         log.warning(
             "%s resolves to the loopback address %s, so other machines cannot connect to %s: give --%s 0.0.0.0:%d, or"
             " correct /etc/hosts",
-            *(address.host, ip, address, _FLAGS[what], address.port),
+            address.host,
+            ip,
+            address,
+            _FLAGS[what],
+            address.port,
         )
     return listener
 

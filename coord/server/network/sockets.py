@@ -118,7 +118,7 @@ class SendBuffer:
         except OSError:
             return False
         if sent < len(data):
-            self._rest.append(_rest_of(memoryview(data), sent))
+            self._rest.append(_slice_unsent(memoryview(data), sent))
             self.size = len(data) - sent
             self._want_write(True)
         return True
@@ -134,7 +134,7 @@ class SendBuffer:
                 while rest and sent >= len(rest[0]):
                     sent -= len(rest.popleft())
                 if sent:
-                    rest[0] = _rest_of(memoryview(rest[0]), sent)
+                    rest[0] = _slice_unsent(memoryview(rest[0]), sent)
         except (BlockingIOError, InterruptedError):
             return True
         except OSError:
@@ -151,7 +151,7 @@ class SendBuffer:
         self.size = 0
 
 
-def _rest_of(piece: memoryview, sent: int) -> bytes | memoryview:
+def _slice_unsent(piece: memoryview, sent: int) -> bytes | memoryview:
     """Return the unsent part of a piece. A view keeps the whole piece in memory, so a small rest is copied instead. An
     `SendBuffer` therefore uses at most twice as much memory as its `size`."""
     rest = piece[sent:]

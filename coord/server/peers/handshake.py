@@ -310,13 +310,14 @@ def dialling(me: HandshakeState, peer: MemberId) -> Steps:
     magic, length = _HEAD.unpack(head)
     if magic == REFUSAL_MAGIC and length <= MAX_TEXT_BYTES:
         text = _printable((yield length))
-        failure = next((each for each in AuthFailure if text.startswith(each.value)), AuthFailure.REFUSED)
+        named = [failure for failure in AuthFailure if text.startswith(failure.value)]
+        failure = named[0] if named else AuthFailure.REFUSED
         raise PeerNotAuthenticated(failure, f"it says, without authentication: {text}")
     if magic != MAGIC or length > MAX_HELLO_BYTES:
         raise PeerNotAuthenticated(
             AuthFailure.NO_MEMBER,
-            f"the process at the address of {_name_of(peer)} is not a coord member: it answered {head!r}; give the "
-            f"peer address of {_name_of(peer)}, not its address for clients",
+            f"the process at the address of {_describe_peer(peer)} is not a coord member: it answered {head!r}; "
+            f"give the peer address of {_describe_peer(peer)}, not its address for clients",
         )
     return _read((yield length), me)
 
@@ -342,13 +343,13 @@ def check_acceptor(hello: LinkHello, me: HandshakeState, peer: MemberId) -> None
     hello."""
     if hello.receiver != me.member or hello.sender == me.member or peer not in (hello.sender, ANY_MEMBER):
         raise LinkRefused(
-            f"the address of {_name_of(peer)} leads to member {hello.sender}, which answers member {hello.receiver}: "
-            + _correct(peer)
+            f"the address of {_describe_peer(peer)} leads to member {hello.sender}, "
+            f"which answers member {hello.receiver}: {_correct(peer)}"
         )
     _check(hello, me)
 
 
-def _name_of(peer: MemberId) -> str:
+def _describe_peer(peer: MemberId) -> str:
     return "a member" if peer == ANY_MEMBER else f"member {peer}"
 
 

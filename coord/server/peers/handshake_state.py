@@ -19,7 +19,7 @@ def handshake_state_of(
 
     def known_of(member: MemberId) -> KnownData:
         taken = origins.get(member)
-        stored = stored_incarnations.incarnation_of(member, machine.applied_index)
+        stored = stored_incarnations.find_incarnation(member, machine.applied_index)
         applied = 0 if taken is None else taken.incarnation
         return KnownData(members.get(member, NOTHING_ANNOUNCED).directory, max(applied, stored))
 

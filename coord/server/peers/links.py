@@ -49,7 +49,7 @@ from coord.server.peers.handshake import (
     check_dialler,
 )
 from coord.server.peers.hellos import Authenticated, meet_acceptor, meet_dialler
-from coord.server.peers.streams import causes, detach, host_of, reason
+from coord.server.peers.streams import causes, detach, read_peer_host, reason
 from coord.server.security.tls import StartTls, TlsConnection
 from coord_protocol.address import Address
 from coord_protocol.dns import look_up
@@ -266,12 +266,12 @@ class Links:
                 await trio.sleep(NO_DESCRIPTORS_PAUSE)
                 continue
             if len(self._pending) == MAX_PENDING:
-                ((busiest, _),) = Counter(self._pending.values()).most_common(1)
+                busiest, _ = Counter(self._pending.values()).most_common(1)[0]
                 oldest = next(scope for scope, host in self._pending.items() if host == busiest)
                 del self._pending[oldest]
                 oldest.cancel()
             scope = trio.CancelScope(deadline=trio.current_time() + HANDSHAKE_SECONDS)
-            host = self._pending[scope] = host_of(stream)
+            host = self._pending[scope] = read_peer_host(stream)
             nursery.start_soon(self._serve_accepted, stream, host, scope)
 
     async def _serve_accepted(self, stream: trio.SocketStream, host: str, scope: trio.CancelScope) -> None:
@@ -441,7 +441,7 @@ class Links:
                     attempts.pause = FIRST_PAUSE
                 return {}
             except (LinkRefused, trio.TooSlowError, OSError, trio.BrokenResourceError) as error:
-                failures["" if ip == host else f"{ip}: "] = _failure_of(error)
+                failures["" if ip == host else f"{ip}: "] = _classify_error(error)
         return failures
 
     async def _dial_once(self, member: MemberId, target: Address, timeout: float) -> float:
@@ -509,7 +509,7 @@ class Links:
         log.info("lost the link to member %d (its incarnation %d)", member, hello.incarnation)
 
 
-def _failure_of(error: Exception) -> _Failure:
+def _classify_error(error: Exception) -> _Failure:
     match error:
         case PeerNotAuthenticated():
             return _Failure(error.failure.value, logging.WARNING, detail=str(error))

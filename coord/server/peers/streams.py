@@ -58,7 +58,7 @@ def detach(stream: trio.SocketStream) -> socket.socket:
     return sock
 
 
-def host_of(stream: trio.SocketStream) -> str:
+def read_peer_host(stream: trio.SocketStream) -> str:
     """Return the address of the dialler, for logs."""
     try:
         return unmapped(stream.socket.getpeername()[0])

@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
-from coord.server.security.distinguished_names import period_of
+from coord.server.security.distinguished_names import read_period
 from coord.server.security.member_cas import refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
 from coord.server.security.validity import read_certificates, read_validities
@@ -101,7 +101,7 @@ def _try_handshake(settings: TlsSettings, context: ssl.SSLContext) -> None:
             " machine's clock, with serverAuth if it has an extendedKeyUsage"
         ) from error
     # The server has no client's key, so the handshake cannot try the clients' CAs.
-    periods = [] if settings.ca is None else [*map(period_of, read_certificates("tls.ca", settings.ca))]
+    periods = [] if settings.ca is None else [*map(read_period, read_certificates("tls.ca", settings.ca))]
     if periods and not any(start <= time.time() <= end for start, end in periods):
         raise ConfigError(
             f"tls.ca = {str(settings.ca)!r} would refuse all clients; give a CA that is valid by this machine's clock"

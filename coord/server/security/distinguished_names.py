@@ -46,19 +46,19 @@ def subject_of(certificate: bytes) -> str:
     return name_of(subject)
 
 
-def issuer_of(certificate: bytes) -> str:
+def read_issuer(certificate: bytes) -> str:
     """Return the name of the CA that has signed a certificate, in the format of `subject_of`."""
     _serial, _algorithm, issuer, *_ = _fields(certificate)
     return name_of(issuer)
 
 
-def public_key_of(certificate: bytes) -> bytes:
+def read_public_key(certificate: bytes) -> bytes:
     """Return the encoded public key of a certificate. It identifies a CA also after a renewal."""
     _serial, _algorithm, _issuer, _validity, _subject, key, *_ = _fields(certificate)
     return key
 
 
-def period_of(certificate: bytes) -> tuple[int, int]:
+def read_period(certificate: bytes) -> tuple[int, int]:
     """Return the start and the end of a certificate's validity, in seconds since 1970. Raises `ValueError` if the
     certificate is not in DER."""
     _serial, _algorithm, _issuer, validity, *_ = _fields(certificate)
@@ -93,11 +93,11 @@ def name_of(subject: bytes) -> str:
 def _pair(pair: bytes) -> str:
     """Convert one attribute of a name to the text `TYPE=VALUE`."""
     (_, oid, _), (tag, value, encoded) = _parts(pair)
-    number = _dotted(oid)
+    number = _decode_oid(oid)
     name = _NAMES.get(number)
     if name is not None and tag in _TEXTS:
         try:
-            return f"{name}={_escaped(value.decode())}"
+            return f"{name}={_escape(value.decode())}"
         except UnicodeDecodeError:
             # Java can replace such bytes with U+FFFD, so that Ren\xe9 and Ren\xe8 become the same name. This module
             # writes them in hex instead.
@@ -105,23 +105,25 @@ def _pair(pair: bytes) -> str:
     return f"{name or number}=#{encoded.hex()}"
 
 
-def _escaped(text: str) -> str:
+def _escape(text: str) -> str:
     r"""Escape a value as RFC 2253, section 2.4 requires.
 
-    >>> print(_escaped(" Smith, J."))
+    >>> print(_escape(" Smith, J."))
     \ Smith\, J.
     """
     text = _SPECIAL.sub(r"\\\g<0>", text)
     inner = text.strip(_BLANKS)
     before, _, after = text.partition(inner) if inner else (text, "", "")
-    text = "".join([*(f"\\{blank}" for blank in before), inner, *(f"\\{blank}" for blank in after)])
+    leading = "".join(f"\\{blank}" for blank in before)
+    trailing = "".join(f"\\{blank}" for blank in after)
+    text = leading + inner + trailing
     return text.replace("\0", r"\00")
 
 
-def _dotted(oid: bytes) -> str:
+def _decode_oid(oid: bytes) -> str:
     """Decode an object identifier (X.690, section 8.19).
 
-    >>> _dotted(bytes.fromhex("2a864886f70d010901"))
+    >>> _decode_oid(bytes.fromhex("2a864886f70d010901"))
     '1.2.840.113549.1.9.1'
     """
     numbers = []

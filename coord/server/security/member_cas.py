@@ -11,7 +11,7 @@ to a trusted CA, and in many organizations all chains end at one root. So two fu
 from collections.abc import Sequence
 
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
-from coord.server.security.distinguished_names import issuer_of, public_key_of, subject_of
+from coord.server.security.distinguished_names import read_issuer, read_public_key, subject_of
 from coord.server.security.validity import read_certificates
 
 
@@ -21,12 +21,13 @@ def read_member_cas(peer_tls: PeerTls) -> list[bytes]:
         return []
     listed = read_certificates("peer_tls.ca", peer_tls.ca)
     chain = read_certificates("peer_tls.cert", peer_tls.cert)
-    return listed + [each for each in chain[1:] if subject_of(each) == issuer_of(chain[0]) and chain[0] not in listed]
+    issuers = [ca for ca in chain[1:] if subject_of(ca) == read_issuer(chain[0]) and chain[0] not in listed]
+    return listed + issuers
 
 
 def check_member_certificate(member_cas: Sequence[bytes], certificate: bytes) -> None:
     """Raise `ValueError` unless a certificate, whose chain OpenSSL has verified, proves membership."""
-    issuer = issuer_of(certificate)
+    issuer = read_issuer(certificate)
     if certificate not in member_cas and issuer not in map(subject_of, member_cas):
         raise ValueError(f"the certificate {subject_of(certificate)!r} is from the intermediate CA {issuer!r}")
 
@@ -35,11 +36,11 @@ def refuse_shared_ca(tls: TlsSettings, peer_tls: PeerTls) -> None:
     """Raise `ConfigError` if one of the members' CAs is also a CA of clients."""
     if tls.ca is None or not (member_cas := read_member_cas(peer_tls)):
         return
-    keys = set(map(public_key_of, read_certificates("tls.ca", tls.ca)))
-    for each in member_cas:
-        if public_key_of(each) in keys:
+    keys = set(map(read_public_key, read_certificates("tls.ca", tls.ca)))
+    for member_ca in member_cas:
+        if read_public_key(member_ca) in keys:
             raise ConfigError(
                 f"peer_tls.ca = {str(peer_tls.ca)!r} and tls.ca = {str(tls.ca)!r} both trust the CA"
-                f" {subject_of(each)!r}, so each client could act as a member, and read and change all data; give the"
-                " members a CA of their own, as `coord init` does"
+                f" {subject_of(member_ca)!r}, so each client could act as a member, and read and change all data;"
+                " give the members a CA of their own, as `coord init` does"
             )

@@ -37,12 +37,11 @@ class Secrets:
         """Read all files, and log warnings about unsafe settings. Raises `ConfigError`, which names the file."""
         read = partial(read_users, settings.sasl_users, settings.sasl_passwords)
         self._users = SecretFiles("the passwords of SASL users", [settings.sasl_users], read)
-        self._super_digest = _super_digest_of(settings)
+        self._super_digest = _load_super_digest(settings)
         self.certificates = None if settings.tls.cert is None else load_certificates(settings.tls, settings.peer_tls)
         self.credentials = credentials_of(settings)
-        self._all: list[SecretFiles[Any]] = [
-            each for each in (self._users, self._super_digest, self.certificates, self.credentials) if each is not None
-        ]
+        configured = (self._users, self._super_digest, self.certificates, self.credentials)
+        self._all: list[SecretFiles[Any]] = [files for files in configured if files is not None]
         self._remind_at: dict[tuple[CertificateStatus, bool], float] = {}
         """Time of the next log line for each certificate with a problem. The key also says whether it is valid."""
         self._settings = settings
@@ -62,7 +61,7 @@ class Secrets:
 
     def validities(self) -> tuple[CertificateStatus, ...]:
         """Return the validity of the certificates that are in use."""
-        return tuple(validity for each in self._all for validity in each.validities)
+        return tuple(validity for files in self._all for validity in files.validities)
 
     def status(self, key: bytes) -> SecurityStatus:
         """Return the security of the server. `key` is the cluster's secret, or empty. The fingerprints of the logins
@@ -89,8 +88,8 @@ class Secrets:
                     await (trio.sleep_forever() if hangups is None else anext(hangups))
                     log.info("SIGHUP: reloading certificates and secrets; other settings need a restart")
                 # Each check has its own task, so that a file that hangs does not delay the other files.
-                for each in self._all:
-                    nursery.start_soon(partial(self._check, each, is_forced=not pause.cancelled_caught))
+                for files in self._all:
+                    nursery.start_soon(partial(self._check, files, is_forced=not pause.cancelled_caught))
 
     async def _check(self, files: SecretFiles[Any], *, is_forced: bool) -> None:
         """Read files again. Review the settings after a change, because the files may have another CA now."""
@@ -111,7 +110,11 @@ class Secrets:
     def warn_of_expiry(self) -> None:
         """Log each certificate that is invalid or expires soon, at most once in `REMINDER_INTERVAL`."""
         now = time.time()
-        problems = [(each, is_valid(each, now)) for each in self.validities() if needs_attention(each, now)]
+        problems = [
+            (certificate, is_valid(certificate, now))
+            for certificate in self.validities()
+            if needs_attention(certificate, now)
+        ]
         self._remind_at = {problem: self._remind_at.get(problem, -math.inf) for problem in problems}
         for validity, is_usable in problems:
             if trio.current_time() >= self._remind_at[validity, is_usable]:
@@ -125,7 +128,7 @@ def _fingerprint(key: bytes, value: object) -> str:
     return hmac.digest(key, message, "sha256").hex()[:FINGERPRINT_LENGTH] if value else "not set"
 
 
-def _super_digest_of(settings: Settings) -> SecretFiles[str]:
+def _load_super_digest(settings: Settings) -> SecretFiles[str]:
     what = "the contents of super_digest_file"
     path = settings.super_digest_file
     if path is None or not path.is_file():  # a pipe can be read only once, and the settings have its content

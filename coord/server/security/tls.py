@@ -26,7 +26,7 @@ from contextlib import suppress
 from typing import Final
 
 from coord.core.status import CertificateStatus
-from coord.server.security.distinguished_names import period_of, subject_of
+from coord.server.security.distinguished_names import read_period, subject_of
 from coord.server.security.validity import CLIENT, describe
 
 FIRST_BYTE: Final = b"\x16"
@@ -139,7 +139,7 @@ class TlsConnection:
         if certificate is not None:
             if self._check is not None:
                 self._check(certificate)
-            start, end = period_of(certificate)
+            start, end = read_period(certificate)
             status = CertificateStatus(
                 setting=CLIENT, subject=subject_of(certificate), not_before_s=start, not_after_s=end
             )

@@ -23,7 +23,7 @@ from coord.core.status import SecuritySetting, SecurityStatus, SettingWarning
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.security.certificates import context_of, shake_hands, trusting
-from coord.server.security.distinguished_names import issuer_of, public_key_of, subject_of
+from coord.server.security.distinguished_names import read_issuer, read_public_key, subject_of
 from coord.server.security.member_cas import read_member_cas
 from coord.server.security.validity import read_certificates
 from coord_protocol.address import Address
@@ -56,9 +56,9 @@ def unsafe_settings(settings: Settings, *, trusts_loopback: bool) -> tuple[Setti
 
 def security_status(settings: Settings) -> SecurityStatus:
     """Return the server's security for its status, without the passwords. Reads the certificates."""
-    values = {name: _text_of(settings, name) for name in _COMMON_SETTINGS}
+    values = {name: _format_setting(settings, name) for name in _COMMON_SETTINGS}
     for name, path in ("tls.ca", settings.tls.ca), ("peer_tls.ca", settings.peer_tls.ca):
-        keys = [] if path is None else sorted(set(map(public_key_of, read_certificates(name, path))))
+        keys = [] if path is None else sorted(set(map(read_public_key, read_certificates(name, path))))
         values[name] = hashlib.sha256(b"".join(keys)).hexdigest()[:FINGERPRINT_LENGTH] if keys else "not set"
     is_protected = settings.closed_root or settings.required_auth or settings.tls.cert or _has_passwords(settings)
     return SecurityStatus(
@@ -136,7 +136,7 @@ def _check_member_cas(settings: Settings) -> Iterator[SettingWarning]:
     risk = "each certificate of that CA gives access to all data"
     with suppress(ConfigError, ssl.SSLError):  # the handshake fails if the CAs are separate
         shake_hands(trusting("peer_tls.ca", peer_tls.ca), context_of(tls))
-        issuers = map(issuer_of, read_certificates("tls.cert", tls.cert)[:1])
+        issuers = map(read_issuer, read_certificates("tls.cert", tls.cert)[:1])
         if set(issuers) & set(map(subject_of, read_member_cas(peer_tls))):
             yield _warning(
                 f"peer_tls.ca trusts the CA that has signed tls.cert: {risk}",
@@ -178,7 +178,7 @@ def _is_loopback(address: Address | None) -> bool:
         return False
 
 
-def _text_of(settings: Settings, name: str) -> str:
+def _format_setting(settings: Settings, name: str) -> str:
     """Return the value of a setting as text, without the paths of files."""
     match attrgetter(name)(settings):
         case bool(value):

@@ -162,7 +162,7 @@ class Disk:
         with suppress(Exception):  # `fail` has informed the loop
             while True:
                 items = self._take_all()
-                for group in _groups_of(items):
+                for group in _split_into_groups(items):
                     if persists := [item for item in group if isinstance(item, Persist)]:
                         self._write(persists)
                     for item in group:
@@ -230,7 +230,7 @@ class Disk:
         return items
 
 
-def _groups_of(items: list[_LogWork]) -> Iterator[list[Persist | _OrderedWork]]:
+def _split_into_groups(items: list[_LogWork]) -> Iterator[list[Persist | _OrderedWork]]:
     """Divide work into groups. The writes of a group share one sync, and its other work follows them.
 
     Other work concerns committed entries, so later writes may pass it. Otherwise each item would cost a sync, and a

@@ -94,7 +94,7 @@ class HashChain:
 
     def forget(self, before: Index) -> None:
         """Remove the entry batches that end at `before` or earlier."""
-        gone = self._position_of(before + 1)
+        gone = self._find_position(before + 1)
         if gone:
             is_last = gone == len(self._firsts)
             first, term = (self.next_index, self.term) if is_last else (self._firsts[gone], self._terms[gone])
@@ -138,7 +138,7 @@ class HashChain:
         """Answer a `ProveRequest` for the log up to the committed index. If a proof needs entry batches that are
         deleted, return the last deleted index instead."""
         tree = self._tree
-        size = self._removed + self._position_of(committed + 1)
+        size = self._removed + self._find_position(committed + 1)
         last = self._index_before(size)
         deleted = self._index_before(tree.start)
         if 0 < old_size < tree.start or 0 < zxid <= deleted:
@@ -147,7 +147,7 @@ class HashChain:
         head = last, size, tree.root(size), b"".join(consistency)
         if not 0 < zxid <= last:
             return LogProof(*head, leaf=NO_LEAF, first_zxid=0, last_zxid=0, term=0, digest=b"", inclusion=b"")
-        leaf = self._removed + self._position_of(zxid)
+        leaf = self._removed + self._find_position(zxid)
         return LogProof(*head, leaf, *self._batch(leaf), b"".join(tree.inclusion(leaf, size)))
 
     def _batch(self, number: int) -> Batch:
@@ -169,7 +169,7 @@ class HashChain:
         position = number - self._removed
         return Index((self.next_index if position == len(self._firsts) else self._firsts[position]) - 1)
 
-    def _position_of(self, index: int) -> int:
+    def _find_position(self, index: int) -> int:
         """Return the position of the entry batch that contains the index, or would contain it."""
         return len(self._firsts) if index >= self.next_index else max(0, bisect_right(self._firsts, index) - 1)
 

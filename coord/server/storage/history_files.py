@@ -50,7 +50,7 @@ class HistoryFiles:
         with suppress(OSError):  # the first write reports the error
             position = Position(snapshot_index)
             for name in reversed([name for name in self._files.names() if name.endswith(SUFFIX)]):
-                head = self._head_of(name)
+                head = self._read_head(name)
                 if head is not None and head.name == name and head.cluster in (0, cluster) and head.precedes(position):
                     self.heads.append(head)
                     position = head.start
@@ -101,7 +101,7 @@ class HistoryFiles:
 
     def _thin(self, heads: Sequence[FileHead]) -> FileHead:
         """Replace the first file. The other files are removed by a later request, after the new name is durable."""
-        file = HistoryFile(*thinned(heads, map(self._body_of, heads)))
+        file = HistoryFile(*thinned(heads, map(self._read_body, heads)))
         self._obsolete[_UNFINISHED] = None  # in case of a failure
         self._write(_UNFINISHED, file)
         self._files.rename(_UNFINISHED, file.head.name)
@@ -118,14 +118,14 @@ class HistoryFiles:
     def read(self, request: ReadHistory) -> HistoryRead:
         """Return the body of a file, if it is intact."""
         try:
-            body = self._body_of(request.head)
+            body = self._read_body(request.head)
             return HistoryRead(body, decode_body(request.head, body))
         except (ValueError, FileNotFoundError):
             return HistoryRead(None, is_damaged=True)
         except OSError as error:
             return HistoryRead(None, is_disk_error=error.errno not in _SHORTAGES)
 
-    def _body_of(self, head: FileHead) -> bytes:
+    def _read_body(self, head: FileHead) -> bytes:
         """Raises `ValueError` and `OSError`."""
         size = self._files.size(head.name)
         piece = intact_piece(self._files, head.name, max(size - head.size - PIECE_HEAD.size, 0), size, _BODY, None)
@@ -133,7 +133,7 @@ class HistoryFiles:
             raise ValueError(f"the checksum of {head.name} differs")
         return piece.data
 
-    def _head_of(self, name: str) -> FileHead | None:
+    def _read_head(self, name: str) -> FileHead | None:
         """Return None if the head is damaged or unreadable. Raises `OSError` if the process lacks resources."""
         try:
             piece = intact_piece(self._files, name, 0, self._files.size(name), _HEAD, None)

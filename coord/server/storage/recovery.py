@@ -2,8 +2,8 @@
 
 "Batch" means a write batch of `wal.py`, not an entry batch. Batches are read in order while they are intact: head, CRC
 of every record, padding. A crash may have torn the batch that was being written. That batch was not acknowledged, so it
-is *cut off*. All other damage affects data that this member has acknowledged. In this case `CorruptLog` is raised, and
-the member must not vote or serve requests with the rest of its log.
+is *truncated*. All other damage affects data that this member has acknowledged. In this case `CorruptLog` is raised,
+and the member must not vote or serve requests with the rest of its log.
 
 If the intact batches end at offset p of a segment, the bytes from p on decide:
 
@@ -11,7 +11,7 @@ If the intact batches end at offset p of a segment, the bytes from p on decide:
     other bytes, and a later segment exists            damage: the next segment is created when this one is durable
     a valid head, and non-zero bytes after its extent  damage: a later batch was started
     no valid head, but a valid one further on          damage: a later batch was started
-    other bytes                                        a torn batch: cut off
+    other bytes                                        a torn batch: truncated
 
 A batch with correct checksums that does not continue the log before it (number, hash chain, indexes) is always damage,
 not a torn write. So is a missing segment.
@@ -66,7 +66,7 @@ ZEROS = bytes(WINDOW_BYTES)
 
 @dataclass(frozen=True, slots=True)
 class TornBatch:
-    """A batch that a crash interrupted, and that was cut off."""
+    """A batch that a crash interrupted, and that was truncated."""
 
     name: str
     offset: int
@@ -335,15 +335,15 @@ class LogRecovery:
         """Decide by the table in the module's docstring whether the incomplete batch at `offset` is torn or damaged.
         Records a torn batch; raises `CorruptLog` for damage."""
         if not is_last:
-            raise self._damaged(segment, offset, head, "a later segment exists")
+            raise self._build_damage_error(segment, offset, head, "a later segment exists")
         if head is not None:
             if not segment.is_zero_from(offset + head.extent):
-                raise self._damaged(segment, offset, head, "a later batch was started")
+                raise self._build_damage_error(segment, offset, head, "a later batch was started")
         elif segment.has_batch_after(offset, seed, self._found.next_number):
-            raise self._damaged(segment, offset, head, "a later batch exists")
+            raise self._build_damage_error(segment, offset, head, "a later batch exists")
         self._found.torn = TornBatch(segment.name, offset, segment.end_of_data(offset) - offset)
 
-    def _damaged(self, segment: Segment, offset: int, head: BatchHead | None, proof: str) -> CorruptLog:
+    def _build_damage_error(self, segment: Segment, offset: int, head: BatchHead | None, proof: str) -> CorruptLog:
         """Return the error for a damaged batch. It names the first damaged record, if that can be found."""
         at = offset
         index = self._found.hashes.next_index

@@ -275,7 +275,7 @@ class SnapshotFiles:
         self._files.sync_directory()
         head = Head(head.log_id, head.cluster, head.id, head.summary, file.offset)
         others = [other for other in self.kept if other.log_id != head.log_id]
-        kept = sorted([head, *others], key=lambda one: one.log_id.index, reverse=True)
+        kept = sorted([head, *others], key=lambda snapshot: snapshot.log_id.index, reverse=True)
         for old in kept[KEPT_SNAPSHOTS:]:
             self._files.remove(name_of(old.log_id))
         self.kept = kept[:KEPT_SNAPSHOTS]
@@ -364,7 +364,7 @@ class SnapshotFiles:
         """Check a file that was received completely, and give it its final name. An invalid file is emptied and
         refused."""
         head = part.head
-        refusal = self._refusal_of(part, log_id)
+        refusal = self._find_refusal(part, log_id)
         if refusal or head is None:
             self._begin_part(part)
             return self._answer(log_id, refusal=refusal)
@@ -374,7 +374,7 @@ class SnapshotFiles:
         self._part = None
         return answer
 
-    def _refusal_of(self, part: _Unfinished, log_id: LogId) -> str:
+    def _find_refusal(self, part: _Unfinished, log_id: LogId) -> str:
         """Return why a received snapshot must be refused, or "" if it is valid."""
         head = part.head
         what = f"the snapshot of index {log_id.index} that another member sent"

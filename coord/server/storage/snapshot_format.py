@@ -147,7 +147,7 @@ class SnapshotReader:
         self._size = files.size(name)
         found = intact_piece(files, name, 0, self._size, 0, None)
         if found is None:
-            raise self._damaged(0, "it does not have the header of a snapshot")
+            raise self._build_damage_error(0, "it does not have the header of a snapshot")
         _, data, self.offset = found
         """Offset of the next piece to read."""
         self.head = decode_head(data, self._size)
@@ -162,7 +162,7 @@ class SnapshotReader:
         while True:
             found = intact_piece(self._files, self._name, self.offset, self._size, number, self.head)
             if found is None:
-                raise self._damaged(self.offset, f"piece {number} is damaged or missing")
+                raise self._build_damage_error(self.offset, f"piece {number} is damaged or missing")
             kind, data, end = found
             if kind == END:
                 break
@@ -171,10 +171,10 @@ class SnapshotReader:
             self.offset = end
             yield data
         if data != END_DATA.pack(number, digest.digest()):
-            raise self._damaged(self.offset, "the checksum at the end does not match")
+            raise self._build_damage_error(self.offset, "the checksum at the end does not match")
         if end != self._size:
-            raise self._damaged(end, f"{self._size - end} bytes follow the end")
+            raise self._build_damage_error(end, f"{self._size - end} bytes follow the end")
         self.offset = end
 
-    def _damaged(self, offset: int, what: str) -> DamagedFile:
+    def _build_damage_error(self, offset: int, what: str) -> DamagedFile:
         return DamagedFile(self._files.directory, self._name, offset, what)

@@ -93,7 +93,7 @@ class Store:
         )
         """Content of the log when it was opened. `take_stored` removes the entry batches and the values."""
         self.torn: TornBatch | None = found.torn
-        """Torn batch that recovery has cut off, for the server's log."""
+        """Torn batch that recovery has truncated, for the server's log."""
         self.is_obsolete = False
         """Whether `close` renames the log and the snapshots as damaged, because the state differs from the other
         members' state."""

@@ -160,7 +160,7 @@ class Wal:
         """Bytes written since `has_room` was computed."""
 
     def start(self) -> None:
-        """Cut off a torn batch, and make the recovered log durable; see "One batch at a time". Must be called once,
+        """Truncate a torn batch, and make the recovered log durable; see "One batch at a time". Must be called once,
         before all other methods."""
         if self._torn is not None:
             cut_off(self._files, self._torn)
@@ -287,14 +287,14 @@ class Wal:
         head, _ = encode_record(RecordKind.SEGMENT, data, position.log_hash, first=position.index)
         return b"".join([head, data, *(encode_value(*item, position.log_hash) for item in self._values.items())])
 
-    def _create_segment(self, needed: int, wanted: int, position: Position) -> None:
-        """Create the next segment. It has the usual size, or `wanted` bytes if that is more, but at most half of the
+    def _create_segment(self, needed: int, preferred: int, position: Position) -> None:
+        """Create the next segment. It has the usual size, or `preferred` bytes if that is more, but at most half of the
         disk's free space. In any case it has the `needed` bytes for its first batch."""
         self._sequence += 1
         self._segments.append(SegmentStart(self._sequence, position.index))
         self._name = segment_name(self._sequence)
         self._seed = segment_seed(self._sequence, position.log_hash)
-        size = min(max(self._segment_bytes, wanted), self._files.free_bytes() // 2 // SECTOR_BYTES * SECTOR_BYTES)
+        size = min(max(self._segment_bytes, preferred), self._files.free_bytes() // 2 // SECTOR_BYTES * SECTOR_BYTES)
         self._size = max(size, needed)
         self._files.create(self._name, self._size)
         self._offset = self._zeroed = 0

@@ -21,9 +21,25 @@ from coord.testing.local.loop_thread import LoopThread
 
 @contextmanager
 def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) -> Iterator["Cluster"]:
-    """Run a cluster for the duration of the scope. Data and logs are below `directory`. Raises `MemberEnded`.
+    """Run a cluster of real server processes, to test how an application handles crashes and network partitions.
 
-    `size`: number of members. `options`: more flags of `coord serve`, for all members.
+    The `with` block begins when all members accept sessions. The members are killed when it ends.
+
+        with coord.open_cluster(directory) as cluster:
+            client = KazooClient(cluster.servers)
+            cluster.kill(cluster.leader())
+
+    Arguments:
+
+    - `directory`: directory for the members' data and log files.
+    - `size`: number of members; 3 by default.
+    - `options`: additional flags of `coord serve`, for all members.
+
+    Returns a context manager that yields the `Cluster`.
+
+    Raises:
+
+    - `MemberEnded`: a member exited during startup, or did not begin to serve within 30 seconds.
     """
     require_unix("a local cluster")
 
@@ -42,9 +58,13 @@ def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) ->
 
 
 class Cluster:
-    """Members 1, 2, …, each in its own process. Created by `open_cluster`, or by pytest's fixture `coord_cluster`.
+    """A local cluster whose members a test can kill, restart, pause and partition.
 
-    Methods take the id of a member.
+    Get one from `open_cluster`, or from the pytest fixture `coord_cluster`. Each member runs in its own process, and
+    the methods identify it by its id: 1, 2, and so on.
+
+    The methods are synchronous. In an async test, a call blocks all tasks until it returns; make the call in a worker
+    thread if they must keep running.
     """
 
     def __init__(self, thread: LoopThread[LocalCluster]) -> None:
@@ -58,39 +78,53 @@ class Cluster:
         """Ids of the members."""
 
     def address(self, member: int) -> str:
-        """Client address of `member`, as `host:port`."""
+        """Return the address at which `member` serves clients, as `host:port`."""
         return self._cluster.address(member)
 
     def pid(self, member: int) -> int:
-        """Process id of `member`, which must be running."""
+        """Return the process id of `member`, which must be running."""
         return self._cluster.processes[member].pid
 
     def leader(self) -> int:
-        """Wait until a majority follows one leader, and return the leader's id. Raises `NoLeader` after a timeout.
+        """Wait until a majority of the members follows one leader.
 
-        A member that has just been isolated or paused may be reported for up to two election timeouts.
+        A leader that has just been isolated or paused may still be reported for up to two election timeouts.
+
+        Returns the leader's id.
+
+        Raises:
+
+        - `NoLeader`: no leader was elected within 30 seconds.
         """
         return self._thread.run(self._cluster.leader)
 
     # Actions on members.
 
     def kill(self, member: int) -> None:
-        """Kill `member`, as a crash would. Data that its disk has acknowledged is kept."""
+        """Kill `member` with SIGKILL, to simulate a crash. Data that its disk has acknowledged is kept."""
         self._thread.run(self._cluster.kill, member)
 
     def stop(self, member: int) -> None:
-        """Stop `member` with SIGTERM, as an operator would: a leader first transfers leadership."""
+        """Shut `member` down gracefully with SIGTERM. A leader first transfers its leadership."""
         self._thread.run(self._cluster.stop, member)
 
     def start(self, *members: int) -> None:
-        """Start `members`, or all stopped members, with their existing data. Wait until they accept sessions.
+        """Restart members with their existing data, and wait until they accept sessions.
 
-        A member accepts sessions only if a majority of the members runs. Raises `MemberEnded`.
+        A member accepts sessions only while a majority of the members is running.
+
+        Arguments:
+
+        - `members`: ids of the members to start; by default all that were killed or stopped.
+
+        Raises:
+
+        - `MemberEnded`: a member exited, or did not begin to serve within 30 seconds.
         """
         self._thread.run(self._cluster.start, *members)
 
     def pause(self, member: int) -> None:
-        """Suspend the process of `member`, as when a virtual machine is moved: its connections stay open."""
+        """Suspend the process of `member`, to simulate a stalled virtual machine. Its connections stay open."""
         self._thread.run_sync(self._cluster.pause, member)
 
     def resume(self, member: int) -> None:
@@ -100,31 +134,50 @@ class Cluster:
     # Actions on the network between the members. Clients can always reach all members.
 
     def partition(self, *sides: Collection[int], one_way: bool = False) -> None:
-        """Partition the network: members on different `sides` no longer reach each other. Other members are unaffected.
+        """Partition the network, so that members on different sides cannot reach each other.
 
-        No connection is reset: sent data is held back and arrives after `heal`. With `one_way`, only the data from each
-        side to the sides after it in the arguments is held back.
+        Connections are not reset: data is held back, and arrives after `heal`. Clients can still reach every member.
+
+            cluster.partition({1}, {2, 3})
+
+        Arguments:
+
+        - `sides`: the member ids on each side. A member that is on no side is unaffected.
+        - `one_way`: if true, hold back only the data that a side sends to the sides listed after it.
         """
         self._thread.run_sync(lambda: self._cluster.network.partition(*sides, one_way=one_way))
 
     def isolate(self, member: int) -> None:
-        """Cut `member` off from all other members."""
+        """Partition `member` from all other members, until `heal`."""
         self._thread.run_sync(self._cluster.network.isolate, member)
 
     def heal(self) -> None:
-        """Remove all partitions."""
+        """End all network partitions, and deliver the data that they held back."""
         self._thread.run_sync(self._cluster.network.heal)
 
     # State of the members.
 
     def check(self) -> None:
-        """Raise `MemberEnded` if a member has ended by itself."""
+        """Check that no member has exited unexpectedly.
+
+        Raises:
+
+        - `MemberEnded`: a member has exited without a call of `kill` or `stop`.
+        """
         self._thread.run_sync(self._cluster.check)
 
     def log(self, member: int) -> Path:
-        """Path of the log file of `member`."""
+        """Return the path of the log file of `member`."""
         return self._cluster.log(member)
 
     def log_tail(self, member: int, lines: int = LOG_TAIL_LINES) -> str:
-        """Return the end of the log of `member`; `lines` is the number of lines."""
+        """Read the end of a member's log, for example to explain a failed test.
+
+        Arguments:
+
+        - `member`: id of the member.
+        - `lines`: maximum number of lines; 10 by default.
+
+        Returns the lines as one string.
+        """
         return self._cluster.log_tail(member, lines)

@@ -40,11 +40,14 @@ LOG_TAIL_LINES: Final = 10  # number of log lines that are shown for a member th
 
 
 class MemberEnded(Exception):
-    """A member ended unexpectedly. The message has its exit code and the end of its log."""
+    """Raised when a member of a local cluster exits unexpectedly, or does not begin to serve in time.
+
+    The message contains the exit code, if there is one, and the end of the member's log.
+    """
 
 
 class NoLeader(Exception):
-    """No member was followed by a majority within the cluster's timeout."""
+    """Raised when a local cluster does not elect a leader in time."""
 
 
 @asynccontextmanager
@@ -178,9 +181,9 @@ class LocalCluster:
             environment.setdefault("TMPDIR", self._temporary.name)
         if output is None:
             with open(self.log(member), "ab") as log:
-                process = await open_process(self._command(member), log.fileno(), environment)
+                process = await open_process(self._build_command(member), log.fileno(), environment)
         else:
-            process = await open_process(self._command(member), output, environment)
+            process = await open_process(self._build_command(member), output, environment)
         self.processes[member] = process
         return process
 
@@ -282,15 +285,15 @@ class LocalCluster:
         end = f"does not serve after {self._timeout:g} s" if code is None else f"ended with exit code {code}"
         return f"member {member} {end}\n{self.log_tail(member)}".rstrip()
 
-    def _command(self, member: int) -> list[str]:
+    def _build_command(self, member: int) -> list[str]:
         initial_members = [other for other in self.members if other not in self._joined]
         if member in initial_members:
             membership = ("--members", ",".join(f"{other}={self.peer_address(other)}" for other in initial_members))
         else:
             membership = ("--join", self.peer_address(next(iter(self.processes), initial_members[0])))
-        return [
-            *(*self._program(member), "--id", str(member), *membership),
-            *("--data", str(self.directory / f"member-{member}")),
-            *("--client", self.address(member), "--peer", f"{LOOPBACK}:{self._peer_ports[member]}"),
-            *self._options,
-        ]
+
+        command = [*self._program(member), "--id", str(member), *membership]
+        command += ["--data", str(self.directory / f"member-{member}")]
+        command += ["--client", self.address(member)]
+        command += ["--peer", f"{LOOPBACK}:{self._peer_ports[member]}"]
+        return [*command, *self._options]

@@ -52,11 +52,11 @@ _READY_POLL: Final = 0.001  # seconds
 
 
 class ServerEnded(Exception):
-    """An embedded server has ended by itself. The exception's `__cause__` is the server's error."""
+    """Raised when an embedded server has stopped unexpectedly. `__cause__` is the server's error."""
 
 
 class EmbeddedServer:
-    """An embedded server, as the scope of `coord.embedded()` yields it."""
+    """A handle to the running server that `coord.embedded()` has started, with the address to connect to."""
 
     def __init__(self, address: Address, data: Path | None, ended: "Future[None]") -> None:
         self.address: Final = str(address)
@@ -68,7 +68,12 @@ class EmbeddedServer:
         self._ended = ended
 
     def check(self) -> None:
-        """Raise `ServerEnded` if the server has ended by itself."""
+        """Check that the server has not stopped unexpectedly.
+
+        Raises:
+
+        - `ServerEnded`: the server has failed, for example because its disk is full.
+        """
         if self._ended.done() and (failure := self._ended.exception()) is not None:
             raise ServerEnded(f"the server on {self.address} has ended: {failure}") from failure
 
@@ -85,20 +90,42 @@ def embedded(
     max_output_bytes: int = _LIMITS.max_output_bytes,
     super_digest: str = "",
 ) -> "Embedding":
-    """Create an embedded server, to be started with `with` or `async with`.
+    """Run a single server inside this process, for tests and for applications that need no separate cluster.
 
-    `data` is the server's data directory; any state in it is loaded. With None, the server keeps its state in memory,
-    and loses it at the end. With `port` 0, the kernel chooses a free port. The other arguments are the flags of `coord
-    serve` with the same names:
+    Enter the result with `async with` on trio or asyncio, or with `with` in synchronous code. The server runs in its
+    own thread, and shuts down when the block ends.
 
-    - `min_session`, `max_session`: range of the session timeouts that clients get, in seconds.
-    - `tick`: interval in seconds at which the server processes the keep-alives of sessions.
-    - `max_frame_bytes`: size limit of a request.
-    - `max_connections`: limit for the number of client connections.
-    - `max_output_bytes`: unread output above which a client is disconnected.
+        async with coord.embedded() as server:
+            async with connect(server.address) as client:
+                await client.create("/greeting", b"hello")
+
+    If the server fails, an `async with` block is cancelled. A plain `with` block keeps running, and can call
+    `server.check()` to find out.
+
+    Arguments:
+
+    - `data`: the server's data directory; any state in it is loaded. With None, the default, the server keeps its state
+      in memory and loses it at the end.
+    - `port`: port for clients on 127.0.0.1. With 0, the default, the kernel chooses a free port.
+    - `min_session`: shortest session timeout that a client gets, in seconds.
+    - `max_session`: longest session timeout that a client gets, in seconds.
+    - `tick`: interval at which the server processes the keep-alives of sessions, in seconds.
+    - `max_frame_bytes`: maximum size of a request, in bytes.
+    - `max_connections`: maximum number of client connections.
+    - `max_output_bytes`: bytes of unread output above which a client is disconnected.
     - `super_digest`: digest of the password of `super`, the identity that ACLs do not restrict.
 
-    Raises `ConfigError` for invalid settings. Entering the scope raises `CannotListen` or a `StorageError`.
+    The arguments from `min_session` on match the flags of `coord serve` with the same names.
+
+    Returns a context manager that can be entered once, and yields the `EmbeddedServer`.
+
+    Raises:
+
+    - `ConfigError`: a setting is invalid.
+    - `CannotListen`: on entering the block, if the port cannot be opened.
+    - `StorageError`: on entering the block, if the data directory cannot be used.
+    - `ServerEnded`: at the end of the block, if the server has failed. If the block itself raised an exception, that
+      exception propagates instead, with a note.
     """
     require_unix("an embedded server")
     settings = Settings(
@@ -174,7 +201,7 @@ def _sync_scope(thread: LoopThread[EmbeddedServer]) -> Iterator[EmbeddedServer]:
 @asynccontextmanager
 async def _async_scope(thread: LoopThread[EmbeddedServer]) -> AsyncIterator[EmbeddedServer]:
     """Run the server's thread for the duration of an `async with` block, and cancel the block if the server ends."""
-    call_soon = _caller_of_this_loop()
+    call_soon = _get_threadsafe_scheduler()
     started = anyio.Event()
     ended = anyio.Event()
     body = anyio.CancelScope()
@@ -214,7 +241,7 @@ def _reporting_failure(thread: LoopThread[EmbeddedServer]) -> Iterator[None]:
     thread.started.result().check()
 
 
-def _caller_of_this_loop() -> Callable[[Callable[[], object]], object]:
+def _get_threadsafe_scheduler() -> Callable[[Callable[[], object]], object]:
     """Return a function with which other threads can schedule a call in the current event loop."""
     if trio.lowlevel.in_trio_run():
         return trio.lowlevel.current_trio_token().run_sync_soon

@@ -101,7 +101,8 @@ def _single(error: BaseException) -> BaseException:
     Equal exceptions of several tasks count as one, because a server's loop and its disk task may report the same error.
     """
     leaves = _leaves(error)
-    return leaves[0] if len({(type(leaf), str(leaf)) for leaf in leaves}) == 1 else error
+    distinct = {(type(leaf), str(leaf)) for leaf in leaves}
+    return leaves[0] if len(distinct) == 1 else error
 
 
 def _leaves(error: BaseException) -> list[BaseException]:

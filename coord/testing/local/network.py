@@ -12,8 +12,8 @@ data back: nothing arrives, no connection is reset, and new connections get no a
 unlike a process that dies. After `heal`, the held data is delivered, as TCP would retransmit it; connections that were
 attempted meanwhile are closed, so that members connect again. A partition can be one-direction.
 
-Only members are cut off from each other. Clients still reach all members; members in a minority refuse their sessions.
-TLS between members hides the hello, so their links can be delayed, but not partitioned.
+Only members are partitioned from each other. Clients still reach all members; members in a minority refuse their
+sessions. TLS between members hides the hello, so their links can be delayed, but not partitioned.
 """
 
 from collections import defaultdict
@@ -70,7 +70,7 @@ class Network:
                     self._cut(other, side)
 
     def isolate(self, member: int) -> None:
-        """Cut one member off from all others."""
+        """Partition one member from all others."""
         self.partition([member], [other for other in self._addresses if other != member])
 
     def heal(self) -> None:

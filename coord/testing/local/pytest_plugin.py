@@ -36,12 +36,15 @@ _FAILED = pytest.StashKey[bool]()
 
 @pytest.fixture
 def coord_server() -> Iterator["EmbeddedServer"]:
-    """A new in-memory server in this process (`coord.embedded`). Sessions may be as short as 0.1 s.
+    """Give a test its own in-memory server, which runs inside the test's process (see `coord.embedded`).
 
-    Each test gets its own server, so no znode, session, watch or counter of another test remains. Starting the server
-    takes about 20 milliseconds.
+    No znode, session, watch or counter is left over from another test. The server starts in about 20 milliseconds, and
+    allows session timeouts as short as 0.1 s.
 
-    The value of the fixture is an `EmbeddedServer`.
+        def test_greeting(coord_server):
+            client = KazooClient(coord_server.address)
+
+    Returns an `EmbeddedServer`.
     """
     from coord.testing.local.embedded import embedded  # noqa: PLC0415 (saves 160 ms of pytest's start)
 
@@ -51,10 +54,17 @@ def coord_server() -> Iterator["EmbeddedServer"]:
 
 @pytest.fixture
 def coord_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator["Cluster"]:
-    """Three new servers as separate processes, on disk, which the test can kill, pause or isolate (`coord.Cluster`).
+    """Give a test its own cluster of three server processes, which it can kill, pause or partition.
 
-    The start takes a second. The servers are always ended with the test. If the test failed, its report has the
-    servers' logs, and their data is kept. A server that ends by itself fails the test.
+    The servers store their data on disk, start in about a second, and are always stopped when the test ends. If the
+    test fails, its report includes the servers' logs, and their data is kept. A server that exits unexpectedly fails
+    the test.
+
+        def test_leader_crash(coord_cluster):
+            client = KazooClient(coord_cluster.servers)
+            coord_cluster.kill(coord_cluster.leader())
+
+    Returns a `Cluster`.
     """
     from coord.testing.local.blocking import open_cluster  # noqa: PLC0415 (saves 120 ms of pytest's start)
 
@@ -69,14 +79,19 @@ def coord_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator["C
 
 @pytest.fixture
 async def coord_world(coord_seed: int) -> AsyncIterator["SimulatedWorld"]:
-    """Three servers in virtual time (`coord.simulated`). The test runs once for each seed of `--coord-seeds`.
+    """Give a test a simulated cluster of three servers in virtual time (see `coord.simulated`).
 
-    The test needs the mark `trio` of pytest-trio. `--coord-seeds N` sets the number of runs (default: 1), and
-    `--coord-seed SEED` the seed of the first run (default: 0).
+    The test needs pytest-trio's `trio` mark. It runs once per seed: `--coord-seeds N` sets the number of runs (default:
+    1), and `--coord-seed SEED` sets the seed of the first run (default: 0).
 
-    For another cluster, a test takes the argument `coord_seed`, and passes it to `coord.simulated`.
+        @pytest.mark.trio
+        async def test_partition(coord_world):
+            client = await coord_world.connect(name="worker")
+            coord_world.partition({"worker"}, {1, 2, 3})
 
-    The value of the fixture is a `SimulatedWorld`.
+    To simulate a different cluster, take the argument `coord_seed` instead, and pass it to `coord.simulated`.
+
+    Returns a `SimulatedWorld`.
     """
     from coord.testing.sim.simulated import simulated  # noqa: PLC0415 (saves 180 ms of pytest's start)
 
@@ -121,9 +136,9 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     report = yield
     seed = item.callspec.params.get("coord_seed") if hasattr(item, "callspec") else None
     if report.failed and report.when == "call" and seed is not None:
-        test = shlex.quote(
-            f"{os.path.relpath(item.path, item.config.invocation_params.dir)}::{item.nodeid.partition('::')[2]}"
-        )
+        path = os.path.relpath(item.path, item.config.invocation_params.dir)
+        name = item.nodeid.partition("::")[2]
+        test = shlex.quote(f"{path}::{name}")
         report.sections.append(("coord", f"seed {seed} failed; repeat it with: pytest {test} --coord-seed={seed}"))
     cluster = item.stash.get(_CLUSTER, None)
     if report.failed and cluster is not None:

@@ -75,7 +75,7 @@ class SimulatedCluster:
     def add_server(self, member: MemberId, initial_members: tuple[MemberId, ...]) -> Server:
         """Create a server with an empty disk, without starting it. For `initial_members`, see `Server`."""
         environment = self.environment
-        rng = self.environment.rng
+        rng = environment.rng
         clock = MachineClock(
             environment.timeline,
             rate=rng.uniform(*self.profile.rates),

@@ -77,12 +77,13 @@ class Host:
         """Stop the tasks of this machine until `resume`, as SIGSTOP does. Tasks in `spared` count as not in `tasks`."""
 
         def is_paused(task: Task) -> bool:
-            own = [one for one in with_parents(task) if one in self.tasks and one not in spared]
+            own = [ancestor for ancestor in with_parents(task) if ancestor in self.tasks and ancestor not in spared]
+            if not own:
+                return False
             # A task continues if a nursery outside of this machine is cancelled, for example after a failed assertion
             # of the test. That nursery could otherwise never end.
-            return bool(own) and not any(
-                one.parent_nursery and one.parent_nursery.cancel_scope.cancel_called for one in with_parents(own[-1])
-            )
+            nurseries = (ancestor.parent_nursery for ancestor in with_parents(own[-1]))
+            return not any(nursery and nursery.cancel_scope.cancel_called for nursery in nurseries)
 
         self._pauses.append(is_paused)
         self.scheduler.queue.pause(is_paused)

@@ -34,12 +34,29 @@ TIME_LIMIT: Final = 3600.0
 async def simulated(
     seed: int = 0, servers: int = 3, *, time_limit: float = TIME_LIMIT
 ) -> AsyncIterator["SimulatedWorld"]:
-    """Run a cluster of `servers` in virtual time. The scope begins when the cluster has a leader.
+    """Simulate a cluster and its clients in virtual time, to test an application under faults quickly and repeatably.
 
-    Within the scope, trio's clock is virtual for all tasks, and counts from the start of the servers.
-    `seed` determines the order of tasks and all delays, so the same seed gives the same run.
+    The `async with` block begins when the cluster has a leader. Inside it, trio's clock is virtual for all tasks, and
+    counts from the start of the servers. The simulator needs trio; on asyncio, use `coord.embedded`.
 
-    Raises `AssertionError` if the scope lasts longer than `time_limit` virtual seconds.
+        async with coord.simulated(seed=1) as world:
+            client = await world.connect()
+            world.kill_leader()
+            await world.wait_for_leader()
+
+    Arguments:
+
+    - `seed`: determines the order of tasks and all delays, so the same seed gives the same run; 0 by default.
+    - `servers`: number of servers, from 1 to 9; 3 by default.
+    - `time_limit`: maximum duration in virtual seconds; one hour by default.
+
+    Returns an async context manager that yields the `SimulatedWorld`.
+
+    Raises:
+
+    - `AssertionError`: the block lasts longer than `time_limit`.
+    - `RuntimeError`: the caller is not a trio task, or its trio run already has a simulation.
+    - `ValueError`: `servers` is out of range.
     """
     if not trio.lowlevel.in_trio_task():
         raise RuntimeError("coord.simulated() needs trio: use `trio.run` or pytest-trio; on asyncio, coord.embedded()")
@@ -57,10 +74,13 @@ async def simulated(
 
 
 class SimulatedWorld:
-    """Servers 1, 2, …, their clients, and the network between them. Faults begin at once, and last until `heal`.
+    """A simulated cluster in which a test connects clients and injects faults.
 
-    A `target` is the number of a server, a client, or the name of a client. Methods raise `ValueError` for a server or
-    a client that does not exist.
+    Get one from `coord.simulated`, or from the pytest fixture `coord_world`. The servers are numbered from 1. A fault
+    begins immediately and lasts until `heal`.
+
+    A `target` is a server's number, a client, or a client's name. The methods raise `ValueError` for a server or client
+    that does not exist.
     """
 
     def __init__(self, cluster: SimulatedCluster, scheduler: Scheduler) -> None:
@@ -68,7 +88,7 @@ class SimulatedWorld:
         self.seed = cluster.profile.seed
         """Seed of this run."""
         self.random = Random(f"test {self.seed}")
-        """Random numbers for the test. Other sources make a run unrepeatable."""
+        """Seeded random numbers for the test. A run that uses any other source of randomness is not repeatable."""
         self.servers: tuple[int, ...] = cluster.initial_members
         """Numbers of the servers."""
         self._cluster = cluster
@@ -92,10 +112,20 @@ class SimulatedWorld:
         return leader
 
     async def connect(self, name: str | None = None, *, servers: Collection[int] = (), **options: Any) -> Client:
-        """Return a connected client, which is closed at the end of the simulation.
+        """Connect a new client to the simulated cluster.
 
-        `name` must be unique; the default is "client 1", "client 2" and so on. The client connects only to `servers`,
-        or to all servers by default. `options` are passed to `coord_client.connect`, whose errors this method raises.
+        Arguments:
+
+        - `name`: unique name by which faults can target the client; by default "client 1", "client 2" and so on.
+        - `servers`: numbers of the servers that the client may connect to; by default all.
+        - `options`: passed to `coord_client.connect`, whose errors this method also raises.
+
+        Returns the connected `Client`, which is closed when the simulation ends.
+
+        Raises:
+
+        - `ValueError`: another client already has this name.
+        - `RuntimeError`: the simulation has ended.
         """
         if self._scheduler.nursery.cancel_scope.cancel_called:
             await trio.lowlevel.checkpoint_if_cancelled()
@@ -125,15 +155,25 @@ class SimulatedWorld:
     # -- network
 
     def partition(self, *sides: Collection[Target]) -> None:
-        """Block all traffic between different `sides`. A server or client on no side still reaches all sides.
+        """Partition the network, so that servers and clients on different sides cannot reach each other.
 
-        Each side is a set of targets. Data is not lost: it arrives after `heal`, as with TCP.
+        As with TCP, data is not lost: it arrives after `heal`.
+
+            world.partition({"worker"}, {1, 2, 3})
+
+        Arguments:
+
+        - `sides`: two or more sets of targets. A server or client that is on no side still reaches all sides.
+
+        Raises:
+
+        - `ValueError`: there are fewer than two sets, or a target is on two sides.
         """
         if len(sides) < 2 or any(isinstance(side, Target) for side in sides):
             raise ValueError('a partition has two or more sets, such as partition({"worker 1"}, {1, 2, 3})')
         found = [[self._find(target) for target in side] for side in sides]
-        pairs = {pair for one, other in permutations(found, 2) for pair in product(one, other)}
-        if any(one is other for one, other in pairs):
+        pairs = {pair for side, other_side in permutations(found, 2) for pair in product(side, other_side)}
+        if any(first is second for first, second in pairs):
             raise ValueError(f"a server or client is on two sides of {sides}: put it on one")
         cluster = self._cluster
         for server in cluster.servers.values():  # not `pairs`: the order of a set differs between runs
@@ -145,7 +185,17 @@ class SimulatedWorld:
                     self._links.cut(peer.member, server.member, holds=True)
 
     def delay(self, target: Target, seconds: float) -> None:
-        """Delay everything that `target` sends or receives from now on by `seconds`. 0 ends the delay."""
+        """Add network latency to everything that a server or client sends or receives from now on.
+
+        Arguments:
+
+        - `target`: the server or client.
+        - `seconds`: the added latency; 0 removes it.
+
+        Raises:
+
+        - `ValueError`: `seconds` is negative or infinite.
+        """
         if not 0 <= seconds < inf:
             raise ValueError(
                 f"a delay of {seconds} s: it must be finite and not negative; `partition` blocks all traffic"
@@ -157,7 +207,7 @@ class SimulatedWorld:
             self._streams.server_delays[found.member] = self._links.delays[found.member] = seconds
 
     def drop(self, target: Target) -> None:
-        """Break the connections of `target` once. Requests and replies on their way are lost."""
+        """Break the connections of `target` once. Requests and replies that are in flight are lost."""
         found = self._find(target)
         if isinstance(found, Host):
             self._streams.break_connections(found.number, tells_client=True, tells_server=True)
@@ -170,26 +220,28 @@ class SimulatedWorld:
     # -- processes
 
     def kill_leader(self) -> int | None:
-        """Kill the leader, and return its number. Return None if there is no leader."""
+        """Kill the current leader, to force an election.
+
+        Returns the number of the killed server, or None if there is no leader.
+        """
         leader = self.leader
         if leader is not None:
             self.kill(leader)
         return leader
 
     def kill(self, server: int) -> None:
-        """Cut the power of `server`. Its disk may lose data that was not synced."""
+        """Kill `server` as a power failure would. Its disk may lose data that was not synced."""
         self._server(server).kill(loses_power=True)
 
     def start(self, server: int) -> None:
-        """Start `server` again after it was killed."""
+        """Restart `server` after it was killed."""
         self._server(server).start()
 
     def pause(self, target: Target) -> None:
-        """Stop `target`, as SIGSTOP or a long garbage collection does. Its clock keeps running.
+        """Suspend `target`, as SIGSTOP or a long garbage collection would. Its clock keeps running.
 
-        The tasks that have sent a request through a paused client stop too, and so do their children. A stopped task
-        continues if its nursery is cancelled. The task that calls this method does not stop, and neither do its
-        parents.
+        Pausing a client also suspends the tasks that have sent a request through it, and their child tasks. A suspended
+        task continues if its nursery is cancelled. The task that calls this method and its parents are never suspended.
         """
         found = self._find(target)
         if isinstance(found, Host):
@@ -229,8 +281,8 @@ def _record_callers(client: Client, host: Host) -> None:
     """Make each task that sends a request through `client` a task of `host`, so that a pause of the client stops it."""
     call = client.session.call
 
-    def recording(*arguments: Any, **options: Any) -> Any:
+    def record_and_call(*arguments: Any, **options: Any) -> Any:
         host.tasks.add(trio.lowlevel.current_task())
         return call(*arguments, **options)
 
-    client.session.call = recording  # type: ignore[method-assign]
+    client.session.call = record_and_call  # type: ignore[method-assign]

@@ -219,20 +219,21 @@ class Archive(Subsystem):
         body = encode_body(file.encoded)
         first = segments[0]
         last = segments[-1]
-        last_acls = [entry for one in segments for entry in one.last_acls]
+        last_acls = [entry for segment in segments for entry in segment.last_acls]
         cluster = self._context.machine.cluster
+        cluster_id = 0 if cluster is None else cluster.id
         limits = first.start, first.start_ms, last.end, last.end_ms
         secret = self._context.environment.entropy(SECRET_BYTES)
-        paths = filter_of(chain.from_iterable(one.paths for one in segments), secret)
-        head = FileHead(0 if cluster is None else cluster.id, *limits, len(body), file.large_bytes, last_acls, paths)
+        paths = filter_of(chain.from_iterable(segment.paths for segment in segments), secret)
+        head = FileHead(cluster_id, *limits, len(body), file.large_bytes, last_acls, paths)
         return HistoryFile(head, body)
 
     def _on_written(self, written: HistoryWritten) -> None:
-        history = self._history
         request = self._writing
+        assert request is not None, "the disk answers each request once"
         self._writing = None
 
-        assert request is not None, "the disk answers each request once"
+        history = self._history
         history.wake_archive()
         if request.file is not None:
             stored_from = history.stored_from
@@ -351,11 +352,11 @@ class Archive(Subsystem):
             self._context.outbox.disk_work.append(ReadHistory(self._reading.head))
 
     def _on_read(self, answer: HistoryRead) -> None:
-        history = self._history
         read = self._reading
+        assert read is not None, "the disk answers each request once"
         self._reading = None
 
-        assert read is not None, "the disk answers each request once"
+        history = self._history
         history.on_read(read, answer.body, answer.segments)
         history.wake_archive()
         if not history.reads:

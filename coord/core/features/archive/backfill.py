@@ -133,7 +133,11 @@ class Backfill:
         if set(others) != set(self._sources):
             self._sources = sorted(others, key=lambda member: member == raft.leader)  # the leader's link has the log
         self._sources.sort(key=lambda member: member == self._asked)
-        return next((member for member in self._sources if member not in lacking), None)
+
+        for member in self._sources:
+            if member not in lacking:
+                return member
+        return None
 
     def take_file(self) -> HistoryFile | None:
         file = self._file
@@ -188,10 +192,10 @@ class Backfill:
     def _send(self, receiver: MemberId, fetch: FetchHistory, read: FileRead) -> None:
         """Send a part of a file, if the disk has read the file."""
         if read.body is not None:
-            self._context.outbox.send(receiver, _part_of(encode_head(read.head), read.body, fetch))
+            self._context.outbox.send(receiver, _cut_part(encode_head(read.head), read.body, fetch))
 
 
-def _part_of(head: bytes, body: bytes, fetch: FetchHistory) -> HistoryPart:
+def _cut_part(head: bytes, body: bytes, fetch: FetchHistory) -> HistoryPart:
     size = len(head) + len(body)
     start = fetch.offset
     end = fetch.offset + fetch.length

@@ -81,16 +81,16 @@ class Auditor(RequestListener, Subsystem):
             return None
         number = next(self._numbers)
         request = self._undecided[number] = _Undecided(caller, operation.opcode, frame, self._clock.now)
-        self._held_bytes += _memory_of(frame)
+        self._held_bytes += _count_memory(frame)
         self.is_idle = False
         return partial(self._on_reply, number, request)
 
     def _on_reply(self, number: int, request: _Undecided, reply: bytes | None, zxid: int) -> None:
         if self._undecided.pop(number, None) is None:  # the request was reported without its reply, and is held again
-            self._held_bytes += _memory_of(request.frame)
+            self._held_bytes += _count_memory(request.frame)
             self.is_idle = False
         if reply is None:
-            self._held_bytes -= _memory_of(request.frame)
+            self._held_bytes -= _count_memory(request.frame)
         else:
             self._report(request, reply, zxid)
 
@@ -130,7 +130,7 @@ class Auditor(RequestListener, Subsystem):
         except Exception as error:  # a defect in the record of one request must not stop the server
             self._on_event(RequestFailed(request.address, error))
             self._on_event(Audited(at_ms, {"operation": "records_lost", "count": 1}))
-        self._held_bytes -= _memory_of(request.frame)
+        self._held_bytes -= _count_memory(request.frame)
 
     def _report_oldest(self) -> None:
         self._report(self._undecided.popitem(last=False)[1], None, 0)
@@ -169,7 +169,7 @@ class Auditor(RequestListener, Subsystem):
         return now + DISK_POLL if self._unfinished else self._next_timeout()
 
 
-def _memory_of(frame: bytes) -> int:
+def _count_memory(frame: bytes) -> int:
     return SLOT_BYTES + len(frame)
 
 

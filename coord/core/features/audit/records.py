@@ -85,7 +85,7 @@ def records_of_request(request: AuditedRequest) -> Iterator[Fields | None]:
     code = None if reply is None else REPLY_HEADER.unpack_from(reply, LENGTH.size)[2]
     fields: Fields = {
         "session": hex(request.session),
-        "session_name": _shortened(request.session_name, MAX_NAME_BYTES),
+        "session_name": _shorten(request.session_name, MAX_NAME_BYTES),
         "ip": request.address,
         "users": [_user(scheme, id_, len(identities)) for scheme, id_ in identities if scheme != "ip"],
         "operator": request.is_operator,
@@ -190,7 +190,7 @@ def _operations(frame: bytes, success: bytes | None) -> Iterator[Fields]:
 
 def _arguments(request: Record) -> Fields:
     """Return the fields for the arguments of a request. Of a znode's data, only the length is recorded."""
-    fields = {name: _truncated(getattr(request, name)) for name in _COPIED if hasattr(request, name)}
+    fields = {name: _truncate(getattr(request, name)) for name in _COPIED if hasattr(request, name)}
     if hasattr(request, "data"):
         fields["bytes"] = len(request.data or b"")
     if hasattr(request, "flags"):
@@ -206,8 +206,12 @@ def _arguments(request: Record) -> Fields:
     if isinstance(request, RaiseSequenceRequest):
         fields["creates"] = request.creates
     if isinstance(request, ChangeMembersRequest):  # recorded as text, like the members of a reconfig
-        joining = (f"{one.member}={one.address}{':observer' if one.is_learner else ''}" for one in request.joining)
-        fields |= {"joining": _truncated(",".join(joining)), "leaving": _truncated(",".join(map(str, request.leaving)))}
+        joining = []
+        for server in request.joining:
+            suffix = ":observer" if server.is_learner else ""
+            joining.append(f"{server.member}={server.address}{suffix}")
+        fields["joining"] = _truncate(",".join(joining))
+        fields["leaving"] = _truncate(",".join(map(str, request.leaving)))
     return fields
 
 
@@ -226,16 +230,16 @@ def _user(scheme: str, id_: str, count: int) -> str:
     """
     share = MAX_IDS_BYTES // count
     if scheme in _PUBLIC_SCHEMES:
-        return f"{scheme}:{_shortened(id_, share)}"
-    return f"{scheme}:{_shortened(id_.partition(':')[0], min(share, MAX_NAME_BYTES)) if scheme == 'digest' else ''}"
+        return f"{scheme}:{_shorten(id_, share)}"
+    return f"{scheme}:{_shorten(id_.partition(':')[0], min(share, MAX_NAME_BYTES)) if scheme == 'digest' else ''}"
 
 
-def _shortened(name: str, max_bytes: int) -> str:
+def _shorten(name: str, max_bytes: int) -> str:
     encoded = name.encode()
     return name if len(encoded) <= max_bytes else encoded[:max_bytes].decode(errors="ignore") + "..."
 
 
-def _truncated(value: Any) -> Any:
+def _truncate(value: Any) -> Any:
     """Return the value of an argument. A text is truncated if it is longer than any valid path."""
     return value[:MAX_PATH_LENGTH] + "..." if isinstance(value, str) and len(value) > MAX_PATH_LENGTH else value
 

@@ -40,7 +40,7 @@ No client sees a change before it is stable. So a read is correct if the member 
 * A member without a lease first asks a majority, as for `reads=linearizable`. Every stable entry is committed.
 
 A member that has not applied the policy answers plain reads. The command that sets the policy therefore waits for all
-members, as a chain write does. Only a member that is cut off or lags at that time may still answer stale reads, until
+members, as a chain write does. Only a member that is partitioned or lagging then may still answer stale reads, until
 it has caught up.
 
 Differences from CRAQ

@@ -335,10 +335,11 @@ class CrdtBackend(Backend, Subsystem):
         machine = self._machine
         view = self._store.view
         merged = machine.znodes.get(path)  # its data counts until a shorter value is merged
-        counted = max(len(before.data or b""), 0 if merged is None else len(merged.data or b""))
+        merged_length = 0 if merged is None else len(merged.data or b"")
+        counted = max(len(before.data or b""), merged_length)
         replaced = counted if is_text else 0
         added = len(after.data or b"") - counted + replaced
-        znodes, overhead = (0, 0) if view.exists(path) else (1, view.overhead_of(path))
+        znodes, overhead = (0, 0) if view.exists(path) else (1, view.count_overhead(path))
         if machine.tree.refuses(path, machine.leases.plain_bytes, znodes, added, overhead, view.sizes, replaced):
             raise RequestRefused(Code.QUOTA_EXCEEDED, machine.tree.refusal)
 

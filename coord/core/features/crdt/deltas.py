@@ -110,22 +110,24 @@ class UnmergedDelta:
                 for number in old.unacknowledged.keys() - new.unacknowledged.keys():
                     del self.positions[client, number]
                 names += [
-                    (one.version, (client, number))
-                    for number, one in new.unacknowledged.items()
+                    (addition.version, (client, number))
+                    for number, addition in new.unacknowledged.items()
                     if number not in old.unacknowledged
                 ]
         for path, (version, entry) in changes.entries.items():
             if version > self.versions.get(path, 0):
                 if path not in delta.entries:
                     self.counts.update(subtrees_containing(path))
-                delta.entries[path], self.versions[path], news.entries[path] = entry, version, (version, entry)
+                delta.entries[path] = entry
+                self.versions[path] = version
+                news.entries[path] = (version, entry)
                 self.version = max(self.version, version)
                 names.append((version, path))
                 news.additions.update({client: delta.additions[client] for client in self._early.pop(path, ())})
         for client, additions in news.additions.items():
-            for one in additions.unacknowledged.values():
-                if one.version > self.versions.get(one.path, 0):
-                    self._early.setdefault(one.path, set()).add(client)
+            for addition in additions.unacknowledged.values():
+                if addition.version > self.versions.get(addition.path, 0):
+                    self._early.setdefault(addition.path, set()).add(client)
         self._append([name for _, name in sorted(names, key=itemgetter(0))])
         return news
 
@@ -230,21 +232,23 @@ class DeltaStore(MergeListener):
 
     def _show_all(self) -> Iterator[int]:
         """Add all deltas to the view, and yield the cost of each step. Deltas may grow or be merged between steps."""
-        for id_, one in list(self.unmerged.items()):
-            for client in list(one.delta.additions):
+        for id_, unmerged in list(self.unmerged.items()):
+            for client in list(unmerged.delta.additions):
                 self._find_repeated(client)
-                yield 1 + len(one.delta.additions[client].unacknowledged) // STEP
-            for path in list(one.delta.entries):
+                yield 1 + len(unmerged.delta.additions[client].unacknowledged) // STEP
+            for path in list(unmerged.delta.entries):
                 if id_ not in self.unmerged:
                     break
-                self.view.put(id_, path, one.delta.entries[path])
+                self.view.put(id_, path, unmerged.delta.entries[path])
                 self._fire_created(self.view.refresh(path))
                 self._notifier.finish()
                 yield self.view.work_for(path)
 
     def count_entries(self, subtree: str = "") -> int:
         """Return the number of unmerged entries in a subtree with a policy, or in all subtrees."""
-        return sum(one.counts[subtree] if subtree else len(one.delta.entries) for one in self.unmerged.values())
+        if subtree:
+            return sum(unmerged.counts[subtree] for unmerged in self.unmerged.values())
+        return sum(len(unmerged.delta.entries) for unmerged in self.unmerged.values())
 
     # Writes of clients
 
@@ -254,12 +258,16 @@ class DeltaStore(MergeListener):
         merged = self._machine.merging.additions
         if merged.has(client, number) or number < merged.first(client):
             return True
-        return any(
-            number < delta.additions[client].first
-            or (number in delta.additions[client].unacknowledged and number in dict(delta.counted(client)))
-            for delta in (one.delta for one in self.unmerged.values())
-            if client in delta.additions
-        )
+
+        for unmerged in self.unmerged.values():
+            additions = unmerged.delta.additions.get(client)
+            if additions is None:
+                continue
+            if number < additions.first:
+                return True
+            if number in additions.unacknowledged and number in dict(unmerged.delta.counted(client)):
+                return True
+        return False
 
     def prepare(
         self, path: str, type_: DataType, data: bytes, seen: dict[str, int], addition: AdditionId | None
@@ -300,14 +308,12 @@ class DeltaStore(MergeListener):
         for client, additions in changes.additions.items():
             old = delta.additions.get(client)
             new = additions if old is None else old.joined(additions)
-            if sum(len(one.path) for one in new.unacknowledged.values()) > MAX_UNACKNOWLEDGED_CHARACTERS:
+            if sum(len(addition.path) for addition in new.unacknowledged.values()) > MAX_UNACKNOWLEDGED_CHARACTERS:
                 raise Unsupported(
                     f"{len(new.unacknowledged)} additions of this client to long paths have no reply: wait for them"
                 )
-            if (
-                len(new.unacknowledged) > (0 if old is None else len(old.unacknowledged))
-                and addition_count >= MAX_ADDITIONS
-            ):
+            old_count = 0 if old is None else len(old.unacknowledged)
+            if len(new.unacknowledged) > old_count and addition_count >= MAX_ADDITIONS:
                 raise Unsupported(f"the log has not merged the last {MAX_ADDITIONS} additions yet: try again later")
             growth += len(encode((client, new))) - (0 if old is None else len(encode((client, old))))
         if self._own_bytes and self._own_bytes + growth > MAX_DELTA_BYTES:
@@ -377,8 +383,8 @@ class DeltaStore(MergeListener):
         for addition in self._repeated.pop(client, ()):
             self.view.count_repeated(addition.path, -addition.change)
         numbers: set[int] = set()
-        for one in self.unmerged.values():
-            for number, addition in one.delta.counted(client):
+        for unmerged in self.unmerged.values():
+            for number, addition in unmerged.delta.counted(client):
                 if number in numbers or self._machine.merging.additions.has(client, number):
                     self._repeated.setdefault(client, []).append(addition)
                     self.view.count_repeated(addition.path, addition.change)

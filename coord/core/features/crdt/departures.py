@@ -33,8 +33,8 @@ class Departures(ChangeGuard):
         for member, silence in self._not_handed_over(target, present, now).items():
             if silence >= timeout:
                 return (
-                    f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member "
-                    "has: start it first, or repeat the command with --force, which discards these writes"
+                    f"member {member} is down or partitioned, and may have writes to CRDT subtrees that no other "
+                    "member has: start it first, or repeat the command with --force, which discards these writes"
                 )
             if now - self._waiting.get((self._raft.term, target.index), inf) >= self._change_timeout:
                 return (
@@ -61,8 +61,11 @@ class Departures(ChangeGuard):
         if policies is None or not policies.types:
             return {}
         assert isinstance(role, Leader), "only the leader changes the members"
-        return {
-            member: now - role.progress[member].contact if member in role.progress else 0.0
-            for member in sorted(set(present.members).difference(target.voters, target.learners))
-            if self._machine.merging.hand_over_of(member).leaves_at != target.index
-        }
+
+        leaving = set(present.members).difference(target.voters, target.learners)
+        silences = {}
+        for member in sorted(leaving):
+            if self._machine.merging.find_hand_over(member).leaves_at != target.index:
+                peer = role.progress.get(member)
+                silences[member] = 0.0 if peer is None else now - peer.contact
+        return silences

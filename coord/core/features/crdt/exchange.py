@@ -134,7 +134,7 @@ class Exchange(Subsystem):
         if now >= self._due_at:
             self._due_at = now + INTERVAL
             self._store.show_hidden()
-            if self._shared():
+            if self._list_shared_deltas():
                 receivers.update(self._others())
             if self._raft.is_leader:
                 proposals += self._ended_deltas()
@@ -148,7 +148,7 @@ class Exchange(Subsystem):
         for part in message.parts:
             if not all(map(is_valid_path, part.changes.entries)):
                 raise MalformedMessage("a delta for a znode whose path is invalid")
-        peer = self._peer_of(sender, message.writer)
+        peer = self._update_peer(sender, message.writer)
         peer.positions = dict(message.positions)
         peer.received = {id_: position for id_, position in peer.received.items() if id_ in peer.positions}
         peer.acknowledged = dict(message.acknowledged) if message.receiver == self._store.own.writer else {}
@@ -164,13 +164,13 @@ class Exchange(Subsystem):
                 peer.received[id_] = part.last
                 if not peer.is_read(id_):
                     self._waiting.add(sender)
-        if peer.positions and not self._shared():  # otherwise the sender gets the regular message
+        if peer.positions and not self._list_shared_deltas():  # otherwise the sender gets the regular message
             self._waiting.add(sender)
         sent = peer.unfinished
         if sent is not None and peer.acknowledged.get(sent.changes.id, 0) >= sent.last:
             self._waiting.add(sender)
 
-    def _peer_of(self, member: MemberId, writer: str) -> _Peer:
+    def _update_peer(self, member: MemberId, writer: str) -> _Peer:
         """Return the state of the transfers with a member's process. Begin again if that process is new."""
         if self._peers[member].writer != writer:
             # An earlier process of that member may have sent more changes to other members after their last reports,
@@ -183,7 +183,7 @@ class Exchange(Subsystem):
     def _others(self) -> list[MemberId]:
         return [member for member in self._raft.configuration.members if member != self._raft.member]
 
-    def _shared(self) -> list[DeltaId]:
+    def _list_shared_deltas(self) -> list[DeltaId]:
         """Return the deltas that other members get from this member, the earlier deltas of a process first."""
         has_no_leader = self._raft.leader is None
         own = self._store.own
@@ -191,7 +191,7 @@ class Exchange(Subsystem):
 
     def _message_for(self, member: MemberId) -> Deltas:
         peer = self._peers[member]
-        shared = self._shared()
+        shared = self._list_shared_deltas()
         is_merged = self._machine.merging.has
         number = next(self._numbers)
         parts = [] if peer.awaited_number else self._parts_for(peer, shared, number)
@@ -211,9 +211,8 @@ class Exchange(Subsystem):
                 part = unmerged.part(after, MAX_PART_CHANGES - count, MAX_PART_BYTES - size)
                 assert after == part.after < part.last, "a part continues at the position that the member has read"
                 parts.append(part)
-                count += len(part.changes.entries) + sum(
-                    len(one.unacknowledged) for one in part.changes.additions.values()
-                )
+                count += len(part.changes.entries)
+                count += sum(len(additions.unacknowledged) for additions in part.changes.additions.values())
                 size += len(encode(part))
                 if part.last < unmerged.position or count >= MAX_PART_CHANGES or size >= MAX_PART_BYTES:
                     peer.unfinished = part

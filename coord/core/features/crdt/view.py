@@ -16,8 +16,8 @@ from coord.core.state.outcomes import STEP
 from coord.core.state.subtrees.crdt.delta import DeltaId
 from coord.core.state.subtrees.crdt.entries import Entry, Value
 from coord.core.state.subtrees.merging import fits_policy, new_znode, work_for
-from coord.core.state.znodes.acl import CLOSED, OPEN, Acl, memory_of
-from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Size, overhead_of
+from coord.core.state.znodes.acl import CLOSED, OPEN, Acl, count_acl_memory
+from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Size, count_overhead
 from coord.core.state.znodes.znode import ROOT, Znode, wrap32
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
@@ -61,8 +61,8 @@ class DeltaView:
         self._new_children: dict[str, dict[str, None]] = {}
         """Paths of the znodes in `_new`, by parent."""
         self._growth: dict[str, int] = {}
-        """Size that the deltas add to each znode, as a value of `size_of`. A delta that shrinks a znode counts as 0
-        until it is merged."""
+        """Size that the deltas add to each znode, as a value of `measure_znode`. A delta that shrinks a znode counts
+        as 0 until it is merged."""
         self.sizes: dict[str, int] = {}
         """Sum of `_growth` for each subtree, its root included."""
         self._hidden: dict[str, list[Entry]] = {}
@@ -77,7 +77,7 @@ class DeltaView:
         base = self._machine.znodes.get(path) or self._new.get(path)
         if base is None or (type_ := self.type_of(path)) is None:
             return base
-        entries = [entry for entry in self._fitting(path) if entry not in self._hidden.get(path, ())]
+        entries = [entry for entry in self._find_fitting_entries(path) if entry not in self._hidden.get(path, ())]
         data, siblings = self._merged_value(path, base, entries)
         if not data and type_ is DataType.COUNTER:
             data = b"0"
@@ -102,7 +102,7 @@ class DeltaView:
 
     def value(self, path: str, changed: dict[DeltaId, Entry] = _NO_ENTRIES) -> Value:
         """Return the value of a znode, or the value that it would have with the entries `changed`."""
-        return self._merged_value(path, self._machine.znodes.get(path), self._fitting(path, changed))
+        return self._merged_value(path, self._machine.znodes.get(path), self._find_fitting_entries(path, changed))
 
     def descendants(self, path: str) -> int:
         """Return the number of znodes below `path`."""
@@ -131,12 +131,12 @@ class DeltaView:
         while not self.exists(path):
             path = parent_of(path)
         if (merged := self._machine.znodes.get(path)) is not None:
-            return memory_of(merged.acl)
+            return count_acl_memory(merged.acl)
         return max((entry.acl_bytes for entry in self._entries.get(path, _NO_ENTRIES).values()), default=0)
 
-    def overhead_of(self, path: str) -> int:
+    def count_overhead(self, path: str) -> int:
         """Return the overhead that the limits count for a znode that is not merged yet."""
-        return overhead_of(path, OPEN) + self.acl_bytes(path)
+        return count_overhead(path, OPEN) + self.acl_bytes(path)
 
     def work_for(self, path: str) -> int:
         """Return the time that a refresh of this znode takes, in multiples of the time for a small znode."""
@@ -147,7 +147,7 @@ class DeltaView:
         policies = self._machine.indexes.policies
         return policies.type_of(path) if policies is not None else None
 
-    def _fitting(self, path: str, changed: dict[DeltaId, Entry] = _NO_ENTRIES) -> list[Entry]:
+    def _find_fitting_entries(self, path: str, changed: dict[DeltaId, Entry] = _NO_ENTRIES) -> list[Entry]:
         """Return the unmerged entries of a znode that fit its current policy, so that a merge would accept them.
         `changed` adds or replaces entries."""
         entries = self._entries.get(path, _NO_ENTRIES) | changed
@@ -184,9 +184,12 @@ class DeltaView:
         is_changed = True
         while is_changed:  # if a znode appears or disappears, its parent may do so too, or may have been merged
             base = self._machine.znodes.get(path)
-            entries = self._fitting(path)
-            if len(entries) < len(stored := self._entries.get(path, _NO_ENTRIES)):
-                self._hidden[path] = [one for one in stored.values() if not fits_policy(self._machine.tree, path, one)]
+            entries = self._find_fitting_entries(path)
+            stored = self._entries.get(path, _NO_ENTRIES)
+            if len(entries) < len(stored):
+                self._hidden[path] = [
+                    entry for entry in stored.values() if not fits_policy(self._machine.tree, path, entry)
+                ]
             is_new = base is None and (bool(entries) or path in self._new_children)
             is_changed = is_new != (path in self._new)
             if is_changed and is_new:
@@ -195,7 +198,8 @@ class DeltaView:
             elif is_changed:
                 self._remove_new(path)
             self._measure(path, base, entries)
-            path = parent_of(path) if is_changed else path
+            if is_changed:
+                path = parent_of(path)
         return appeared[::-1]
 
     def refresh_merged(self, path: str) -> None:
@@ -210,7 +214,8 @@ class DeltaView:
         """Return paths with hidden entries that fit a policy now. The caller then calls `refresh` for each path."""
         paths = list(islice(self._hidden, STEP))
         self._hidden.update({path: self._hidden.pop(path) for path in paths})  # the next call checks other paths
-        return [path for path in paths if any(fits_policy(self._machine.tree, path, one) for one in self._hidden[path])]
+        tree = self._machine.tree
+        return [path for path in paths if any(fits_policy(tree, path, entry) for entry in self._hidden[path])]
 
     def _add_new(self, path: str) -> None:
         assert path != ROOT, "the tree always has its root"
@@ -229,9 +234,10 @@ class DeltaView:
     def _measure(self, path: str, base: Znode | None, entries: list[Entry]) -> None:
         """Update the size that the deltas add to a znode and to the subtrees that contain it."""
         length = len(self._merged_value(path, base, entries).data or b"")
-        growth = DATA_BYTE * max(length - (0 if base is None else len(base.data or b"")), 0)
+        base_length = 0 if base is None else len(base.data or b"")
+        growth = DATA_BYTE * max(length - base_length, 0)
         if path in self._new:
-            growth += ZNODE + self.overhead_of(path)
+            growth += ZNODE + self.count_overhead(path)
         change = growth - self._growth.get(path, 0)
         if not change:
             return

@@ -32,7 +32,7 @@ class FairQueue:
 
     def __init__(self, command_queue: CommandQueue, window: int) -> None:
         self._command_queue = command_queue
-        self._room = window
+        self._free_window = window
         """Work that may still be admitted; negative if the last command has exceeded the window."""
         self._turn_work = 0
         """Work that was admitted in this turn."""
@@ -45,7 +45,7 @@ class FairQueue:
 
     def try_admit(self, command: bytes, receiver: Slot | OnOutcome, work: int) -> bool:
         """Add a command to the command queue, unless the window is full or other commands wait."""
-        if self._turn_work >= self._room or self._waiting:
+        if self._turn_work >= self._free_window or self._waiting:
             return False
         self._turn_work += work
         self._command_queue.add(command, receiver)
@@ -60,7 +60,7 @@ class FairQueue:
     @property
     def can_admit(self) -> bool:
         """Whether `admit` may find room for a waiting command."""
-        return bool(self._waiting) and (self._room > 0 or self._unapplied[0].last <= self._command_queue.applied)
+        return bool(self._waiting) and (self._free_window > 0 or self._unapplied[0].last <= self._command_queue.applied)
 
     def admit(self) -> None:
         """Admit waiting commands, as far as the window has room. Call this once in a turn, after its requests."""
@@ -69,8 +69,8 @@ class FairQueue:
         waiting = self._waiting
 
         while unapplied and unapplied[0].last <= queue.applied:
-            self._room += unapplied.popleft().work
-        while waiting and self._turn_work < self._room:
+            self._free_window += unapplied.popleft().work
+        while waiting and self._turn_work < self._free_window:
             _, _, connection = heappop(waiting)
             if commands := connection.queue.waiting:  # a closed connection has no commands
                 command, receiver, work = commands.popleft()
@@ -81,7 +81,7 @@ class FairQueue:
                     self._schedule(connection)
         if self._turn_work:
             unapplied.append(_Admitted(queue.last_number, self._turn_work))
-            self._room -= self._turn_work
+            self._free_window -= self._turn_work
             self._turn_work = 0
 
     def _schedule(self, connection: Connection) -> None:

@@ -167,7 +167,7 @@ class Intake:
                 self._serve_unread(connection)
 
     def _wait(self, connection: Connection) -> None:
-        """Leave the unread requests of a connection for later. They already count as a sign of life."""
+        """Leave the unread requests of a connection for later. They already count as a heartbeat."""
         if connection.phase is OPEN:
             self._keep_alives.touch(connection)
         self._backlog.schedule(connection)

@@ -2,7 +2,7 @@
 
 The output of a connection is *held* instead of sent in two cases:
 
-* The log has not recorded a recent sign of life of the client (`coord.core.frontend.sessions.keep_alives`).
+* The log has not recorded a recent heartbeat of the client (`coord.core.frontend.sessions.keep_alives`).
 * The output is behind a closed gate (`coord.core.frontend.subtrees.gates`).
 """
 

@@ -134,7 +134,7 @@ class ReplyQueue:
             if code is Code.QUOTA_EXCEEDED and connection.caller.has_extensions:
                 reply = reply_encoding.with_limit(reply, self._machine.tree.refusal)
         self._newest_write = slot
-        if slot.received_at > connection.liveness.covered_at:  # each command is a sign of life of its session
+        if slot.received_at > connection.liveness.covered_at:  # each command is a heartbeat of its session
             connection.liveness.covered_at = slot.received_at
             if self._output.held:
                 self._output.release(connection)
@@ -204,7 +204,7 @@ class ReplyQueue:
     def withdraw(self, slot: Slot) -> None:
         """Remove a reserved slot without a reply. No other request of its connection may be pending before it."""
         connection = slot.connection
-        queue = slot.connection.queue
+        queue = connection.queue
 
         if connection.phase is not Phase.CLOSING:
             assert queue.pending[0] is slot, "a slot is withdrawn only when all earlier requests are answered"
@@ -311,7 +311,7 @@ class ReplyQueue:
                 self._drained_bytes = 0
                 self._machine.request_pause()
             if large and (large > MAX_ANSWERED_BYTES or outbox.large_bytes > MAX_UNSENT_BYTES):
-                self._cut_off(connection)
+                self._disconnect_for_large_replies(connection)
                 return
         if pending:
             return
@@ -348,6 +348,7 @@ class ReplyQueue:
                 refused = self._at_limit(caller, "one more watch", f"limits.max_watch_bytes = {error.limit}")
             case _:
                 raise AssertionError(f"{error!r} is not a refusal")
+
         code = refused.code
         text = refused.text
         leader_hint = refused.leader_hint
@@ -367,7 +368,7 @@ class ReplyQueue:
         else:
             self._connections.close_failed(connection, error)
 
-    def _cut_off(self, connection: Connection) -> None:
+    def _disconnect_for_large_replies(self, connection: Connection) -> None:
         """Disconnect a client whose replies to reads behind a write are too large."""
         self._on_event(
             LimitReached(

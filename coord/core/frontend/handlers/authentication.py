@@ -237,7 +237,9 @@ class Authentication:
         is too long."""
         caller = connection.caller
         reply = reply_encoding.ok(xid, 0, body)
-        *earlier, last = [commands.encode(bodies.AddAuth(*one), caller.session, caller.epoch) for one in identities]
+        encoded = [commands.encode(bodies.AddAuth(*identity), caller.session, caller.epoch) for identity in identities]
+        *earlier, last = encoded
+
         caller.is_operator |= SUPER in identities
         caller.logins.update(identity for identity in identities if identity[0] in ("digest", "sasl"))
         connection.login.is_admitted |= any(scheme in self._config.required_auth for scheme, _ in identities)

@@ -30,7 +30,7 @@ from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.restore import restored_at
 from coord.core.state.sessions.leases import Identification
-from coord.core.state.znodes.acl import READ, Acl, memory_of, permits, shown_to
+from coord.core.state.znodes.acl import READ, Acl, count_acl_memory, permits, shown_to
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.errors import Code
@@ -120,8 +120,10 @@ class _Selection:
         # Each distinct path is compared once, and as a whole. The time of a search in the text of all paths would tell
         # how many hidden names begin with the letters that the client has guessed.
         paths = segment.paths_of(between)
-        wanted = set(filter(self._is_in_scope, set(paths)))
-        return [index for index, path in zip(between, paths, strict=True) if path in wanted] if wanted else []
+        in_scope = set(filter(self._is_in_scope, set(paths)))
+        if not in_scope:
+            return []
+        return [index for index, path in zip(between, paths, strict=True) if path in in_scope]
 
     def _is_in_scope(self, path: str) -> bool:
         if path == self._root:
@@ -174,9 +176,11 @@ class _Selection:
         acls = [self._machine.znodes[ROOT].acl, *(acl for length, acl in change.ancestor_acls if length == len(ROOT))]
         is_shown = who.id == self._caller.session or all(permits(acl, READ, self._caller.identities) for acl in acls)
         self.size += len(who.name)
-        return Actor(
-            who.id, "session" if who.is_session else "lease", *((who.name, who.address) if is_shown else ("", ""))
-        )
+
+        kind = "session" if who.is_session else "lease"
+        if not is_shown:
+            return Actor(who.id, kind, "", "")
+        return Actor(who.id, kind, who.name, who.address)
 
 
 class ChangesHandler:
@@ -252,7 +256,8 @@ class ChangesHandler:
         elif (request.after, request.skip) >= start:
             reached = _add_changes(page, selection, request, segments)
             if reached.zxid < machine.applied_index:
-                (page.after, page.skip), page.has_more = reached, True
+                page.after, page.skip = reached
+                page.has_more = True
         elif self._is_unchanged(caller, request):
             page.is_partial = True  # a new ACL leaves no zxid in the tree
         elif self._history.is_being_copied:
@@ -384,7 +389,7 @@ def _add_history(
             if period.ends_before(change.time_ms) or (request.only_ephemeral and change.owner is None):
                 continue
             if selection.may_see(change):
-                page.changes.append(_record_of(change, selection, caller, request.max_data_bytes))
+                page.changes.append(_build_record(change, selection, caller, request.max_data_bytes))
             else:
                 page.is_filtered = True
         position = segment.start
@@ -395,13 +400,13 @@ def _add_history(
     return position
 
 
-def _record_of(change: RecordedChange, selection: _Selection, caller: Caller, max_data_bytes: int) -> HistoryRecord:
-    def version_of(znode: ZnodeVersion) -> list[ZnodeVersion]:
+def _build_record(change: RecordedChange, selection: _Selection, caller: Caller, max_data_bytes: int) -> HistoryRecord:
+    def truncate_version(znode: ZnodeVersion) -> list[ZnodeVersion]:
         data = znode.data if znode.data is None or max_data_bytes < 0 else znode.data[:max_data_bytes]
         selection.size += len(data or b"")
         return [ZnodeVersion(data, znode.stat)]
 
-    selection.size += len(change.path.encode()) + memory_of(change.acl)
+    selection.size += len(change.path.encode()) + count_acl_memory(change.acl)
     return HistoryRecord(
         change.zxid,
         change.time_ms,
@@ -410,8 +415,8 @@ def _record_of(change: RecordedChange, selection: _Selection, caller: Caller, ma
         change.reason,
         selection.actor(change, change.author),
         selection.actor(change, change.owner),
-        [] if change.type == EventType.CREATED else version_of(change.old_znode()),
-        [] if change.type == EventType.DELETED else version_of(change.znode()),
+        [] if change.type == EventType.CREATED else truncate_version(change.old_znode()),
+        [] if change.type == EventType.DELETED else truncate_version(change.znode()),
         shown_to(change.acl, caller.identities),
     )
 

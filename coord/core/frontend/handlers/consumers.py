@@ -20,7 +20,7 @@ CLAIM_TIMEOUT: Final = 0.1
 """Seconds for which woken consumers get to claim an item: a round trip and a commit between regions."""
 
 SKIPPED_CHECKS: Final = 9
-"""Number of checks that wake nobody after all consumers were woken in vain. So they claim once per second."""
+"""Number of checks that wake no consumer after all were woken in vain, so that they claim once per second."""
 
 MAX_WOKEN: Final[Annotated[int, Limit(smallest=1)]] = 256
 """Number of consumers of one queue that are woken at once, and number of queues or delays that a turn checks."""

@@ -1,6 +1,6 @@
 """Serves a client that joins the queue of a lock (`coord_protocol.locks`).
 
-The request becomes a command, which `coord.core.state.znodes.multi` applies. The reply is the same as for a turn.
+The request becomes a command, which `coord.core.state.znodes.multi` applies. The reply is a `LockStatusResponse`.
 """
 
 from functools import partial
@@ -9,7 +9,7 @@ from coord.core.frontend import reply_encoding
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.reply_queue import ReplyQueue
 from coord.core.frontend.handlers.reads import ReadHandler
-from coord.core.frontend.handlers.writes import MultiRules, Proposal, WriteHandler, count_operations, weight_of
+from coord.core.frontend.handlers.writes import MultiRules, Proposal, WriteHandler, count_operations, weigh_path
 from coord.core.frontend.request import BODY, Caller, LimitExceeded
 from coord.core.state.log.command_bodies import Contend, logged_acl
 from coord.core.state.outcomes import Created, GaveUp, Outcome
@@ -33,10 +33,12 @@ class Contending:
     def _command(self, caller: Caller, frame: bytes) -> Proposal:
         """Return the body of a contend. It has the limits of a multi that creates the same znodes."""
         request = ContendRequest.decode(frame, BODY)
-        most = self._rules.max_operations
-        count = count_operations(caller, request.acl) * (weight_of(request.root) + weight_of(request.path))
-        if count > most:
-            raise LimitExceeded("a lock whose path or ACL is too long", f"limits.max_multi_operations = {most}")
+        max_operations = self._rules.max_operations
+        count = count_operations(caller, request.acl) * (weigh_path(request.root) + weigh_path(request.path))
+        if count > max_operations:
+            raise LimitExceeded(
+                "a lock whose path or ACL is too long", f"limits.max_multi_operations = {max_operations}"
+            )
         self._rules.check_path(caller, request.path)
         return Contend(request.path, request.data, logged_acl(request.acl), request.root, request.gives_up), count
 

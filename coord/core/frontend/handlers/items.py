@@ -39,7 +39,9 @@ def list_items(machine: Machine, caller: Caller, request: ListItemsRequest) -> L
     page = ListItemsResponse(due, delayed, held, machine.znodes[path].child_count, longest_due_ms, [], after, False)
     if directory is None:
         return page
-    reader, start = _ItemReader(machine, caller), (after.priority, after.due_ms, after.zxid, join(path, after.name))
+
+    reader = _ItemReader(machine, caller)
+    start = (after.priority, after.due_ms, after.zxid, join(path, after.name))
     if request.state == ListedState.HELD:
         positions = directory.held_after(start)
     else:
@@ -81,16 +83,18 @@ class _ItemReader:
         info.data = (item.data or b"")[:LISTED_DATA_BYTES]
         info.data_length = len(item.data or b"")
         if (error := znodes.get(f"{path}/{ERROR}")) is not None:
-            info.error = self._text_of(error, info)
+            info.error = self._read_text(error, info)
         # Only an error can be older than the claim. Clients may have added any number of other children.
-        children = (znodes[child] for child in islice(item.children or (), 2))
-        if (claim := next((child for child in children if child.owner), None)) is not None:
-            info.holder = self._text_of(claim, info)
-            info.held_ms = max(0, time_ms - claim.ctime_ms)
+        for child_path in islice(item.children or (), 2):
+            child = znodes[child_path]
+            if child.owner:  # this child is the claim
+                info.holder = self._read_text(child, info)
+                info.held_ms = max(0, time_ms - child.ctime_ms)
+                break
         self._characters += len(info.data) + len(info.error) + len(info.holder)
         return info
 
-    def _text_of(self, child: Znode, info: ItemInfo) -> str:
+    def _read_text(self, child: Znode, info: ItemInfo) -> str:
         """Return the data of a claim or an error. Any client may have written to these znodes."""
         if not self._may_read(child):
             info.is_hidden = True

@@ -75,7 +75,7 @@ class LeaseWrites:
         if len(leases) > MAX_LEASES_PER_REQUEST:
             text = f"{len(leases)} leases in one request: expected at most {MAX_LEASES_PER_REQUEST}"
             raise RequestRefused(Code.EXTENSION_ERROR, text)
-        ids = [self.proven_id(one.secret, one.lease_id) for one in leases]
+        ids = [self.proven_id(lease.secret, lease.lease_id) for lease in leases]
         return bodies.LeaseKeepAlive(ids), 1
 
     def _revoke(self, caller: Caller, frame: bytes) -> Proposal:

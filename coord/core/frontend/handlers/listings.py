@@ -3,7 +3,7 @@
 After a change, all clients that watch a znode list it at once. Encoding 300,000 names takes 75 ms, which is too long
 for each change, and too long for one turn. So the names are kept encoded in chunks, and only the chunks that have
 changed are encoded again: `_update_chunks` has an example. That takes 5 ms, or 20 ms if the names are not in the
-processor's cache.
+CPU cache.
 
 A *pass* brings the chunks up to date with one copy of the children's paths, and may take several turns. If the children
 have changed meanwhile, another pass follows. A request is answered only by a pass that ends before the next change. So
@@ -191,7 +191,7 @@ def _update_chunks(chunks: list[_Chunk], parent: str, paths: list[str], chunk_si
                 del chunks[number]
                 continue
             chunks[number] = _chunk(parent, paths[position:end])
-        number = number + 1
+        number += 1
         position = end
     if chunks and position < len(paths) and len(chunks[-1].paths) < chunk_size:
         position -= len(chunks.pop().paths)

@@ -28,7 +28,7 @@ from coord.core.frontend.subtrees.view import TreeView, View
 from coord.core.limits import Limit
 from coord.core.state.history.changes import Position
 from coord.core.state.machine import Machine
-from coord.core.state.znodes.acl import ADMIN, OPEN, READ, memory_of, permits, shown_to
+from coord.core.state.znodes.acl import ADMIN, OPEN, READ, count_acl_memory, permits, shown_to
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
@@ -170,7 +170,7 @@ class ReadHandler:
         if size is ReplySize.DATA:
             return len(znode.data or b"")
         if size is ReplySize.ACL:
-            return memory_of(znode.acl)
+            return count_acl_memory(znode.acl)
         if size is ReplySize.PAGE_OF_NAMES:
             return _weigh_page(min(znode.child_count, MAX_PAGE_ITEMS), 0)
         if size is ReplySize.PAGE_WITH_DATA:
@@ -349,18 +349,19 @@ class ReadHandler:
     def answer_lock_status(self, caller: Caller, xid: int, prefix: str, *, watch: bool) -> bytes:
         """Return the reply to a `LockStatusRequest` with these fields. Raises `TooManyWatches`."""
         contenders = self._machine.indexes.contenders
-        if not caller.has_session or (place := contenders.find(caller.session, prefix)) is None:
+        if not caller.has_session or (contender := contenders.find(caller.session, prefix)) is None:
             return self._error(xid, Code.NO_NODE)
-        znode = self._machine.znodes[place.path]
-        if not all(permits(each.acl, READ, caller.identities) for each in (znode, self._machine.znodes[place.lock])):
+        znode = self._machine.znodes[contender.path]
+        lock_znode = self._machine.znodes[contender.lock]
+        if not (permits(znode.acl, READ, caller.identities) and permits(lock_znode.acl, READ, caller.identities)):
             return self._error(xid, Code.NO_AUTH)
-        is_holder = contenders.is_holder(place)
+        is_holder = contenders.is_holder(contender)
         if watch:
-            self._watches.add_data(caller.connection, place.path)
+            self._watches.add_data(caller.connection, contender.path)
             if not is_holder:
-                contenders.wait(place, caller.connection)
+                contenders.wait(contender, caller.connection)
         response = LockStatusResponse(
-            place.number, znode.czxid, znode.version, is_holder, has_given_up=False, holder_name=""
+            contender.number, znode.czxid, znode.version, is_holder, has_given_up=False, holder_name=""
         )
         return self._ok(xid, response)
 

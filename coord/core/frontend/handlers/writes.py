@@ -113,7 +113,13 @@ def count_operations(caller: Caller, acl: Sequence[ACL]) -> int:
     """
     count = 0
     for entry in acl:
-        count += max(1, len(caller.logins) + bool(caller.subject)) if entry.scheme == "auth" else 1
+        if entry.scheme == "auth":
+            identities = len(caller.logins)
+            if caller.subject:
+                identities += 1
+            count += max(1, identities)
+        else:
+            count += 1
     return count or 1
 
 
@@ -234,7 +240,7 @@ def _add_operations(rules: MultiRules, caller: Caller, frame: bytes, operations:
 
 def _ensure_path(caller: Caller, request: EnsurePathRequest) -> Proposal:
     body = bodies.EnsurePath(request.path, request.data, logged_acl(request.acl), request.flags, request.ttl_ms)
-    return body, count_operations(caller, request.acl) * weight_of(request.path)
+    return body, count_operations(caller, request.acl) * weigh_path(request.path)
 
 
 def _create_delayed(caller: Caller, request: CreateDelayedRequest) -> Proposal:
@@ -246,7 +252,7 @@ def _check_children(caller: Caller, request: CheckChildrenRequest) -> Proposal:
     if not len(set(request.names)) == len(request.names) == len(request.mzxids):
         raise MarshallingError(request.path, "checkChildren needs different names, and one mzxid for each name")
     body = bodies.CheckChildren(request.path, request.pzxid, dict(zip(request.names, request.mzxids, strict=True)))
-    return body, max(1, len(request.names)) * weight_of(request.path)
+    return body, max(1, len(request.names)) * weigh_path(request.path)
 
 
 def _settle(caller: Caller, request: SettleRequest) -> Proposal:
@@ -257,7 +263,7 @@ def _settle(caller: Caller, request: SettleRequest) -> Proposal:
     return bodies.Settle(request.path, how, request.delay_ms, request.error[:MAX_TEXT_LENGTH]), 1
 
 
-def weight_of(path: str) -> int:
+def weigh_path(path: str) -> int:
     """Return the number of operations that work on each ancestor of `path` counts as."""
     return 1 + path.count("/") * (_ANCESTOR_BYTES + len(path)) // _BYTES_PER_OPERATION
 

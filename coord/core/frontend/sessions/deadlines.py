@@ -1,6 +1,6 @@
 """Disconnects the clients that this server cannot serve, in time for them to keep their sessions at another server.
 
-The rule does not ask for the cause. The log confirms each handshake and each sign of life. A server that is cut off,
+The rule does not ask for the cause. The log confirms each handshake and each heartbeat. A server that is partitioned,
 lacks entries, has a stalled disk, or is not a member gets no confirmations. So a client is disconnected when it has
 waited too long for one. With a session timeout of T, these limits apply:
 
@@ -130,7 +130,11 @@ class ClientDeadlines:
                 earliest = min(earliest, deadline)
         if overdue and self._waits_for_disks():
             earliest = now
-            overdue = [each for each in overdue if now >= each.opened_at + each.liveness.timeout_ms / 1000]
+            overdue = [
+                connection
+                for connection in overdue
+                if now >= connection.opened_at + connection.liveness.timeout_ms / 1000
+            ]
         self._check_handshakes_at = max(earliest, now + self._tick)
         return overdue
 

@@ -109,9 +109,9 @@ class Handshakes:
         connection.phase = Phase.ATTACHING
         connection.pause(Pause.ATTACHING)
         connection.knows_read_only = request.read_only is not None
-        low = self._config.timing.min_session
-        high = self._config.timing.max_session
-        connection.liveness.timeout_ms = round(min(max(request.timeout_ms / 1000, low), high) * 1000)
+        timing = self._config.timing
+        timeout = min(max(request.timeout_ms / 1000, timing.min_session), timing.max_session)
+        connection.liveness.timeout_ms = round(timeout * 1000)
         return request
 
     def attach(self, connection: Connection, request: ConnectRequest) -> None:
@@ -193,8 +193,8 @@ class Handshakes:
             leases = self._machine.leases
             if request.session_id in leases.imported:
                 # A shorter timeout would not be safe: a client that misses the reply relies on ZooKeeper's timeout.
-                shortest_ms = round(self._config.timing.min_session * 1000)
-                connection.liveness.timeout_ms = max(leases.table[request.session_id].ttl_ms, shortest_ms)
+                min_timeout_ms = round(self._config.timing.min_session * 1000)
+                connection.liveness.timeout_ms = max(leases.table[request.session_id].ttl_ms, min_timeout_ms)
             caller = connection.caller
             timeout_ms = connection.liveness.timeout_ms
             identity = _identity_of_socket(caller)

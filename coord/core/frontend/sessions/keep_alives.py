@@ -35,7 +35,7 @@ MAX_PINGS: Final[Annotated[int, Limit(smallest=2)]] = 100
 count the replies."""
 
 
-class _SignOfLife(NamedTuple):
+class _Heartbeat(NamedTuple):
     """One connection's part of a keep-alive command: the messages that the command confirms."""
 
     connection: Connection
@@ -45,7 +45,7 @@ class _SignOfLife(NamedTuple):
 
 
 class KeepAlives:
-    """Collects the signs of life of all clients into one command per tick."""
+    """Collects the heartbeats of all clients into one command per tick."""
 
     def __init__(
         self,
@@ -67,8 +67,8 @@ class KeepAlives:
         """Connections whose clients have sent a message since the last keep-alive command."""
         self._propose_at = 0.0
         """Time of the next keep-alive command, unless a reply waits for it."""
-        self._unconfirmed: dict[int, list[_SignOfLife]] = {}
-        """The signs of life that wait for the log, by the number of their keep-alive command."""
+        self._unconfirmed: dict[int, list[_Heartbeat]] = {}
+        """The heartbeats that wait for the log, by the number of their keep-alive command."""
 
     def next_deadline(self) -> float:
         """Return the time at which `propose` needs a turn."""
@@ -103,16 +103,17 @@ class KeepAlives:
             return
         self._propose_at = now + self._tick
         self._output.needs_keep_alive = False
-        signs = []
+        heartbeats = []
         for connection in self.touched:
             liveness = connection.liveness
-            signs.append(_SignOfLife(connection, liveness.touched_at, min(liveness.pings, MAX_PINGS)))
+            heartbeats.append(_Heartbeat(connection, liveness.touched_at, min(liveness.pings, MAX_PINGS)))
             liveness.is_touched = False
             liveness.pings = 0
-        alive = [(one.caller.session, one.caller.epoch) for one in self.touched if one.caller.session]
+        callers = [connection.caller for connection in self.touched]
+        alive = [(caller.session, caller.epoch) for caller in callers if caller.session]
         self.touched = []
         number = self._command_queue.last_number + 1
-        self._unconfirmed[number] = signs
+        self._unconfirmed[number] = heartbeats
         self._command_queue.add(commands.encode(bodies.KeepAlive(alive)), partial(self._on_applied, number))
 
     def on_committed(self, batches: Iterable[EntryBatch]) -> None:
@@ -126,7 +127,10 @@ class KeepAlives:
         origin = Origin(MemberId(self._command_queue.member), self._command_queue.incarnation)
         if not self._unconfirmed or not self._machine.members.knows(origin.member):
             return
-        for batch in (commands.decode_batch(one) for one in batches if one.data):
+        for encoded in batches:
+            if not encoded.data:
+                continue
+            batch = commands.decode_batch(encoded)
             for block in batch.blocks:
                 if origin == (block.member, block.incarnation):
                     for number, command in enumerate(block.commands, block.first_seq):
@@ -134,13 +138,13 @@ class KeepAlives:
                             self._confirm_if_certain(number, batch.clock_ms)
 
     def _confirm_if_certain(self, number: int, clock_ms: int) -> None:
-        """Confirm the signs of a committed keep-alive whose sessions are still alive at its lease clock."""
+        """Confirm the heartbeats of a committed keep-alive whose sessions are still alive at its lease clock."""
         uncertain = []
-        for sign in self._unconfirmed.pop(number):
-            if self._has_session_at(sign.connection, clock_ms):
-                self._confirm(sign)
+        for heartbeat in self._unconfirmed.pop(number):
+            if self._has_session_at(heartbeat.connection, clock_ms):
+                self._confirm(heartbeat)
             else:
-                uncertain.append(sign)
+                uncertain.append(heartbeat)
         if uncertain:
             self._unconfirmed[number] = uncertain
 
@@ -151,20 +155,20 @@ class KeepAlives:
         return session is not None and session.epoch == caller.epoch and session.deadline_ms >= clock_ms
 
     def on_installed(self) -> None:
-        """Forget the waiting signs of life. Their connections are closed, and their commands may never be applied."""
+        """Forget the waiting heartbeats. Their connections are closed, and their commands may never be applied."""
         self._unconfirmed.clear()
 
     def _on_applied(self, number: int, zxid: int, outcome: Outcome) -> None:
-        signs = self._unconfirmed.pop(number, ())
+        heartbeats = self._unconfirmed.pop(number, ())
         if outcome is not None:
             return  # a refused command has extended no session
-        for sign in signs:
+        for heartbeat in heartbeats:
             # The same entry batch may have ended or moved the session. Its connection is closed only after the batch.
-            if self._has_session_at(sign.connection, self._machine.clock_ms):
-                self._confirm(sign)
+            if self._has_session_at(heartbeat.connection, self._machine.clock_ms):
+                self._confirm(heartbeat)
 
-    def _confirm(self, sign: _SignOfLife) -> None:
-        connection, touched_at, pings = sign
+    def _confirm(self, heartbeat: _Heartbeat) -> None:
+        connection, touched_at, pings = heartbeat
         if connection.phase is OPEN:
             connection.liveness.covered_at = max(connection.liveness.covered_at, touched_at)
             self._output.release(connection)

@@ -114,7 +114,7 @@ class Router:
     def route_read(self, operation: Operation, frame: bytes) -> Route | None:
         """Return the route of a read, or None if it reads only the plain tree. See also `steps_to_route`."""
         if len(frame) > LONG_READ_BYTES:
-            return self._cache[_digest_of(frame)]
+            return self._cache[_hash_frame(frame)]
         if len(frame) > MAX_CACHED_REQUEST_BYTES:
             return self._route_all(operation.paths(frame))
         key = frame[_OPCODE:]
@@ -131,7 +131,7 @@ class Router:
 
         `route_read` accepts such a read only directly after this method has returned None for it.
         """
-        key = _digest_of(frame)
+        key = _hash_frame(frame)
         return None if key in self._cache else self._route_in_steps(operation.paths(frame), key)
 
     def _route_in_steps(self, paths: Iterable[str], key: bytes) -> Iterator[None]:
@@ -162,6 +162,6 @@ class Router:
         return strictest
 
 
-def _digest_of(frame: bytes) -> bytes:
+def _hash_frame(frame: bytes) -> bytes:
     """Return the key of a long read in the cache of routes. No opcode begins with its first byte."""
     return b"#" + sha256(frame).digest()

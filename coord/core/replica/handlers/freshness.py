@@ -92,8 +92,8 @@ class FreshnessRequests(Subsystem):
         is not told how far. So every entry that the leader has sent counts.
         """
         raft = self._raft
-        role = self._raft.role
-        log = self._raft.log
+        role = raft.role
+        log = raft.log
 
         if raft.leader is None or log.term_at(raft.commit_index) != raft.term:
             return self._awaited  # before the first commit of a term, the commit index may be too low
@@ -115,5 +115,7 @@ def check_leader(raft: Raft, machine: Machine) -> Leader:
         raise RequestRefused(Code.NOT_LEADER, "no leader is known")
     announced = machine.members.announced.get(leader)
     info = raft.configuration.info_of(leader)
-    address = (announced.client if announced else "") or (info.client if info else "")
+    address = announced.client if announced else ""
+    if not address and info:
+        address = info.client
     raise RequestRefused(Code.NOT_LEADER, f"member {leader} leads: ask {address or 'that server'}", leader_hint=address)

@@ -15,7 +15,7 @@ from coord.core.frontend.request import BODY, Caller, Request, RequestRefused
 from coord.core.raft import MemberId
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.handlers.freshness import check_leader
-from coord.core.replica.handlers.reconfig import change_of
+from coord.core.replica.handlers.reconfig import parse_change
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.cluster.configuration import requested_text
 from coord.core.state.cluster.members import Joining, MembersChange
@@ -55,11 +55,13 @@ class MemberRequests(Subsystem):
                 reply.succeed()
 
         asked = ChangeMembersRequest.decode(request.frame, BODY)
-        joining = [Joining(MemberId(one.member), one.address or "", one.is_learner) for one in asked.joining]
+        joining = [
+            Joining(MemberId(server.member), server.address or "", server.is_learner) for server in asked.joining
+        ]
         change = MembersChange(
             tuple(joining), tuple(map(MemberId, asked.leaving)), asked.version, needs_hand_over=asked.needs_hand_over
         )
-        reply.propose(_command_of(change, request.caller), on_outcome)
+        reply.propose(_encode_command(change, request.caller), on_outcome)
 
     def _transfer(self, request: Request, reply: Reply) -> None:
         """Start a transfer of the leadership, and reply at once. The server's status shows whether it succeeds."""
@@ -93,12 +95,12 @@ class MemberRequests(Subsystem):
     def _reconfig(self, request: Request, reply: Reply) -> None:
         if not self._is_reconfig_on:
             raise RequestRefused(Code.RECONFIG_DISABLED)
-        change = replace(change_of(ReconfigRequest.decode(request.frame, BODY)), needs_hand_over=True)
+        change = replace(parse_change(ReconfigRequest.decode(request.frame, BODY)), needs_hand_over=True)
         if not request.caller.is_operator:
             # ZooKeeper checks the version first, and one of kazoo's tests relies on that.
             is_old = change.version not in (ANY_VERSION, self._machine.members.version)
             raise RequestRefused(Code.BAD_VERSION if is_old else Code.NO_AUTH)
-        reply.propose(_command_of(change, request.caller), partial(self._on_reconfig, reply))
+        reply.propose(_encode_command(change, request.caller), partial(self._on_reconfig, reply))
 
     def _on_reconfig(self, reply: Reply, zxid: int, outcome: Outcome) -> None:
         """Handle the outcome of the command that has requested a change."""
@@ -123,5 +125,5 @@ class MemberRequests(Subsystem):
                     reply.succeed(GetDataResponse(text, self._machine.znodes[CONFIG_PATH].stat()).encode())
 
 
-def _command_of(change: MembersChange, caller: Caller) -> bytes:
+def _encode_command(change: MembersChange, caller: Caller) -> bytes:
     return commands.encode(change, caller.session, caller.epoch)

@@ -48,7 +48,7 @@ class ProofRequests:
         connection = request.caller.connection
 
         if self._counts[connection] >= MAX_WAITING:
-            text = f"this connection waits for {MAX_WAITING} proofs already: request them in turn"
+            text = f"this connection waits for {MAX_WAITING} proofs already: request them one at a time"
             raise RequestRefused(Code.PROOF_UNAVAILABLE, text)
         self._counts[connection] += 1
         self._waiting.append(_Waiting(connection, asked, reply))

@@ -22,30 +22,37 @@ _is_number = re.compile(r"[-+]?[0-9]{1,19}").fullmatch
 _is_skipped = re.compile(r"$|[#!]|version\s*=").match
 
 
-def change_of(request: ReconfigRequest) -> MembersChange:
+def parse_change(request: ReconfigRequest) -> MembersChange:
     """Parse a `reconfig` request. Raises `RequestRefused` with BadArguments.
 
     The rules are those of ZooKeeper's `PrepRequestProcessor`: a complete list overrides the other two lists, servers
     leave before servers join, and the last line of a server counts. A change may be empty.
     """
     whole = request.new_members or ""
-    joining = {one.member: one for one in map(_joining, _items(whole or request.joining or ""))}
-    numbers = dict.fromkeys(map(_leaving, _items("" if whole else request.leaving or "")))
+    if whole:
+        joining_text = whole
+        leaving_text = ""
+    else:
+        joining_text = request.joining or ""
+        leaving_text = request.leaving or ""
+
+    joining = {server.member: server for server in map(_parse_joining, _split_items(joining_text))}
+    numbers = dict.fromkeys(map(_parse_leaving, _split_items(leaving_text)))
     leaving = [MemberId(number) for number in numbers if 0 < number <= MAX_MEMBER_ID and number not in joining]
     return MembersChange(tuple(joining.values()), tuple(leaving), request.config_id, bool(whole), is_reconfig=True)
 
 
-def _items(text: str) -> list[str]:
+def _split_items(text: str) -> list[str]:
     """Split a list at commas or, as in /zookeeper/config, at newlines. Comments and the version are skipped.
 
-    >>> _items("server.1=a:1:2, server.2=b:1:2\\nversion=1a")
+    >>> _split_items("server.1=a:1:2, server.2=b:1:2\\nversion=1a")
     ['server.1=a:1:2', 'server.2=b:1:2']
     """
     items = [item.strip() for item in re.split(r"[,\n]", text.replace("\\:", ":"))]  # Java's Properties escape colons
     return [item for item in items if not _is_skipped(item)]
 
 
-def _joining(text: str) -> Joining:
+def _parse_joining(text: str) -> Joining:
     found = _SERVER.fullmatch(text)
     if found is None or any(int(found[port] or 0) > MAX_PORT for port in ("peer", "election", "client")):
         raise _refusal(f"{text[:100]!r} is not server.ID=HOST:PORT:PORT[:participant|observer][;[HOST:]PORT]")
@@ -62,7 +69,7 @@ def _joining(text: str) -> Joining:
     )
 
 
-def _leaving(text: str) -> int:
+def _parse_leaving(text: str) -> int:
     if not _is_number(text):
         raise _refusal(f"{text[:100]!r} cannot be removed: expected a member id")
     return int(text)

@@ -145,7 +145,9 @@ class DiskSpace(Subsystem):
         """Return the members whose disks are full, if the remaining voters are not a majority; otherwise an empty
         list."""
         self._reports = {member: at for member, at in self._reports.items() if now - at < REPORT_LASTS}
-        full = {*self._reports, *([] if self.has_room else [self._raft.member])}
+        full = set(self._reports)
+        if not self.has_room:
+            full.add(self._raft.member)
         if not full or all(is_majority(voters, set(voters) - full) for voters in self._raft.configuration.majorities):
             return []
         return sorted(full)

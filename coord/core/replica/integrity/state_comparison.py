@@ -120,7 +120,7 @@ class StateComparison(Subsystem):
         if answer.index != self._target or not self._raft.is_leader:
             return
         self._digests[member] = answer.digest
-        differing = _outvoted(self._digests, self._raft.configuration)
+        differing = _find_outvoted(self._digests, self._raft.configuration)
         if self._raft.member in differing:
             raise MemberDiverged(answer.index)
         for other in differing:
@@ -138,12 +138,12 @@ class StateComparison(Subsystem):
         self._step_at = inf
 
 
-def _outvoted(digests: Mapping[MemberId, bytes], configuration: Configuration) -> list[MemberId]:
+def _find_outvoted(digests: Mapping[MemberId, bytes], configuration: Configuration) -> list[MemberId]:
     """Return the members whose digest differs from a majority's digest; no member if no majority agrees.
 
-    >>> _outvoted({1: b"a", 2: b"b", 3: b"a"}, Configuration((1, 2, 3)))
+    >>> _find_outvoted({1: b"a", 2: b"b", 3: b"a"}, Configuration((1, 2, 3)))
     [2]
-    >>> _outvoted({1: b"a", 2: b"b"}, Configuration((1, 2, 3)))
+    >>> _find_outvoted({1: b"a", 2: b"b"}, Configuration((1, 2, 3)))
     []
     """
     assert digests, "the leader has received at least one digest"

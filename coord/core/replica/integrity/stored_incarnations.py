@@ -8,7 +8,7 @@ elect a leader together.
 from collections.abc import Sequence
 
 from coord.core.raft.types import EntryBatch, Index, MemberId
-from coord.core.state.log.commands import blocks_of
+from coord.core.state.log.commands import decode_blocks
 
 
 class StoredIncarnations:
@@ -18,10 +18,10 @@ class StoredIncarnations:
         self._end = batches[-1].last if batches else Index(0)
         self._incarnations: dict[int, int] = {}
         for batch in batches:
-            for block in blocks_of(batch):
+            for block in decode_blocks(batch):
                 self._incarnations[block.member] = max(block.incarnation, self._incarnations.get(block.member, 0))
 
-    def incarnation_of(self, member: MemberId, applied: int) -> int:
+    def find_incarnation(self, member: MemberId, applied: int) -> int:
         """Return the highest incarnation of `member` in the stored log, or 0 if the log has no command of that member.
         Also returns 0 once `applied` has reached the end of the stored log, because the state machine then knows the
         incarnation."""

@@ -136,7 +136,7 @@ class MembershipChanges:
         if target is not None:
             return self._advance(target, newest.configuration, now, guard)
         present = newest.configuration
-        kept = replace(present, infos=_infos((), present, present.members, members))
+        kept = replace(present, infos=_build_infos((), present, present.members, members))
         if kept != present or (not newest.index and members.announced):
             raft.change_members(kept, now)
         else:
@@ -150,7 +150,7 @@ class MembershipChanges:
     def _give_awaited_vote(self, present: Configuration, now: float) -> None:
         """Make a learner a voter if a `reconfig` has asked for that, and the learner has caught up."""
         awaiting = [info.member for info in present.infos if info.awaits_vote]
-        self._new_members = {member: one for member, one in self._new_members.items() if member in awaiting}
+        self._new_members = {member: state for member, state in self._new_members.items() if member in awaiting}
         for member in awaiting:
             voters = tuple(sorted({*present.voters, member}))
             if self._are_ready([member], now) and self.is_running(member) and self._has_quorum(voters):
@@ -167,9 +167,9 @@ class MembershipChanges:
 
     def _has_quorum(self, voters: tuple[MemberId, ...]) -> bool:
         """Return whether these voters could commit an entry now."""
-        return is_majority(voters, [voter for voter in voters if not self._problem_of(voter)])
+        return is_majority(voters, [voter for voter in voters if not self._find_problem(voter)])
 
-    def _problem_of(self, member: MemberId) -> str:
+    def _find_problem(self, member: MemberId) -> str:
         """Return why a quorum cannot rely on this member now, or "" if it can."""
         raft = self._raft
         assert isinstance(raft.role, Leader)
@@ -177,7 +177,7 @@ class MembershipChanges:
             return ""
         peer = raft.role.progress[member]
         if not self.is_running(member):
-            return f"member {member} is down or cut off"
+            return f"member {member} is down or partitioned"
         if peer.recovery is not None:
             return f"member {member} is restoring lost data"
         # A member that has just failed counts as running for an election timeout, and a member with a stalled disk
@@ -191,7 +191,7 @@ class MembershipChanges:
         timeout = self._change_timeout if may_catch_up else self._raft.config.election_timeout
         if now - self._without_quorum_since < timeout:
             return None
-        problems = " and ".join(filter(None, map(self._problem_of, voters)))
+        problems = " and ".join(filter(None, map(self._find_problem, voters)))
         return self._give_up(
             f"the voters {', '.join(map(str, voters))} would have no quorum, because {problems}:"
             " first start, repair or remove the failed members; see `coord status`"
@@ -209,17 +209,18 @@ class MembershipChanges:
             self._new_members = {}
             self._without_quorum_since = inf
             self._leadership_transfers = 0
-        if target.needs_hand_over and (
-            reason := guard.why_impossible(target, present, now, has_new_members=bool(self._new_members))
-        ):
-            return self._give_up(reason)
+        if target.needs_hand_over:
+            reason = guard.why_impossible(target, present, now, has_new_members=bool(self._new_members))
+            if reason:
+                return self._give_up(reason)
+
         members = self._machine.members
         new_members = target.new_members(present)
         if new_members:
             # Nothing else changes yet, so that giving up has no other effect.
             learners = tuple(sorted({*present.learners, *new_members}))
-            wanted = [info for info in target.infos if info.member in new_members]
-            infos = _infos(wanted, present, (*present.voters, *learners), members)
+            new_infos = [info for info in target.infos if info.member in new_members]
+            infos = _build_infos(new_infos, present, (*present.voters, *learners), members)
             prepared = Configuration(present.voters, learners=learners, infos=infos)
             if prepared != present:
                 self._raft.change_members(prepared, now)
@@ -245,7 +246,7 @@ class MembershipChanges:
         """Take the last step of a change. Return the command that gives up the change, or None."""
         raft = self._raft
         members = self._machine.members
-        infos = _infos(target.infos, present, (*target.voters, *target.learners), members)
+        infos = _build_infos(target.infos, present, (*target.voters, *target.learners), members)
         final = Configuration(target.voters, learners=target.learners, infos=infos)
         if final == present and not target.is_reconfig:
             return None  # the change is marked as done when the configuration is applied
@@ -335,12 +336,12 @@ class MembershipChanges:
         return True
 
 
-def _infos(
-    wanted: Iterable[MemberInfo], present: Configuration, members: Iterable[MemberId], known: Members
+def _build_infos(
+    requested_infos: Iterable[MemberInfo], present: Configuration, members: Iterable[MemberId], known: Members
 ) -> tuple[MemberInfo, ...]:
     """Return the `MemberInfo` of each of `members`. The address is the requested address, or else the present address,
     or else the announced address. The directory id is the id that the member announced."""
-    requested = {info.member: info for info in wanted}
+    requested = {info.member: info for info in requested_infos}
     infos = []
     for member in sorted(set(members)):
         info = present.info_of(member) or MemberInfo(member, "")

@@ -75,7 +75,7 @@ class Successors(Subsystem):
         No voter is ready during a change of the members, because the change may remove that voter.
         """
         raft = self._raft
-        leader = self._raft.role
+        leader = raft.role
         if not isinstance(leader, Leader) or not raft.can_propose or self._machine.members.target is not None:
             return None
         successor = leader.best_successor(raft)

@@ -48,7 +48,7 @@ def hung_disk_seconds(raft: Raft, now: float) -> float:
     return round(silence, 3) if silence > MAX_DISK_SILENCE else 0.0
 
 
-def role_of(raft: Raft) -> Role:
+def determine_role(raft: Raft) -> Role:
     """Return the role of a member as operators see it."""
     configuration = raft.configuration
     if isinstance(raft.role, Leader):
@@ -81,11 +81,13 @@ class StatusCollector:
         sessions, leases, lease_znodes = machine.leases.count()
         received, sent = connections.count_traffic()
         subtrees = self._subtrees(viewer)
+        policies = machine.indexes.policies
+        more_subtrees = 0 if policies is None else len(policies.reads) - len(subtrees)
         locks = machine.indexes.lock_statistics.total
         context.reporter.event_log.add_absences(context.clock.wall_ms)
         status = ServerStatus(
             member=raft.member,
-            role=role_of(raft),
+            role=determine_role(raft),
             leader=raft.leader,
             term=raft.term,
             commit_index=raft.commit_index,
@@ -128,9 +130,7 @@ class StatusCollector:
             subtrees=subtrees,
             queues=self._queues(viewer),
             has_more_queues=len(machine.indexes.queues.directories) > MAX_ITEM_DIRECTORIES,
-            more_subtrees=0
-            if machine.indexes.policies is None
-            else len(machine.indexes.policies.reads) - len(subtrees),
+            more_subtrees=more_subtrees,
             election_timeout_ms=context.config.timing.election * 1000,
             setting_warnings=context.config.setting_warnings,
             is_filtered=viewer.refusals > 0,
@@ -162,7 +162,7 @@ class StatusCollector:
     def _member(self, member: MemberId) -> MemberStatus:
         context = self._context
         raft = context.raft
-        configuration = context.raft.configuration
+        configuration = raft.configuration
         info = configuration.info_of(member) or MemberInfo(member, "")
         announced = context.machine.members.announced.get(member, NOTHING_ANNOUNCED)
         without_vote = Part.LEARNER if member in configuration.learners else Part.LEAVING

@@ -163,7 +163,12 @@ class SnapshotWriter:
         """Read bytes of the newest or the previous snapshot file for a client. While clients read, the next snapshot is
         delayed, as it is for `read_for_member`."""
         self.fetched_at[CLIENTS] = now
-        log_id = next((log_id for log_id in (self.newest, self._previous) if log_id.index == index), BEGINNING)
+        if index == self.newest.index:
+            log_id = self.newest
+        elif index == self._previous.index:
+            log_id = self._previous
+        else:
+            log_id = BEGINNING
         self._work.append(ReadChunk(on_read, log_id, id_, offset, length))
         self.is_idle = False
 
@@ -307,7 +312,8 @@ class SnapshotWriter:
 
     def refuse_waiters(self) -> None:
         """Tell all waiters that they get no snapshot."""
-        waiters, self._waiting = (*self._take_waiters(), *self._waiting), []
+        waiters = (*self._take_waiters(), *self._waiting)
+        self._waiting = []
         for waiter in waiters:
             waiter(None)
 

@@ -64,9 +64,15 @@ def without_wildcard(address: str, other: str) -> str:
     >>> without_wildcard("0.0.0.0:2181", "a:2281"), without_wildcard("b:2181", "a:2281"), without_wildcard("[::]:1", "")
     ('a:2181', 'b:2181', '')
     """
+    if not address:
+        return ""
+
     port = address.rpartition(":")[2]
-    hosts = [host for one in (address, other) if not _is_wildcard(host := one.rpartition(":")[0])]
-    return f"{hosts[0]}:{port}" if address and hosts else ""
+    for candidate in (address, other):
+        host = candidate.rpartition(":")[0]
+        if not _is_wildcard(host):
+            return f"{host}:{port}"
+    return ""
 
 
 def configuration_text(membership: Membership, announced: Mapping[MemberId, Addresses]) -> bytes:
@@ -123,8 +129,11 @@ def _infos(membership: Membership, announced: Mapping[MemberId, Addresses]) -> l
 def _on_common_host(info: MemberInfo, infos: list[MemberInfo]) -> str:
     """Return the peer address from a `reconfig`, with the host of all other members in place of a wildcard. Return ""
     if they have no common host. A member that connects to a wildcard reaches its own machine."""
-    hosts = {host for one in infos if not _is_wildcard(host := one.address.rpartition(":")[0])}
-    return without_wildcard(info.address, f"{hosts.pop()}:") if info.is_from_reconfig and len(hosts) == 1 else ""
+    hosts = {other.address.rpartition(":")[0] for other in infos}
+    real_hosts = {host for host in hosts if not _is_wildcard(host)}
+    if not info.is_from_reconfig or len(real_hosts) != 1:
+        return ""
+    return without_wildcard(info.address, f"{real_hosts.pop()}:")
 
 
 def _requested_client(info: MemberInfo, own: Addresses) -> str:

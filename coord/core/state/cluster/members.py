@@ -185,7 +185,9 @@ class Members:
     def leaves_at(self, member: int) -> int:
         """Return the index of the change in progress if it removes this member; otherwise 0."""
         target = self.target
-        return 0 if target is None or member in (*target.voters, *target.learners) else target.index
+        if target is None or member in target.voters or member in target.learners:
+            return 0
+        return target.index
 
     def may_be_removed(self, member: int) -> bool:
         """Return whether the change in progress removes this member, or would remove it if the change is given up."""
@@ -207,13 +209,18 @@ class Members:
         refusal = _find_problem(change, present)
         if refusal:
             return MembersRefusal(Code.BAD_ARGUMENTS, refusal)
-        joining = {one.member: one for one in change.joining}
+
+        joining = {server.member: server for server in change.joining}
         gone = {member for member in present.members if change.is_whole or member in change.leaving}
         learners = {member for member in present.learners if member not in gone}
         voters = {member for member in present.voters if member not in gone}
-        for one in change.joining:
-            (learners if one.is_learner else voters).add(one.member)
-            (voters if one.is_learner else learners).discard(one.member)
+        for server in change.joining:
+            if server.is_learner:
+                learners.add(server.member)
+                voters.discard(server.member)
+            else:
+                voters.add(server.member)
+                learners.discard(server.member)
         if not voters:
             return MembersRefusal(
                 Code.BAD_ARGUMENTS, "this would leave no voter, and the cluster could not commit anything"
@@ -222,8 +229,9 @@ class Members:
             return MembersRefusal(Code.BAD_ARGUMENTS, refusal)
         if len(voters | learners) > MAX_MEMBERS:
             return MembersRefusal(Code.BAD_ARGUMENTS, f"more than {MAX_MEMBERS} members")
+
         known = {info.member: info for info in present.infos}
-        infos = [_info_of(member, joining.get(member), known.get(member)) for member in sorted(voters | learners)]
+        infos = [_build_info(member, joining.get(member), known.get(member)) for member in sorted(voters | learners)]
         goal = tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos)
         self._set_target(TargetMembers(index, *goal, present.learners, change.needs_hand_over, change.is_reconfig))
         self.failure = ""
@@ -254,13 +262,16 @@ class Members:
             return ""
         new_members = target.new_members(present)
         learners = [member for member in target.learners if member not in present.members]
-        wanted = {*target.voters, *target.learners}
-        leaving = [member for member in present.members if member not in wanted]
-        parts = [
-            f"{what} {_listed(members)}"
-            for what, members in (("adding", new_members), ("adding as learner", learners), ("removing", leaving))
-            if members
-        ]
+        staying = {*target.voters, *target.learners}
+        leaving = [member for member in present.members if member not in staying]
+
+        parts = []
+        if new_members:
+            parts.append(f"adding {_format_members(new_members)}")
+        if learners:
+            parts.append(f"adding as learner {_format_members(learners)}")
+        if leaving:
+            parts.append(f"removing {_format_members(leaving)}")
         return " and ".join(parts) if parts else "changing addresses or roles of members"
 
     def _set_target(self, target: TargetMembers) -> None:
@@ -274,20 +285,20 @@ def _find_problem(change: MembersChange, present: Configuration) -> str:
     """Return why `change` is invalid for the configuration `present`, or "" if it is valid."""
     if len(change.joining) + len(change.leaving) > 2 * MAX_MEMBERS:
         return f"{len(change.joining)} members join and {len(change.leaving)} leave; the limit is {MAX_MEMBERS}"
-    joining = [one.member for one in change.joining]
-    for one in change.joining:
-        if not 0 < one.member <= MAX_MEMBER_ID or joining.count(one.member) > 1:
-            return f"member {one.member} joins: ids must be positive, unique, and at most {MAX_MEMBER_ID}"
-        if not one.address and present.info_of(one.member) is None:
-            return f"member {one.member} joins without an address"
-        if one.member in change.leaving:
-            return f"member {one.member} joins and leaves: remove it first, then add it"
+    joining = [server.member for server in change.joining]
+    for server in change.joining:
+        if not 0 < server.member <= MAX_MEMBER_ID or joining.count(server.member) > 1:
+            return f"member {server.member} joins: ids must be positive, unique, and at most {MAX_MEMBER_ID}"
+        if not server.address and present.info_of(server.member) is None:
+            return f"member {server.member} joins without an address"
+        if server.member in change.leaving:
+            return f"member {server.member} joins and leaves: remove it first, then add it"
         for info in present.infos:
-            if one.address and info.address == one.address and info.member not in (*joining, *change.leaving):
-                return f"{one.address} is the address of member {info.member}"
+            if server.address and info.address == server.address and info.member not in (*joining, *change.leaving):
+                return f"{server.address} is the address of member {info.member}"
     for member in change.leaving:
         if member not in present.members and not change.is_reconfig:
-            return f"member {member} does not exist; the members are {_listed(present.members)}"
+            return f"member {member} does not exist; the members are {_format_members(present.members)}"
     return ""
 
 
@@ -303,7 +314,7 @@ def _find_only_voter(present: Configuration, voters: set[MemberId], learners: se
     return problem and f"{problem}, stop it and run `coord restore DIRECTORY`"
 
 
-def _info_of(member: MemberId, joining: Joining | None, known: MemberInfo | None) -> MemberInfo:
+def _build_info(member: MemberId, joining: Joining | None, known: MemberInfo | None) -> MemberInfo:
     info = known if known is not None else MemberInfo(member, "")
     if joining is None:
         return info
@@ -311,5 +322,5 @@ def _info_of(member: MemberId, joining: Joining | None, known: MemberInfo | None
     return replace(info, client=joining.client, election=joining.election) if joining.election else info
 
 
-def _listed(members: Iterable[MemberId]) -> str:
+def _format_members(members: Iterable[MemberId]) -> str:
     return ", ".join(str(member) for member in members)

@@ -18,9 +18,9 @@ from coord.core.limits import Limit
 from coord.core.state.history.changes import Position, RecordedChange, RepeatedWrite, Row, Segment
 from coord.core.state.history.files import FileHead
 from coord.core.state.history.large_parts import drop_large_parts
-from coord.core.state.history.last_acls import LastAcl, LastAcls, key_of
+from coord.core.state.history.last_acls import LastAcl, LastAcls, hash_path
 from coord.core.state.sessions.leases import Session
-from coord.core.state.znodes.acl import READ, memory_of, permits
+from coord.core.state.znodes.acl import READ, count_acl_memory, permits
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.records import EventType
 
@@ -122,7 +122,7 @@ class ChangeHistory:
         """Whether older files are about to arrive from other members. The archive sets this flag."""
         self.has_work = False
         """Whether the archive may have new work since its last tick."""
-        self._acl_room = 0
+        self._acl_allowance = 0
         """Memory in bytes of the longest ACLs of one change in the open segment. The segment may grow by this much, or
         each change below long ACLs would end a segment of its own."""
         self._open(Position(0), 0)
@@ -153,15 +153,15 @@ class ChangeHistory:
         length = len(change.data) if isinstance(change.data, bytes) else 0
         if replaced is not None and isinstance(replaced[0], bytes):
             length += len(replaced[0])
-        if length > self._segment.most_data_bytes:
-            self._segment.most_data_bytes = length
+        if length > self._segment.max_data_bytes:
+            self._segment.max_data_bytes = length
         size = CHANGE_BYTES + 4 * len(path) + length  # a character takes up to four bytes
         if change.access is not None:
             size += 8 * len(change.ancestor_acls) + self._record_acls(change)
         if change.type == _NEW_ACL:
             self._runs.clear()  # the descendants of the znode have other `ancestor_acls` now
-        self._room -= size
-        if self._room <= 0:
+        self._free_bytes -= size
+        if self._free_bytes <= 0:
             self._close(self._recorded_until, change.time_ms)
 
     def repeat_write(self, path: str, znode: Znode, old: Znode | None, author: Session) -> bool:
@@ -182,10 +182,10 @@ class ChangeHistory:
         run.znode = znode
         run.last = index
         length = len(data or b"")
-        if length > self._segment.most_data_bytes:
-            self._segment.most_data_bytes = length
-        self._room -= REPEATED_WRITE_BYTES + 4 * len(path) + length  # a file has each path
-        if self._room <= 0:
+        if length > self._segment.max_data_bytes:
+            self._segment.max_data_bytes = length
+        self._free_bytes -= REPEATED_WRITE_BYTES + 4 * len(path) + length  # a file has each path
+        if self._free_bytes <= 0:
             self._close(self._recorded_until, znode.mtime_ms)
         return True
 
@@ -201,15 +201,17 @@ class ChangeHistory:
         fill a segment, and each segment would store that ACL again.
         """
         if change.aversion and change.type == EventType.DELETED and not permits(change.acl, READ, ()):
-            self._last_acls.append(self.last_acls.add_newest(LastAcl(key_of(change.path), change.zxid, change.acl)))
+            self._last_acls.append(self.last_acls.add_newest(LastAcl(hash_path(change.path), change.zxid, change.acl)))
         size = 0
         for acl in change.acl, *[acl for _, acl in change.ancestor_acls]:
             if id(acl) not in self._acl_ids:
                 self._acl_ids.add(id(acl))
-                size += memory_of(acl)
-        if size > self._acl_room:
-            self._segment_bytes += size - self._acl_room
-            size, self._acl_room = self._acl_room, size
+                size += count_acl_memory(acl)
+        if size > self._acl_allowance:
+            old_allowance = self._acl_allowance
+            self._segment_bytes += size - old_allowance
+            self._acl_allowance = size
+            return old_allowance
         return size
 
     def flush(self, zxid: int, time_ms: int) -> None:
@@ -232,10 +234,10 @@ class ChangeHistory:
         self._zxids: list[int] = []
         self._paths: list[str] = []
         self._acl_ids: set[int] = set()
-        self._acl_room = 0
+        self._acl_allowance = 0
         self._last_acls: list[LastAcl] = []
         self._segment_bytes: int = min(SEGMENT_BYTES, self.memory_bytes // 8)
-        self._room = self._segment_bytes
+        self._free_bytes = self._segment_bytes
         self._segment = Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._rows, 0, self._last_acls)
         """The open segment."""
         self.segments.append(self._segment)
@@ -244,7 +246,7 @@ class ChangeHistory:
         segment = self._segment
         segment.end = end
         segment.end_ms = time_ms
-        segment.memory = self._segment_bytes - self._room
+        segment.memory = self._segment_bytes - self._free_bytes
         self._closed_bytes += max(segment.memory, CHANGE_BYTES)
         self._open(end, time_ms)
         self.has_work = True
@@ -271,7 +273,8 @@ class ChangeHistory:
             oldest = self.segments[0]
             excess = self._closed_bytes + self._segment_bytes - self.memory_bytes
             is_stored = oldest.end <= self.stored_until
-            if excess <= (0 if is_stored else MAX_BACKLOG_BYTES) and not (is_stored and is_too_old(oldest)):
+            max_excess = 0 if is_stored else MAX_BACKLOG_BYTES
+            if excess <= max_excess and not (is_stored and is_too_old(oldest)):
                 break
             self.segments.popleft()
             self._thinned = max(self._thinned - 1, 0)

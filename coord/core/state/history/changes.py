@@ -35,7 +35,7 @@ class Position(NamedTuple):
     @property
     def complete_after(self) -> int:
         """All transactions after this zxid are complete: none of their changes is before the position."""
-        return self.zxid + bool(self.skip)
+        return self.zxid + 1 if self.skip else self.zxid
 
 
 class Access:
@@ -111,8 +111,10 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
         return self.znode() if self.replaced is None else self._znode_with(*self.replaced)
 
     def _znode_with(self, data: Data, mzxid: int, mtime_ms: int, version: int, creates: int) -> ZnodeVersion:
-        zxids, times = (self.czxid, mzxid, self.pzxid), (self.ctime_ms, mtime_ms)
-        counters, owner = (version, self.aversion, creates), 0 if self.owner is None else self.owner.id
+        zxids = (self.czxid, mzxid, self.pzxid)
+        times = (self.ctime_ms, mtime_ms)
+        counters = (version, self.aversion, creates)
+        owner = 0 if self.owner is None else self.owner.id
         value = None if isinstance(data, int) else data
         stat = Znode(value, self.acl, *zxids, *times, *counters, owner, NO_EXPIRY, None, self.child_count).stat()
         return ZnodeVersion(value, stat._replace(data_length=data) if isinstance(data, int) else stat)
@@ -165,7 +167,7 @@ class Segment:
     last_acls: Sequence[LastAcl] = ()
     """The entries that the changes have added to `LastAcls`; empty in a file, whose head has these entries."""
 
-    most_data_bytes: int = 0
+    max_data_bytes: int = 0
     """Most bytes that one row had in its value and its replaced value when it was recorded; 0 in a file."""
 
     def paths_of(self, indexes: range) -> Sequence[str]:

@@ -149,11 +149,11 @@ class _StoredRows(Sequence[Row]):
         for index, acl in _decode_long_acls(self._stored.long_acls).items() if self._stored.long_acls else ():
             acls[index] = acl
 
-        def access_of(_: type, indexes: Any) -> Access:
+        def decode_access(_: type, indexes: Any) -> Access:
             acl, ancestors = indexes
             return Access(acls[acl], tuple((length, acls[index]) for length, index in ancestors))
 
-        return msgspec.msgpack.Decoder(Row, dec_hook=access_of)
+        return msgspec.msgpack.Decoder(Row, dec_hook=decode_access)
 
     def __len__(self) -> int:
         return len(self._stored.zxids)
@@ -179,24 +179,24 @@ def encode_segment(segment: Segment) -> EncodedSegment:
     acls: list[Acl] = []
     indexes: dict[int, int] = {}  # by identity, because hashing a long ACL for each change would take too long
 
-    def index_of(acl: Acl) -> int:
+    def register_acl(acl: Acl) -> int:
         if id(acl) not in indexes:
             indexes[id(acl)] = len(acls)
             acls.append(acl)
         return indexes[id(acl)]
 
-    def indexes_of(access: Access) -> object:
-        return index_of(access.acl), [(length, index_of(acl)) for length, acl in access.ancestor_acls]
+    def encode_access(access: Access) -> object:
+        return register_acl(access.acl), [(length, register_acl(acl)) for length, acl in access.ancestor_acls]
 
-    encode, (rows, large) = msgspec.msgpack.Encoder(enc_hook=indexes_of).encode, split_values(segment)
+    encode = msgspec.msgpack.Encoder(enc_hook=encode_access).encode
+    rows, large = split_values(segment)
     starts = range(0, len(rows), _ROWS_PER_CHUNK)
     chunks = [compress(encode(rows[start : start + _ROWS_PER_CHUNK])) for start in starts]
     values = _encode_values(large)
     long = long_acls(acls, len(rows))
-    short, encoded_long = (
-        [DROPPED_ACL if n in long else acl for n, acl in enumerate(acls)],
-        _encode(long) if long else b"",
-    )
+    short = [DROPPED_ACL if index in long else acl for index, acl in enumerate(acls)]
+    encoded_long = _encode(long) if long else b""
+
     limits = segment.start, segment.start_ms, segment.end, segment.end_ms
     raw = _encode((*limits, segment.zxids, SEPARATOR.join(segment.paths), short, chunks, encoded_long, values))
     return EncodedSegment(raw, len(encoded_long) + sum(map(len, values.values())))
@@ -205,9 +205,12 @@ def encode_segment(segment: Segment) -> EncodedSegment:
 def _encode_values(large: Iterable[LargeValue]) -> dict[int, bytes]:
     """Return `_StoredSegment.values`. A value is often also the replaced value of a later row, and is stored once."""
     encoded = {}
-    for chunk, group in groupby(large, lambda one: one[0] // _ROWS_PER_CHUNK):
+    for chunk, group in groupby(large, lambda value: value[0] // _ROWS_PER_CHUNK):
         distinct: dict[int, tuple[int, bytes]] = {}  # by identity, as the ACLs
-        places = [(row, is_old, distinct.setdefault(id(one), (len(distinct), one))[0]) for row, is_old, one in group]
+        places = []
+        for row, is_old, value in group:
+            number, _ = distinct.setdefault(id(value), (len(distinct), value))
+            places.append((row, is_old, number))
         encoded[chunk] = compress(_encode(([value for _, value in distinct.values()], places)))
     return encoded
 
@@ -232,15 +235,18 @@ def encode_body(segments: Iterable[bytes]) -> bytes:
 def decode_body(head: FileHead, body: bytes) -> list[Segment]:
     """Return the segments from `head.start` to `head.end`. Raises `ValueError` if the body does not have them."""
     return [
-        Segment(one.start, one.start_ms, one.end, one.end_ms, one.zxids, one.paths, _StoredRows(one))
-        for one in _stored_segments(head, body)
+        Segment(
+            stored.start, stored.start_ms, stored.end, stored.end_ms, stored.zxids, stored.paths, _StoredRows(stored)
+        )
+        for stored in _stored_segments(head, body)
     ]
 
 
 def _stored_segments(head: FileHead, body: bytes) -> Iterator[_StoredSegment]:
     position = head.start
     for stored in _decode(_SEGMENTS, body):
-        has_all_paths = stored.paths.count(SEPARATOR) + bool(stored.paths) == len(stored.zxids)
+        path_count = stored.paths.count(SEPARATOR) + 1 if stored.paths else 0
+        has_all_paths = path_count == len(stored.zxids)
         has_all_rows = len(stored.chunks) == ceil(len(stored.zxids) / _ROWS_PER_CHUNK)
         if stored.start != position or stored.end <= position or not has_all_paths or not has_all_rows:
             break

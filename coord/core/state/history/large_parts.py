@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from coord.core.limits import Limit
 from coord.core.state.history.changes import Access, Data, RecordedChange, Row, Segment
-from coord.core.state.znodes.acl import Acl, memory_of
+from coord.core.state.znodes.acl import Acl, count_acl_memory
 from coord_protocol.extensions import DROPPED_ACL
 
 MAX_SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 512
@@ -31,7 +31,7 @@ LargeValue = tuple[int, bool, bytes]
 def split_values(segment: Segment) -> tuple[list[Row], list[LargeValue]]:
     """Return the rows of a segment in memory with lengths instead of their large values, and these values."""
     rows = list(segment.rows)
-    if segment.most_data_bytes <= MAX_SMALL_BYTES:  # the search would add 2 % to a pipelined write (measured)
+    if segment.max_data_bytes <= MAX_SMALL_BYTES:  # the search would add 2 % to a pipelined write (measured)
         return rows, []
     large: list[LargeValue] = []
     for index, row in enumerate(rows):
@@ -46,17 +46,19 @@ def split_values(segment: Segment) -> tuple[list[Row], list[LargeValue]]:
 
 def with_value(row: Row, data: Data, *, is_old: bool) -> Row:
     """Return a row with another value, or with another replaced value."""
-    return replace(row, replaced=(data, *row.replaced[1:])) if is_old and row.replaced else replace(row, data=data)
+    if is_old and row.replaced:
+        return replace(row, replaced=(data, *row.replaced[1:]))
+    return replace(row, data=data)
 
 
 def long_acls(acls: Sequence[Acl], changes: int) -> dict[int, Acl]:
     """Return the large parts among the distinct ACLs of a segment, by their indexes. The shortest ACLs stay."""
-    room = KEPT_ACL_BYTES + KEPT_ACL_BYTES_PER_CHANGE * changes
+    free_bytes = KEPT_ACL_BYTES + KEPT_ACL_BYTES_PER_CHANGE * changes
     found = {}
 
-    for memory, index in sorted((memory_of(acl), index) for index, acl in enumerate(acls)):
-        room -= memory
-        if room < 0:
+    for memory, index in sorted((count_acl_memory(acl), index) for index, acl in enumerate(acls)):
+        free_bytes -= memory
+        if free_bytes < 0:
             found[index] = acls[index]
     return found
 
@@ -75,4 +77,4 @@ def drop_large_parts(segment: Segment) -> None:
         ancestor_acls = tuple((length, kept(acl)) for length, acl in row.ancestor_acls)
         rows[index] = replace(row, access=Access(kept(row.acl), ancestor_acls))
     segment.rows = rows
-    segment.memory -= sum(len(value) for _, _, value in values) + sum(map(memory_of, dropped.values()))
+    segment.memory -= sum(len(value) for _, _, value in values) + sum(map(count_acl_memory, dropped.values()))

@@ -13,7 +13,7 @@ from typing import Annotated, Final, NamedTuple
 from sortedcontainers import SortedList
 
 from coord.core.limits import Limit
-from coord.core.state.znodes.acl import Acl, memory_of
+from coord.core.state.znodes.acl import Acl, count_acl_memory
 from coord_protocol.extensions import DROPPED_ACL
 
 MAX_LAST_ACL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024 * 1024
@@ -26,7 +26,7 @@ _ENTRY_BYTES: Final = 250
 """Memory of an entry in bytes, without its ACL."""
 
 
-def key_of(path: str) -> bytes:
+def hash_path(path: str) -> bytes:
     """Return the digest that stands for a path. Long paths would fill the index with a few deletions."""
     return blake2b(path.encode(), digest_size=16).digest()
 
@@ -35,13 +35,13 @@ class LastAcl(NamedTuple):
     """The ACL of the znode that the transaction `zxid` has deleted."""
 
     key: bytes
-    """Digest of the znode's path (`key_of`)."""
+    """Digest of the znode's path (`hash_path`)."""
     zxid: int
     acl: Acl
 
     @property
     def memory(self) -> int:
-        return _ENTRY_BYTES + memory_of(self.acl)
+        return _ENTRY_BYTES + count_acl_memory(self.acl)
 
 
 class LastAcls:
@@ -59,7 +59,7 @@ class LastAcls:
 
     def add_newest(self, entry: LastAcl) -> LastAcl:
         """Add an entry, and return it as it is kept. A long ACL is dropped if it would take the room of short ACLs."""
-        if memory_of(entry.acl) > MAX_SHORT_ACL_BYTES and self.memory + entry.memory > MAX_LAST_ACL_BYTES // 4:
+        if count_acl_memory(entry.acl) > MAX_SHORT_ACL_BYTES and self.memory + entry.memory > MAX_LAST_ACL_BYTES // 4:
             entry = entry._replace(acl=DROPPED_ACL)
         self._by_age.append(entry)
         self._index(entry)
@@ -82,7 +82,7 @@ class LastAcls:
         """Return the ACL of the first entry for `path` from `zxid` on, or None."""
         if not self._by_age:
             return None
-        key = key_of(path)
+        key = hash_path(path)
         entry = next(self._by_path.irange((key, zxid)), None)
         return entry.acl if isinstance(entry, LastAcl) and entry.key == key else None
 

@@ -45,7 +45,7 @@ def filter_of(paths: Iterable[str], secret: bytes) -> bytes:
         level = {key.rpartition("/")[0] for key in level} - keys
     bits = bytearray(max(len(keys) * BITS_PER_PATH // 8, MIN_BYTES))
     for key in keys:
-        number = _bit_of(key, secret, len(bits))
+        number = _hash_to_bit(key, secret, len(bits))
         bits[number >> 3] |= 1 << (number & 7)
     return secret + bits
 
@@ -58,10 +58,10 @@ def may_have(path_filter: bytes, root: str) -> bool:
     [True, True, False]
     """
     key = "" if root == ROOT else root[:MAX_PATH_LENGTH]
-    number = _bit_of(key, path_filter[:SECRET_BYTES], len(path_filter) - SECRET_BYTES)
+    number = _hash_to_bit(key, path_filter[:SECRET_BYTES], len(path_filter) - SECRET_BYTES)
     return bool(path_filter[SECRET_BYTES + (number >> 3)] & 1 << (number & 7))
 
 
-def _bit_of(key: str, secret: bytes, length: int) -> int:
+def _hash_to_bit(key: str, secret: bytes, length: int) -> int:
     """Return the number of a key's bit among `length` bytes."""
     return int.from_bytes(blake2s(secret + key.encode()).digest()) % (8 * length)

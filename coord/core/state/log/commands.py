@@ -267,20 +267,21 @@ def decode_batch(batch: EntryBatch) -> Batch:
         ) from None
 
 
-def blocks_of(batch: EntryBatch) -> list[Block]:
+def decode_blocks(batch: EntryBatch) -> list[Block]:
     """Return the blocks of any entry batch. Raises `UnreadableLog`."""
     return decode_batch(batch).blocks if batch.data and not batch.is_configuration else []
 
 
 def commands_of(batch: EntryBatch) -> list[Command]:
     """Return the commands of any entry batch, in the order of their indexes. Raises `UnreadableLog`."""
-    return [command for one in blocks_of(batch) for command in one.commands]
+    return [command for block in decode_blocks(batch) for command in block.commands]
 
 
 def body_of(command: Command) -> Body | None:
     """Return the body of a command at any feature level; None if this release cannot decode it."""
+    decode = _ALL.in_session if command.session else _ALL.without_session
     try:
-        return (_ALL.in_session if command.session else _ALL.without_session)(command.body)
+        return decode(command.body)
     except UNDECODABLE:
         return None
 
@@ -324,11 +325,11 @@ def check_forwarded(data: bytes, sender: int, level: int) -> tuple[bytes, str]:
     try:
         forwarded = _decode_block(data)
     except UNDECODABLE as error:
-        raise _malformed(data, sender, str(error)) from None
+        raise _build_malformed_error(data, sender, str(error)) from None
     if forwarded.member != sender:
-        raise _malformed(data, sender, f"they are in the name of member {forwarded.member}")
+        raise _build_malformed_error(data, sender, f"they are in the name of member {forwarded.member}")
     if len(data) > MAX_FORWARDED_BYTES:
-        raise _malformed(data, sender, f"the limit is {MAX_FORWARDED_BYTES} bytes")
+        raise _build_malformed_error(data, sender, f"the limit is {MAX_FORWARDED_BYTES} bytes")
     reason = ""
     for position, command in enumerate(forwarded.commands):
         if not command.session and (objection := _objection(body_of(command), sender, level)):
@@ -337,7 +338,7 @@ def check_forwarded(data: bytes, sender: int, level: int) -> tuple[bytes, str]:
     return _encode(forwarded) if reason else data, reason
 
 
-def _malformed(data: bytes, sender: int, reason: str) -> MalformedMessage:
+def _build_malformed_error(data: bytes, sender: int, reason: str) -> MalformedMessage:
     return MalformedMessage(
         f"refused {len(data)} bytes of commands from member {sender}: {reason}; if it runs another release, upgrade"
         " it, otherwise check that machine"
@@ -364,18 +365,22 @@ def _objection(body: Body | None, sender: int, level: int) -> str:
 def without_growth(data: bytes) -> bytes:
     """Return an encoded block for full disks: `NoSpace` replaces each body that can enlarge the state."""
 
-    def limited(command: Command) -> Command:
-        grows = command.session and any(isinstance(one, _GROWING) for one in operations_of(body_of(command)))
-        return replace(command, body=_encode(bodies.NoSpace())) if grows else command
+    def refuse_growth(command: Command) -> Command:
+        if not command.session:
+            return command
+        operations = operations_of(body_of(command))
+        if any(isinstance(operation, _GROWING) for operation in operations):
+            return replace(command, body=_encode(bodies.NoSpace()))
+        return command
 
     before = _decode_block(data)
-    return _encode(replace(before, commands=[*map(limited, before.commands)]))
+    return _encode(replace(before, commands=[*map(refuse_growth, before.commands)]))
 
 
 def without_command(before: EntryBatch, index: int) -> EntryBatch:
     """Return a copy of an entry batch in which the command at the log index `index` is refused."""
     batch = decode_batch(before)
-    places = [(one.commands, position) for one in batch.blocks for position in range(len(one.commands))]
+    places = [(block.commands, position) for block in batch.blocks for position in range(len(block.commands))]
     commands, position = places[index - before.first]
     commands[position] = replace(commands[position], body=b"")
     return EntryBatch(before.first, before.count, before.term, _encode(batch))

@@ -97,17 +97,22 @@ class ItemDirectory:
 
     def held_after(self, after: Position) -> Iterator[Position]:
         """Yield the held items behind a position, beginning with the oldest claim."""
-        first, end = (self.path, *after[2:]), (f"{self.path}\0", 0, "")
+        first = (self.path, *after[2:])
+        end = (f"{self.path}\0", 0, "")
         return ((0, 0, zxid, path) for _, zxid, path in self._held_in_order.irange(first, end, (False, False)))
 
     def free_after(self, after: Position, clock_ms: int, *, are_due: bool) -> Iterator[Position]:
         """Yield the due or the delayed items behind a position, in the order of their claims."""
         for priority in sorted({priority for _, priority in self.lanes if priority >= after[0]}):
             border = priority, clock_ms + 1, 0, ""
-            first, end = ((priority, 0, 0, ""), border) if are_due else (border, (priority + 1, 0, 0, ""))
-            yield from merge(
-                *(self._between(each, max(first, after), end) for each in Standing if (each, priority) in self.lanes)
-            )
+            if are_due:
+                first = (priority, 0, 0, "")
+                end = border
+            else:
+                first = border
+                end = (priority + 1, 0, 0, "")
+            standings = [standing for standing in Standing if (standing, priority) in self.lanes]
+            yield from merge(*(self._between(standing, max(first, after), end) for standing in standings))
 
     def _between(self, standing: int, first: Position, end: Position) -> Iterator[Position]:
         places = self._places.irange(

@@ -15,7 +15,7 @@ from coord.core.state.sessions.leases import NEVER_MS
 from coord.core.state.znodes.acl import CREATE, DELETE, READ, Acl, permits
 from coord.core.state.znodes.applications import session_may_write
 from coord.core.state.znodes.quotas import OVERHEAD_BYTES_PER_ZNODE
-from coord.core.state.znodes.sizes import overhead_of
+from coord.core.state.znodes.sizes import count_overhead
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
 from coord.core.state.znodes.tree import Tree
@@ -64,7 +64,7 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     if not _has_room(transaction, claim_path, item.acl):  # a refusal would also block the items behind this item
         transaction.schedule(path, item.attempts, _due_after(tree, MAX_RETRY_DELAY_MS), item.standing)
         return None
-    transaction.add(claim_path, _data_of(transaction, claim_path, request.holder), item.acl, is_ephemeral=True)
+    transaction.add(claim_path, _encode_text(transaction, claim_path, request.holder), item.acl, is_ephemeral=True)
     if item.standing:
         transaction.schedule(claim_path, 0, 0, item.standing)
     # This schedule applies if the holder dies. A settlement replaces it.
@@ -73,7 +73,7 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     error = tree.znodes.get(f"{path}/{ERROR}")
     if not _may(transaction, READ, item) or (error is not None and not _may(transaction, READ, error)):
         return Claimed(claim_path, attempt, None, "")
-    return Claimed(claim_path, attempt, item.data or b"", _text_of(error))
+    return Claimed(claim_path, attempt, item.data or b"", _read_error_text(error))
 
 
 def _choose(transaction: Transaction, request: Claim) -> str | None:
@@ -153,7 +153,9 @@ def _remove(transaction: Transaction, path: str, request: Settle) -> Code | None
     attempts = item.attempts if request.how is Settlement.TO_DEAD else 0
     transaction.schedule(moved, attempts, transaction.tree.clock_ms, Standing.OPEN.value)
     if error is not None and not request.error:
-        transaction.add(f"{moved}/{ERROR}", _data_of(transaction, f"{moved}/{ERROR}", _text_of(error)), error.acl)
+        transaction.add(
+            f"{moved}/{ERROR}", _encode_text(transaction, f"{moved}/{ERROR}", _read_error_text(error)), error.acl
+        )
     _set_error(transaction, moved, request.error)
     return None
 
@@ -186,9 +188,9 @@ def _directory_refusal(tree: Tree, directory: str) -> Code | None:
 
 def _consumer_refusal(transaction: Transaction, directory: str) -> Code | None:
     znode = transaction.tree.znodes.get(directory)
-    return (
-        None if znode is None or (_may(transaction, READ, znode) and _may(transaction, DELETE, znode)) else Code.NO_AUTH
-    )
+    if znode is None or (_may(transaction, READ, znode) and _may(transaction, DELETE, znode)):
+        return None
+    return Code.NO_AUTH
 
 
 def _may(transaction: Transaction, permission: int, znode: Znode) -> bool:
@@ -198,13 +200,13 @@ def _may(transaction: Transaction, permission: int, znode: Znode) -> bool:
 def _has_room(transaction: Transaction, path: str, acl: Acl) -> bool:
     """Return whether the log may add an inner znode of a queue. It counts a copy of a path and of an ACL that a client
     has chosen. If these are long, the limits apply."""
-    overhead = overhead_of(path, acl)
+    overhead = count_overhead(path, acl)
     return overhead <= OVERHEAD_BYTES_PER_ZNODE or not transaction.tree.refuses(
         path, transaction.leases.plain_bytes, overhead_bytes=overhead
     )
 
 
-def _data_of(transaction: Transaction, path: str, text: str) -> bytes:
+def _encode_text(transaction: Transaction, path: str, text: str) -> bytes:
     """Return the data of a claim or an error. It is cut at a limit, where long texts could multiply the memory."""
     data = text.encode()
     if len(data) > SHORT_TEXT_BYTES and transaction.tree.refuses(path, transaction.leases.plain_bytes, 0, len(data)):
@@ -212,7 +214,7 @@ def _data_of(transaction: Transaction, path: str, text: str) -> bytes:
     return data
 
 
-def _text_of(error: Znode | None) -> str:
+def _read_error_text(error: Znode | None) -> str:
     """Return the text of an item's error. Any client may have written to that znode."""
     return "" if error is None else (error.data or b"")[: 4 * MAX_TEXT_LENGTH].decode(errors="replace")
 
@@ -223,7 +225,7 @@ def _set_error(transaction: Transaction, path: str, text: str) -> None:
     error = f"{path}/{ERROR}"
     acl = transaction.tree.znodes[path].acl
     if text and not _remove_if_exists(transaction, error) and _has_room(transaction, error, acl):
-        transaction.add(error, _data_of(transaction, error, text), acl)
+        transaction.add(error, _encode_text(transaction, error, text), acl)
 
 
 def _remove_if_exists(transaction: Transaction, path: str) -> Code | None:
@@ -254,7 +256,7 @@ def _add_moved(transaction: Transaction, source: str, path: str, item: Znode) ->
         transaction.add(target, b"", tree.znodes[source].acl)
     quotas = tree.indexes.quotas
     enters_quota = quotas is not None and set(quotas.containing(target)) - set(quotas.containing(source))
-    size = len(item.data or b""), overhead_of(path, item.acl)
+    size = len(item.data or b""), count_overhead(path, item.acl)
     if enters_quota and tree.refuses(path, transaction.leases.plain_bytes, 1, *size):
         return Code.QUOTA_EXCEEDED
     transaction.add(path, item.data, item.acl)

@@ -160,7 +160,10 @@ class Lease:
     @property
     def application(self) -> str:
         """Name of the application that has the session, or has granted the lease; "" for other clients."""
-        return next((name for scheme, name in self.identities if scheme == APPLICATION), "")
+        for scheme, name in self.identities:
+            if scheme == APPLICATION:
+                return name
+        return ""
 
     @property
     def kind(self) -> str:
@@ -195,7 +198,7 @@ class Lease:
     @property
     def size(self) -> int:
         """Memory of the lease in bytes, without its znodes, which count for `Indexes.memory`."""
-        return LEASE_BYTES + len(self.meta) + _size_of(self.name) + _size_of_identities(self.identities)
+        return LEASE_BYTES + len(self.meta) + _max_text_bytes(self.name) + _size_of_identities(self.identities)
 
     def info(self, clock_ms: int) -> LeaseInfo:
         """Return the description of the lease, without its znodes."""
@@ -360,7 +363,7 @@ class Leases:
 
     def rename(self, session: Session, name: str) -> bool:
         """Rename a session. Return False if the memory limit is reached."""
-        if not self._reserve(session, _size_of(name) - _size_of(session.name)):
+        if not self._reserve(session, _max_text_bytes(name) - _max_text_bytes(session.name)):
             return False
         session.name = name
         session.identification = None
@@ -495,10 +498,10 @@ def _drain(items: list[_Item]) -> Iterator[_Item]:
         yield items.pop()
 
 
-def _size_of(text: str) -> int:
+def _max_text_bytes(text: str) -> int:
     """Return the maximum memory of a text in bytes: Python uses up to four bytes for a character."""
     return 4 * len(text)
 
 
 def _size_of_identities(identities: tuple[Identity, ...]) -> int:
-    return sum(_size_of(scheme) + _size_of(name) for scheme, name in identities)
+    return sum(_max_text_bytes(scheme) + _max_text_bytes(name) for scheme, name in identities)

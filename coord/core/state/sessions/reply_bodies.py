@@ -19,14 +19,14 @@ _FIXED_BYTES: Final = 100
 """Upper bound for the fields of one result other than the path of its command."""
 
 
-def body_fits(command: Body, room: int, decoders: BodyDecoders) -> bool:
-    """Return whether each outcome of a command has a `body_of` of at most `room` bytes."""
-    room -= len(END)
+def body_fits(command: Body, max_bytes: int, decoders: BodyDecoders) -> bool:
+    """Return whether each outcome of a command has a `body_of` of at most `max_bytes` bytes."""
+    size = len(END)
     for operation in operations_of(command, decoders):
-        room -= _FIXED_BYTES + len(path_of(operation).encode())
-        if room < 0:
+        size += _FIXED_BYTES + len(path_of(operation).encode())
+        if size > max_bytes:
             break
-    return room >= 0
+    return size <= max_bytes
 
 
 def body_of(outcome: Outcome, cluster: ClusterIdentity | None) -> bytes:

@@ -4,7 +4,7 @@ One log entry merges all znodes of a delta. A merge is never refused, because th
 limits and quotas apply when a member accepts a write.
 
 A new znode gets the ACL that its parent has at the merge, so that a restricted ACL also covers the writes of a member
-that was cut off. That ACL may be longer than the ACL for which the member has reserved memory (`acl_bytes` of the
+that was partitioned. That ACL may be longer than the ACL for which the member has reserved memory (`acl_bytes` of the
 entry). The merge checks the difference like a setACL. If the limits refuse the difference, the znode gets `CLOSED`.
 
 A delta can only be merged while its subtrees have their policy. So a CRDT policy ends in three steps:
@@ -30,7 +30,7 @@ from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, STEP, Steps
 from coord.core.state.sessions.leases import Leases
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId, MergedAdditions, number_of
 from coord.core.state.subtrees.crdt.entries import ENTRY_OF, Entry, Sum, Value
-from coord.core.state.znodes.acl import CLOSED, Acl, memory_of
+from coord.core.state.znodes.acl import CLOSED, Acl, count_acl_memory
 from coord.core.state.znodes.tree import Tree
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode, wrap32
@@ -89,12 +89,12 @@ class Merging:
         """Return whether all writes of `writer` up to this serial number are merged."""
         return number_of(serial) <= self.numbers.get(writer, (0,))[0]
 
-    def hand_over_of(self, member: int) -> HandOver:
+    def find_hand_over(self, member: int) -> HandOver:
         return self.hand_overs.get(member, HandOver())
 
     def handed_over(self, members: Iterable[int]) -> int:
         """Return the highest index that the hand-overs of all these members cover; 0 if `members` is empty."""
-        indexes = [self.hand_over_of(member).applied_index for member in members]
+        indexes = [self.find_hand_over(member).applied_index for member in members]
         return min(indexes, default=0)
 
     def merge(
@@ -174,7 +174,9 @@ class Merging:
         znode = replace(old, data=data, siblings=siblings, mzxid=zxid, mtime_ms=time_ms, version=version, body=None)
         tree.znodes[path] = znode
         tree.indexes.on_changed(path, old, znode)
-        return [(EventType.CREATED, each) for each in created] or [(EventType.DATA_CHANGED, path)]
+        if created:
+            return [(EventType.CREATED, created_path) for created_path in created]
+        return [(EventType.DATA_CHANGED, path)]
 
     def encode(self) -> bytes:
         """Encode the replicated state for snapshots and digests."""
@@ -193,7 +195,9 @@ def fits_policy(tree: Tree, path: str, entry: Entry) -> bool:
 
 def work_for(znode: Znode | None) -> int:
     """Return the time that merging an entry into `znode` takes, in multiples of the time for a small znode."""
-    return 1 if znode is None or znode.data is None else 1 + len(znode.data) // _BYTES_PER_WORK_UNIT
+    if znode is None or znode.data is None:
+        return 1
+    return 1 + len(znode.data) // _BYTES_PER_WORK_UNIT
 
 
 def new_znode(acl: Acl, zxid: int, time_ms: int) -> Znode:
@@ -208,7 +212,7 @@ def _create(tree: Tree, leases: Leases, path: str, acl_bytes: int, zxid: int, ti
     created = [] if parent_path in tree.znodes else _create(tree, leases, parent_path, acl_bytes, zxid, time_ms)
     parent = tree.znodes[parent_path]
     assert not parent.owner, "an ephemeral znode has no children"
-    is_too_long = tree.refuses(path, leases.plain_bytes, overhead_bytes=memory_of(parent.acl) - acl_bytes)
+    is_too_long = tree.refuses(path, leases.plain_bytes, overhead_bytes=count_acl_memory(parent.acl) - acl_bytes)
     tree.add(path, new_znode(CLOSED if is_too_long else parent.acl, zxid, time_ms), parent_path, parent, zxid)
     return [*created, path]
 

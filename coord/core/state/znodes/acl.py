@@ -88,7 +88,10 @@ def permits(acl: Acl, perms: int, identities: tuple[Identity, ...]) -> bool:
 
 def open_entry(acl: Sequence[ACL]) -> ACL | None:
     """Return an entry that lets all clients change the znode, or None."""
-    return next((each for each in acl if (each.scheme, each.id) in _ALL_CLIENTS and each.perms & ~READ), None)
+    for entry in acl:
+        if (entry.scheme, entry.id) in _ALL_CLIENTS and entry.perms & ~READ:
+            return entry
+    return None
 
 
 def is_admissible(acl: Sequence[tuple[int, str, str]]) -> bool:
@@ -130,7 +133,9 @@ def fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
         return acl
     if any(entry.scheme == "auth" for entry in acl):
         return _fix_up(acl, identities)  # not cached: the cache would keep the identities of ended sessions
-    return (_remembered_fix_up if _is_small(acl) else _fix_up)(acl, ())
+    if _is_small(acl):
+        return _remembered_fix_up(acl, ())
+    return _fix_up(acl, ())
 
 
 def is_stored_as(requested: Acl, identities: tuple[Identity, ...], stored: Acl) -> bool:
@@ -143,7 +148,7 @@ def is_stored_as(requested: Acl, identities: tuple[Identity, ...], stored: Acl) 
     return fixed is not None and set(fixed) == set(stored)
 
 
-def memory_of(acl: Acl) -> int:
+def count_acl_memory(acl: Acl) -> int:
     """Return the memory that is counted for a znode's ACL, in bytes. The ACL counts for each znode even if several
     znodes share one object, because sharing depends on caches that differ between members. `OPEN` and `CLOSED` count
     nothing."""
@@ -281,7 +286,7 @@ def digest_of(credentials: bytes) -> str:
     ('super:D/InIHSb7yEEbrWz8b9l71RjZJU=', ':qUqP5cyxm6YcTAhz05Hph5gvu9M=')
     """
     name, colon, _ = credentials.partition(b":")
-    return f"{name.decode(errors='replace') if colon else ''}:{_hash_of(credentials)}"
+    return f"{name.decode(errors='replace') if colon else ''}:{_hash_credentials(credentials)}"
 
 
 def is_digest_of(digest: str, credentials: bytes) -> bool:
@@ -292,7 +297,7 @@ def is_digest_of(digest: str, credentials: bytes) -> bool:
     [True, False]
     """
     name = credentials.partition(b":")[0]
-    return hmac.compare_digest(name + b":" + _hash_of(credentials).encode(), digest.encode())
+    return hmac.compare_digest(name + b":" + _hash_credentials(credentials).encode(), digest.encode())
 
 
 def without_passwords(acl: Iterable[tuple[int, str, str]]) -> Acl:
@@ -312,12 +317,12 @@ def without_passwords(acl: Iterable[tuple[int, str, str]]) -> Acl:
             entries.append(ACL(perms, scheme, numbers.setdefault(name, str(len(numbers) - 1))))
             continue
         user, _, hashed = name.partition(":")
-        is_password = scheme == "digest" and hashed == _hash_of(user.encode())
+        is_password = scheme == "digest" and hashed == _hash_credentials(user.encode())
         entries.append(ACL(perms, scheme, f":{hashed}" if is_password else name))
     return tuple(entries)
 
 
-def _hash_of(credentials: bytes) -> str:
+def _hash_credentials(credentials: bytes) -> str:
     return base64.b64encode(hashlib.sha1(credentials).digest()).decode()
 
 

@@ -3,7 +3,7 @@
 The application `shop` has the subtree /shop, and the *record* /zookeeper/apps/shop, which only operators can write. The
 record's data is the subject of the application's present certificate. That subject names the application, so a server
 needs no setting to recognize it. Other certificates keep ZooKeeper's rules. A removed application keeps an empty
-record, which admits nobody, and still protects the subtree.
+record, which admits no client, and still protects the subtree.
 
 Admission
     The log creates or attaches a session with an application's certificate only if the record has that subject. The
@@ -58,8 +58,13 @@ def may_reach(znodes: Mapping[str, Znode], application: str, path: str, *, write
     other system znodes, because ZooKeeper's clients check the parents of their paths, and read /zookeeper/config.
     """
     if is_system_path(path):
-        base = next((base for base in (QUOTA_PATH, POLICY_PATH, APPS_PATH) if path.startswith(f"{base}/")), path)
-        path = path.removeprefix(base)  # nothing is left of another system znode, so it counts as the root
+        for base in (QUOTA_PATH, POLICY_PATH, APPS_PATH):
+            if path.startswith(f"{base}/"):
+                path = path.removeprefix(base)
+                break
+        else:
+            path = ""  # any other system znode counts as the root
+
     top = path[1:].partition("/")[0]
     if application:
         return top == application or (not top and not writes)

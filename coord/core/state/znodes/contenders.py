@@ -1,4 +1,4 @@
-"""The queues of all locks, and the clients of this member that wait for their turn (`coord_protocol.locks`).
+"""The queues of all locks, and the clients of this member that wait for a grant (`coord_protocol.locks`).
 
 The queues are derived from the tree, so they include the contenders that other libraries have created. Each operation
 takes logarithmic time, however many contenders, permits or other children a lock has.
@@ -80,7 +80,7 @@ class Contenders:
 
     def is_holder(self, contender: QueuedContender) -> bool:
         """Return whether a contender holds its lock."""
-        start = _start_of(contender.lock)
+        start = _lower_bound(contender.lock)
         ahead = self._queues.bisect_left(contender) - self._queues.bisect_left(start)
         same_permits = 0  # `_by_permits` omits exclusive contenders, which hold the lock only at the head of the queue
         if contender.permits > 1:
@@ -89,7 +89,7 @@ class Contenders:
         return holds_lock(contender.permits, ahead=ahead, ahead_with_same_permits=same_permits)
 
     def wait(self, contender: QueuedContender, connection: int) -> None:
-        """Record that a connection waits for the turn of a contender."""
+        """Record that a connection waits until a contender is granted its lock."""
         self._waiting[contender] = connection
 
     def take_changed(self) -> list[QueuedContender]:
@@ -118,7 +118,7 @@ class Contenders:
             yield None
 
 
-def _start_of(lock: str) -> QueuedContender:
+def _lower_bound(lock: str) -> QueuedContender:
     """Return a place before all contenders of a lock."""
     return QueuedContender(lock, -MAX_SEQUENCE, "", 0)
 
@@ -127,5 +127,5 @@ def find_first(
     lock: str, contenders: "SortedList[QueuedContender] | SortedDict[QueuedContender, int]"
 ) -> QueuedContender | None:
     """Return the first of `contenders` that belongs to a lock, or None."""
-    contender = next(contenders.irange(_start_of(lock)), None)
+    contender = next(contenders.irange(_lower_bound(lock)), None)
     return contender if contender is not None and contender.lock == lock else None

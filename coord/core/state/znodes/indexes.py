@@ -19,7 +19,7 @@ from coord.core.state.znodes.acl import CREATE, READ, Acl, Identity, LongAcl, pe
 from coord.core.state.znodes.contenders import Contenders
 from coord.core.state.znodes.lock_statistics import LockStatistics
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, Quotas
-from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
+from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, count_overhead
 from coord.core.state.znodes.sorted_children import ChildIndexes
 from coord.core.state.znodes.znode import APPS_PATH, NEAR_OVERFLOW, ROOT, SYSTEM_ROOT, Znode
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
@@ -108,7 +108,7 @@ class Indexes:
     def on_added(self, path: str, znode: Znode, parent_path: str) -> None:
         """Record a znode that the tree has just added."""
         length = len(znode.data or b"")
-        self._count(parent_path, 1, length, overhead_of(path, znode.acl))
+        self._count(parent_path, 1, length, count_overhead(path, znode.acl))
         if length > self.longest_data:
             self.longest_data = length
         if self._tenants is not None:
@@ -132,7 +132,7 @@ class Indexes:
 
     def on_removed(self, path: str, znode: Znode, parent_path: str) -> None:
         """Forget a znode that the tree has just removed."""
-        self._count(parent_path, -1, -len(znode.data or b""), -overhead_of(path, znode.acl))
+        self._count(parent_path, -1, -len(znode.data or b""), -count_overhead(path, znode.acl))
         self._ancestor_acls.pop(path, None)
         self.near_overflow.pop(path, None)
         if parent_path == APPS_PATH:
@@ -164,7 +164,7 @@ class Indexes:
             self._ancestor_acls.clear()
             self._forget_tenants(path, parent_of(path))
         if path != ROOT:  # the root is not below any znode
-            overhead = 0 if znode.acl is old.acl else overhead_of(path, znode.acl) - overhead_of(path, old.acl)
+            overhead = 0 if znode.acl is old.acl else count_overhead(path, znode.acl) - count_overhead(path, old.acl)
             self._count(parent_path := parent_of(path), 0, length - len(old.data or b""), overhead)
             if parent_path == APPS_PATH:
                 self.old_records.setdefault(path, old.data)
@@ -258,7 +258,9 @@ class Indexes:
         if permits(znodes[ROOT].acl, CREATE, identities):
             return True
         if self._tenants is None:  # cached, so that the requests of a stranger cause no scan
-            paths = [*(znodes[ROOT].children or ()), *(self.quotas.limits if self.quotas is not None else ())]
+            paths = list(znodes[ROOT].children or ())
+            if self.quotas is not None:
+                paths += self.quotas.limits
             acls = (znodes[path].acl for path in paths if path in znodes and path != SYSTEM_ROOT)
             self._tenants = LongAcl(tuple({entry for acl in acls for entry in acl}))
         return self._tenants.permits(CREATE, identities)

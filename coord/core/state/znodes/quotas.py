@@ -30,7 +30,7 @@ from math import ceil
 from typing import Final, NamedTuple
 
 from coord.core.state.alerts import Alert, SoftQuotaPassed
-from coord.core.state.znodes.sizes import Size, Sizes, size_of
+from coord.core.state.znodes.sizes import Size, Sizes, measure_znode
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import subtrees_containing
@@ -150,8 +150,13 @@ class QuotaUse(NamedTuple):
     def limits(self) -> list[LimitUse]:
         """The hard limits that are set."""
         quota = self.quota
-        limits = quota.hard_znodes, quota.hard_data_bytes, quota.max_overhead_bytes if quota.is_hard else _NONE
-        return [LimitUse(*each) for each in zip(Resource, self.used, limits, strict=True) if each[2] >= 0]
+        max_overhead_bytes = quota.max_overhead_bytes if quota.is_hard else _NONE
+        limits = (quota.hard_znodes, quota.hard_data_bytes, max_overhead_bytes)
+        return [
+            LimitUse(resource, used, limit)
+            for resource, used, limit in zip(Resource, self.used, limits, strict=True)
+            if limit >= 0
+        ]
 
     @property
     def fullest(self) -> LimitUse | None:
@@ -169,7 +174,7 @@ class QuotaUse(NamedTuple):
 
     def refusal(self, resource: Resource) -> str:
         """Return the error message for a write that needs `used`, and so exceeds the limit of `resource`."""
-        (limit,) = (each for each in self.limits if each.resource is resource)
+        (limit,) = (use for use in self.limits if use.resource is resource)
         message = (
             f"the quota of {self.path} allows {limit.limit:,} {resource.unit}, and this write needs at least"
             f" {limit.used:,}; let an operator run `{self.raising_command()}`, or delete unneeded znodes"
@@ -237,7 +242,7 @@ class Quotas:
             path = paths.pop()
             paths += znodes[path].children or ()
             if path.endswith(LIMITS):
-                self.limits[_subtree_of(path)] = parse_quota(znodes[path].data)
+                self.limits[_parse_subtree(path)] = parse_quota(znodes[path].data)
 
     def containing(self, path: str) -> list[str]:
         """Return the subtrees with a quota that contain `path`."""
@@ -245,11 +250,13 @@ class Quotas:
 
     def usage(self, subtree: str, unmerged: int = 0) -> Size:
         """Return the size of a subtree, including its root. `unmerged` is added: the size of unmerged CRDT writes, as a
-        sum of values of `size_of`."""
+        sum of values of `measure_znode`."""
         root = self._znodes.get(subtree)
-        return Size.unpack(unmerged + (0 if root is None else size_of(subtree, root) + self._sizes.sum_below(subtree)))
+        return Size.unpack(
+            unmerged + (0 if root is None else measure_znode(subtree, root) + self._sizes.sum_below(subtree))
+        )
 
-    def use_of(self, subtree: str) -> QuotaUse:
+    def measure_use(self, subtree: str) -> QuotaUse:
         """Return the quota of a subtree in `limits`, and its use without unmerged CRDT writes."""
         return QuotaUse(subtree, self.limits[subtree], self.usage(subtree))
 
@@ -258,7 +265,7 @@ class Quotas:
         if not path.startswith(_BELOW_QUOTAS):
             self.outdated.update(dict.fromkeys(self.containing(path)))
         elif path.endswith((LIMITS, STATS)):
-            subtree = _subtree_of(path)
+            subtree = _parse_subtree(path)
             self.outdated[subtree] = None
             limits = self._znodes.get(f"{QUOTA_PATH}{subtree}{LIMITS}")
             if limits is None:
@@ -287,10 +294,10 @@ class Quotas:
                 yield path, data
 
 
-def _subtree_of(path: str) -> str:
+def _parse_subtree(path: str) -> str:
     """Return the subtree that a limits or stats znode belongs to.
 
-    >>> _subtree_of("/zookeeper/quota/app/zookeeper_limits")
+    >>> _parse_subtree("/zookeeper/quota/app/zookeeper_limits")
     '/app'
     """
     return parent_of(path).removeprefix(QUOTA_PATH)

@@ -22,7 +22,7 @@ from typing import Annotated, Any, Final, NamedTuple
 import msgspec
 
 from coord.core.limits import Limit
-from coord.core.state.znodes.acl import OPEN, Acl, memory_of
+from coord.core.state.znodes.acl import OPEN, Acl, count_acl_memory
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.paths import parent_of
 
@@ -62,7 +62,7 @@ class Size(NamedTuple):
 
     @classmethod
     def unpack(cls, total: int) -> "Size":
-        """Return the three numbers that are packed into a sum of values of `size_of`."""
+        """Return the three numbers that are packed into a sum of values of `measure_znode`."""
         return cls(total >> 2 * _BITS, total >> _BITS & _MASK, total & _MASK)
 
 
@@ -71,8 +71,8 @@ class Sizes:
 
     def __init__(self) -> None:
         self.pending: defaultdict[str, int] = defaultdict(int)
-        """Changes of size by the path of the parent, in the format of `size_of`, that `propagate` has not yet added to
-        the sums."""
+        """Changes of size by the path of the parent, in the format of `measure_znode`, that `propagate` has not yet
+        added to the sums."""
 
         self._below: dict[str, _Sum] = {}
         """Sums by path. Znodes without children have no sum."""
@@ -84,7 +84,7 @@ class Sizes:
         for path, znode in znodes.items():
             children = znode.children
             if children:
-                sizes.pending[path] = sum([size_of(child, znodes[child]) for child in children])
+                sizes.pending[path] = sum([measure_znode(child, znodes[child]) for child in children])
         sizes.propagate()
         assert sizes.below("/").znodes == len(znodes) - 1, "each znode except the root has exactly one parent"
         return sizes
@@ -101,12 +101,12 @@ class Sizes:
         emptied: list[str] = []
         for parent, change in pending.items():
             if change:
-                one: _Sum | None = self._sum_of(parent)
+                ancestor: _Sum | None = self._ensure_sum(parent)
                 if change < 0:
                     emptied.append(parent)
-                while one is not None:
-                    one.total += change
-                    one = one.above
+                while ancestor is not None:
+                    ancestor.total += change
+                    ancestor = ancestor.above
         for parent in emptied:  # after all changes, because another change may have added children again
             assert self._below[parent].total >= 0, f"more was deleted below {parent} than was there"
             if not self._below[parent].total:
@@ -117,32 +117,32 @@ class Sizes:
         return Size.unpack(self.sum_below(path))
 
     def sum_below(self, path: str) -> int:
-        """Return the same as `below`, as a sum of values of `size_of`."""
+        """Return the same as `below`, as a sum of values of `measure_znode`."""
         if self.pending:
             self.propagate()
         found = self._below.get(path)
         return 0 if found is None else found.total
 
-    def _sum_of(self, path: str) -> _Sum:
+    def _ensure_sum(self, path: str) -> _Sum:
         """Return the sum of a znode. Create it if the znode had no children so far."""
         found = self._below.get(path)
         if found is None:
-            above = None if path == "/" else self._sum_of(parent_of(path))
+            above = None if path == "/" else self._ensure_sum(parent_of(path))
             found = self._below[path] = _Sum(0, above)
         return found
 
 
-def size_of(path: str, znode: Znode) -> int:
+def measure_znode(path: str, znode: Znode) -> int:
     """Return the `Size` of one znode, packed into one int. Such values can be added; `Size.unpack` splits them."""
-    return ZNODE + DATA_BYTE * len(znode.data or b"") + overhead_of(path, znode.acl)
+    return ZNODE + DATA_BYTE * len(znode.data or b"") + count_overhead(path, znode.acl)
 
 
-def overhead_of(path: str, acl: Acl) -> int:
+def count_overhead(path: str, acl: Acl) -> int:
     """Return the memory of a znode without its data, in bytes."""
     # Outside ASCII, Python uses two bytes for each character, and caches up to three more when it encodes the path as
     # UTF-8.
     overhead = ZNODE_BYTES + (len(path) if path.isascii() else 5 * len(path))
-    return overhead if acl is OPEN else overhead + memory_of(acl)
+    return overhead if acl is OPEN else overhead + count_acl_memory(acl)
 
 
 def compact(table: dict[Any, Any]) -> None:

@@ -47,11 +47,11 @@ def is_system_path(path: str) -> bool:
     return path == SYSTEM_ROOT or path.startswith("/zookeeper/")
 
 
-def subtree_of(path: str) -> str | None:
+def parse_subtree(path: str) -> str | None:
     """Return the subtree whose policy or quota a system znode belongs to, or None if the path has no meaning. The
     result is the root for the parents of all policies and quotas, and for the records of applications.
 
-    >>> [subtree_of(f"/zookeeper{path}") for path in ("/policy/a", "/quota/a/zookeeper_stats", "/policy", "/mine")]
+    >>> [parse_subtree(f"/zookeeper{path}") for path in ("/policy/a", "/quota/a/zookeeper_stats", "/policy", "/mine")]
     ['/a', '/a', '/', None]
     """
     if path in (SYSTEM_ROOT, POLICY_PATH, QUOTA_PATH, APPS_PATH) or parent_of(path) == APPS_PATH:
@@ -70,7 +70,7 @@ def subtree_of(path: str) -> str | None:
 
 def has_meaning(path: str, data: bytes | None) -> bool:
     """Return whether a client may store this data in a system znode."""
-    subtree = subtree_of(path)
+    subtree = parse_subtree(path)
     if subtree is None:
         return False
     if not data or parent_of(path) == APPS_PATH:
@@ -92,7 +92,7 @@ def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -
 
     `data` is the znode's new data; None for a delete.
     """
-    subtree = subtree_of(path)
+    subtree = parse_subtree(path)
     if not administers(tree.znodes, subtree or ROOT, identities):
         return Code.NO_AUTH
     if parent_of(path) == APPS_PATH and SUPER not in identities:
@@ -115,7 +115,7 @@ def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -
 def missing_parents(znodes: Mapping[str, Znode], identities: Identities, path: str) -> list[str]:
     """Return the parents that a create of `path` creates first, from the top down. The list is empty unless `path` is a
     system znode of a subtree that the session administers."""
-    subtree = subtree_of(path)
+    subtree = parse_subtree(path)
     if subtree is None or not is_valid_path(path) or not administers(znodes, subtree, identities):
         return []
     missing = []

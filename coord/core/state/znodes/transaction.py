@@ -118,7 +118,7 @@ class Transaction:
         parent_path = parent_of(path)
         parent = tree.znodes.get(parent_path)
         znode = tree.znodes.get(path)
-        order = self._order_of(path, znode)
+        order = self._find_creation_number(path, znode)
         outcome = znode_operations.delete(tree, self.leases, self.session, path, version, self.zxid)
         if not isinstance(outcome, Znode):
             return outcome
@@ -185,7 +185,7 @@ class Transaction:
         parent_path = parent_of(path)
         parent = tree.znodes[parent_path]
         znode = tree.znodes[path]
-        order = self._order_of(path, znode)
+        order = self._find_creation_number(path, znode)
         tree.indexes.note_access(path)
         if znode.owner:
             self.leases.remove_znode(self.leases.table[znode.owner], path)
@@ -198,7 +198,7 @@ class Transaction:
         self.tree.replace_schedule(path, replace(old, attempts=attempts, due_ms=due_ms, standing=standing))
         self._undo.append((self.tree.replace_schedule, (path, old)))
 
-    def _order_of(self, path: str, znode: Znode | None) -> int:
+    def _find_creation_number(self, path: str, znode: Znode | None) -> int:
         """Return the creation number of a znode among the znodes of its owner; 0 without an owner."""
         return self.leases.table[znode.owner].znodes[path] if znode is not None and znode.owner else 0
 

@@ -110,8 +110,9 @@ class Tree:
         """Return whether the limit of the state or a hard quota forbids a change at `path`. If so, set `refusal`.
 
         `znodes`, `data_bytes` and `overhead_bytes` are the amounts that the change adds. `leases_bytes` is the memory
-        of the plain leases. `unmerged` is the size that unmerged deltas add to each subtree, as a sum of `size_of`.
-        `replaced_bytes` is data that the change frees. The change must fit even if it frees more than it adds.
+        of the plain leases. `unmerged` is the size that unmerged deltas add to each subtree, as a sum of
+        `measure_znode`. `replaced_bytes` is data that the change frees. The change must fit even if it frees more than
+        it adds.
         """
         more_bytes = data_bytes + overhead_bytes
         if more_bytes <= 0:

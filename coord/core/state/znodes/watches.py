@@ -173,7 +173,7 @@ class Watches:
 
         An event does not say which kind of watch has fired, so the client could not know that a second watch remains.
         """
-        keys = self._keys_of(connection)
+        keys = self._find_keys(connection)
         if is_recursive:
             self._add(_RESUMING_RECURSIVE, connection, path)  # first, so that a refusal keeps the other watch
             if (_RESUMING, path) in keys:
@@ -191,7 +191,9 @@ class Watches:
 
     def wake_consumers(self, directory: str, count: int, zxid: int, acl: Acl) -> None:
         """Fire the watches of up to `count` consumers, the oldest first."""
-        waiting = (each for each in self._tables[_CONSUMERS].get(directory, ()) if each not in self.dropped)
+        waiting = (
+            connection for connection in self._tables[_CONSUMERS].get(directory, ()) if connection not in self.dropped
+        )
         woken = list(islice(waiting, count))
         for connection in woken:
             self._forget(_CONSUMERS, connection, directory)
@@ -201,11 +203,11 @@ class Watches:
 
     def contains(self, connection: int, path: str, watcher_type: WatcherType) -> bool:
         """Return whether the connection has such a watch (checkWatches)."""
-        return any((table, path) in self._keys_of(connection) for table in _TABLES_OF[watcher_type])
+        return any((table, path) in self._find_keys(connection) for table in _TABLES_OF[watcher_type])
 
     def remove(self, connection: int, path: str, watcher_type: WatcherType) -> bool:
         """Remove a watch (removeWatches). Return False if the connection has no such watch."""
-        found = [table for table in _TABLES_OF[watcher_type] if (table, path) in self._keys_of(connection)]
+        found = [table for table in _TABLES_OF[watcher_type] if (table, path) in self._find_keys(connection)]
         for table in found:
             self._forget(table, connection, path)
             self._remove(table, connection, path)
@@ -220,17 +222,16 @@ class Watches:
             self.dropped[connection] = own
             self._count -= len(own.keys)
 
-    def drop_some(self, most: int | None = None) -> None:
-        """Remove up to `most` watches of closed connections from the tables; by default `MAX_DROPPED`."""
-        if most is None:
-            most = MAX_DROPPED
-        while self.dropped and most:
+    def drop_some(self, max_watches: int | None = None) -> None:
+        """Remove up to `max_watches` watches of closed connections from the tables; by default `MAX_DROPPED`."""
+        remaining = MAX_DROPPED if max_watches is None else max_watches
+        while self.dropped and remaining:
             connection, own = next(iter(self.dropped.items()))
-            while own.keys and most:
+            while own.keys and remaining:
                 (table, path), _ = own.keys.popitem()
                 self._remove(table, connection, path)
-                self._size -= _size_of(path)
-                most -= 1
+                self._size -= _watch_bytes(path)
+                remaining -= 1
             if not own.keys:
                 del self.dropped[connection]
         assert self._size >= 0, "a watch is removed once"
@@ -344,7 +345,7 @@ class Watches:
     def paths_of(self, connection: int) -> Iterator[str]:
         """Yield the paths that the connection watches, each once."""
         seen = set[str]()
-        for _, path in self._keys_of(connection):
+        for _, path in self._find_keys(connection):
             if path not in seen:
                 seen.add(path)
                 yield path
@@ -357,7 +358,7 @@ class Watches:
             own = ConnectionWatches()
         elif (table, path) in own.keys:
             return
-        size = _size_of(path)
+        size = _watch_bytes(path)
         while self._size + size > self._max_bytes and self.dropped:
             self.drop_some(10)
         if self._size + size > self._max_bytes:
@@ -372,7 +373,7 @@ class Watches:
         self.connections[connection] = own
         self._tables[table].setdefault(path, {})[connection] = None
 
-    def _keys_of(self, connection: int) -> Collection[tuple[WatchTable, str]]:
+    def _find_keys(self, connection: int) -> Collection[tuple[WatchTable, str]]:
         own = self.connections.get(connection)
         return () if own is None else own.keys
 
@@ -391,7 +392,7 @@ class Watches:
             own = self.dropped[connection]
         del own.keys[table, path]
         self._count -= not is_dropped
-        size = _size_of(path)
+        size = _watch_bytes(path)
         self._size -= size
         own.size -= size
         assert min(self._size, own.size) >= 0, "a watch is removed once"
@@ -458,6 +459,6 @@ class Watches:
             self._emit(self._take_child_watchers(path), EventType.CHILDREN_CHANGED, path, zxid, acl)
 
 
-def _size_of(path: str) -> int:
+def _watch_bytes(path: str) -> int:
     """Return the memory of a watch in bytes. Python uses up to four bytes for a character."""
     return WATCH_BYTES + 4 * len(path)

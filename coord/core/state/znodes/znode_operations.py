@@ -25,7 +25,7 @@ from coord.core.state.sessions.leases import Lease, Leases, Session
 from coord.core.state.znodes import system
 from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, OPEN, READ, SUPER, WRITE, Acl, fix_up, permits
 from coord.core.state.znodes.applications import has_holders, session_may_write
-from coord.core.state.znodes.sizes import overhead_of
+from coord.core.state.znodes.sizes import count_overhead
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.tree import SYSTEM_PATHS, Tree
 from coord.core.state.znodes.znode import (
@@ -77,7 +77,7 @@ def create(
     if not 0 <= mode <= _LAST_PLAIN_MODE:
         if mode not in tree.modes:
             return Code.BAD_ARGUMENTS
-        expiry = _expiry_of(mode, ttl_ms)
+        expiry = _choose_expiry(mode, ttl_ms)
         if expiry == NO_EXPIRY:
             return Code.BAD_ARGUMENTS
         renewed_ms = tree.clock_ms if mode in TTL_MODES else 0
@@ -129,7 +129,7 @@ def create(
         refusal = _system_refusal(tree, leases, session, path, data, acl)
         if refusal or holder is not None or expiry:
             return refusal or Code.BAD_ARGUMENTS
-    elif tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl)):
+    elif tree.refuses(path, leases.plain_bytes, 1, len(data or b""), count_overhead(path, acl)):
         return Code.QUOTA_EXCEEDED
     elif tree.indexes.policies is not None and tree.indexes.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
@@ -141,7 +141,7 @@ def create(
     return Created(path, znode)
 
 
-def _expiry_of(mode: int, ttl_ms: int) -> Expiry:
+def _choose_expiry(mode: int, ttl_ms: int) -> Expiry:
     """Return the expiry of a container, an automatic parent or a znode with a TTL; `NO_EXPIRY` for an invalid TTL."""
     if mode == CONTAINER:
         return CONTAINER_EXPIRY
@@ -162,7 +162,7 @@ def _system_refusal(
         return None
     return (
         Code.QUOTA_EXCEEDED
-        if tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl))
+        if tree.refuses(path, leases.plain_bytes, 1, len(data or b""), count_overhead(path, acl))
         else None
     )
 
@@ -250,7 +250,7 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
         return Code.NO_AUTH
     if is_system_path(path) and not system.administers(znodes, ROOT, session.identities):
         return Code.NO_AUTH
-    growth = overhead_of(path, fixed) - overhead_of(path, old.acl)
+    growth = count_overhead(path, fixed) - count_overhead(path, old.acl)
     # An operator must be able to repair an ACL also at a limit.
     if SUPER not in session.identities and tree.refuses(path, leases.plain_bytes, overhead_bytes=growth):
         return Code.QUOTA_EXCEEDED

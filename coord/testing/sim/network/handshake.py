@@ -14,24 +14,24 @@ from coord.server.peers.handshake import (
 )
 
 
-def would_dial(one: HandshakeState, other: HandshakeState) -> bool:
-    """Return whether `one` would dial `other`.
+def would_dial(dialler: HandshakeState, acceptor: HandshakeState) -> bool:
+    """Return whether `dialler` would dial `acceptor`.
 
-    `one` dials if its configuration contains both members. It also dials if it has no configuration yet: it then wants
-    to join, and was given an address. A simulated machine has only one address, so it fails to verify any other.
+    `dialler` dials if its configuration contains both members. It also dials if it has no configuration yet: it then
+    wants to join, and was given an address. A simulated machine has only one address, so it fails to verify any other.
     """
-    members = one.membership.configuration.members
-    return not members or (one.member in members and other.member in members and not one.address_to_verify)
+    members = dialler.membership.configuration.members
+    return not members or (dialler.member in members and acceptor.member in members and not dialler.address_to_verify)
 
 
 def can_link(
-    one: HandshakeState, other: HandshakeState, report: Callable[[MemberId, DataLost | Removed], None]
+    first: HandshakeState, second: HandshakeState, report: Callable[[MemberId, DataLost | Removed], None]
 ) -> bool:
     """Return whether a link can be established, whichever of the two members dials.
 
     `report` is called for each member that is refused because it has lost data, or was removed.
     """
-    for dialler, acceptor in ((one, other), (other, one)):
+    for dialler, acceptor in ((first, second), (second, first)):
         if would_dial(dialler, acceptor):
             checked = dialler.member
             try:

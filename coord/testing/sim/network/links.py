@@ -272,13 +272,13 @@ class SimulatedLinks:
         for _ in range(stalled):
             self._schedule(link)
 
-    def break_connection(self, one: MemberId, other: MemberId) -> None:
+    def break_connection(self, first: MemberId, second: MemberId) -> None:
         """Break a connection. It is established again as soon as there is no cut."""
-        self._connected.pop(_pair(one, other), None)
-        for sender, receiver in ((one, other), (other, one)):
+        self._connected.pop(_pair(first, second), None)
+        for sender, receiver in ((first, second), (second, first)):
             self._link(sender, receiver).reset()
             self._soon(self._report_lost, sender, receiver)
-        self._timeline.after(self._rng.uniform(0.01, 0.2), self._connect, one, other)
+        self._timeline.after(self._rng.uniform(0.01, 0.2), self._connect, first, second)
 
     def flip_byte(self, sender: MemberId, receiver: MemberId) -> None:
         """Change a bit in the next frame from `sender` to `receiver`."""
@@ -296,7 +296,7 @@ class SimulatedLinks:
         if _pair(sender, receiver) not in self._connected:
             return
         link = self._link(sender, receiver)
-        if not link.waiting and self._bandwidth_of(link) == inf:
+        if not link.waiting and self._find_bandwidth(link) == inf:
             self._transmit(link, frame)
             return
         link.waiting.append(frame)
@@ -308,7 +308,7 @@ class SimulatedLinks:
         link = self._links.get((sender, receiver))
         return () if link is None else link.waiting
 
-    def _bandwidth_of(self, link: Link) -> float:
+    def _find_bandwidth(self, link: Link) -> float:
         return self.network.bandwidth if self.network.far_member in (0, link.sender, link.receiver) else inf
 
     def _pass_bytes(self, link: Link, resets: int, left: float, since: float) -> None:
@@ -316,7 +316,7 @@ class SimulatedLinks:
         if link.resets != resets or not link.waiting:
             return
         now = self._timeline.now
-        bandwidth = self._bandwidth_of(link)
+        bandwidth = self._find_bandwidth(link)
         if not left:
             self._transmit(link, link.waiting.popleft())
             if not link.waiting:
@@ -340,7 +340,9 @@ class SimulatedLinks:
             return
         network = self.network
         rng = self._rng
-        copies = 0 if rng.random() < network.loss else 2 if rng.random() < network.duplicate else 1
+        if rng.random() < network.loss:
+            return
+        copies = 2 if rng.random() < network.duplicate else 1
         for _ in range(copies):
             arrival = self._timeline.now + self._travel_time(link)
             if rng.random() >= network.overtake:
@@ -402,12 +404,12 @@ class SimulatedLinks:
     def _short_delay(self) -> float:
         return self._rng.uniform(0.0005, 0.02)
 
-    def _connect(self, one: MemberId, other: MemberId) -> None:
+    def _connect(self, first: MemberId, second: MemberId) -> None:
         """Establish a connection, if neither direction is cut and both members run."""
-        there = self._link(one, other)
-        back = self._link(other, one)
-        pair = _pair(one, other)
-        if pair in self._connected or there.cuts or back.cuts or one not in self._ports or other not in self._ports:
+        there = self._link(first, second)
+        back = self._link(second, first)
+        pair = _pair(first, second)
+        if pair in self._connected or there.cuts or back.cuts or first not in self._ports or second not in self._ports:
             return
         lower, higher = (self._ports[member].handshake_state for member in pair)
         if not can_link(lower, higher, lambda member, report: self._ports[member].on_report(report)):
@@ -421,14 +423,14 @@ class SimulatedLinks:
         )
         there.reset()
         back.reset()
-        for member, about in ((one, other), (other, one)):
+        for member, about in ((first, second), (second, first)):
             self._ports[member].on_linked(about)
             if self._rng.random() >= self.network.hints_lost:
                 self._ports[member].on_peer_up(about)
 
-    def _try_again(self, one: MemberId, other: MemberId) -> None:
-        self._retrying.discard((one, other))
-        self._connect(one, other)
+    def _try_again(self, first: MemberId, second: MemberId) -> None:
+        self._retrying.discard((first, second))
+        self._connect(first, second)
 
     def _report_lost(self, member: MemberId, about: MemberId) -> None:
         if _pair(member, about) in self._connected or member not in self._ports:
@@ -437,5 +439,5 @@ class SimulatedLinks:
             self._ports[member].on_peer_lost(about)
 
 
-def _pair(one: MemberId, other: MemberId) -> tuple[MemberId, MemberId]:
-    return (one, other) if one < other else (other, one)
+def _pair(first: MemberId, second: MemberId) -> tuple[MemberId, MemberId]:
+    return (first, second) if first < second else (second, first)

@@ -76,8 +76,9 @@ class Server:
     def _recover(self, files: VirtualFiles) -> Store | None:
         """Open the data directory. If a disk fault prevents that, schedule another start and return None."""
         environment = self.environment
-        timeline = self.environment.timeline
-        rng = self.environment.rng
+        timeline = environment.timeline
+        rng = environment.rng
+
         self.disk_faults.fails_next_sync = False
         self.disk_faults.calls_until_power_loss = self.start_fails_after
         self.start_fails_after = None

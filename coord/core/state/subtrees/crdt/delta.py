@@ -89,10 +89,8 @@ class Additions(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     def joined(self, newer: "Additions") -> "Additions":
         """Return the additions of both records, without those whose replies the client has."""
         first = max(self.first, newer.first)
-        return Additions(
-            first,
-            {number: one for number, one in (self.unacknowledged | newer.unacknowledged).items() if number >= first},
-        )
+        both = self.unacknowledged | newer.unacknowledged
+        return Additions(first, {number: addition for number, addition in both.items() if number >= first})
 
 
 class Delta(msgspec.Struct, array_like=True, forbid_unknown_fields=True):

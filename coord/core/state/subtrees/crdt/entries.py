@@ -127,7 +127,7 @@ class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown
         """Return the entry that results from `before` and a write. Raises `Unsupported` if the write is invalid."""
         old = before if isinstance(before, Sum) else cls(0, 0, 0)
         if _CHANGE(write.data) is None:
-            problem = f"{_quoted(write.data)} is not +N or -N with at most 18 digits"
+            problem = f"{_quote(write.data)} is not +N or -N with at most 18 digits"
             raise Unsupported(problem if write.data.startswith((b"+", b"-")) else f"{problem}: {_ONLY_ADDITIONS}")
         change = int(write.data)
         added = old.added + max(change, 0)
@@ -155,7 +155,7 @@ class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unk
     @classmethod
     def after(cls, before: "Entry | None", write: Write) -> "Highest":
         if _NUMBER(write.data) is None:
-            raise Unsupported(f"{_quoted(write.data)} is not a whole number with at most 18 digits")
+            raise Unsupported(f"{_quote(write.data)} is not a whole number with at most 18 digits")
         value = int(write.data)
         if isinstance(before, Highest):
             return cls(before.writes + 1, max(before.value, value))
@@ -204,8 +204,8 @@ class Text(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         return register.value()
 
 
-def _highest(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
-    return {writer: max(one.get(writer, 0), other.get(writer, 0)) for writer in {**one, **other}}
+def _highest(left: dict[str, int], right: dict[str, int]) -> dict[str, int]:
+    return {writer: max(left.get(writer, 0), right.get(writer, 0)) for writer in {**left, **right}}
 
 
 class Element(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True, tag=3):
@@ -249,5 +249,5 @@ def is_value_of(type_: DataType, value: Value) -> bool:
     return not value.data or (is_number and _MERGED_NUMBER(value.data) is not None)
 
 
-def _quoted(data: bytes) -> str:
+def _quote(data: bytes) -> str:
     return repr(data[:30].decode(errors="replace"))
