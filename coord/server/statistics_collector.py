@@ -19,7 +19,7 @@ from coord.core.raft.leader import Leader
 from coord.core.raft.ready import BecameFollower, BecameLeader, ElectionStarted, QuorumLost
 from coord.core.replica.replica import Replica
 from coord.core.replica.reporting.events import Event
-from coord.core.replica.reporting.status import hung_disk_seconds, role_of
+from coord.core.replica.reporting.status import determine_role, hung_disk_seconds
 from coord.core.state.sessions.leases import EndedLease, EndReason
 from coord.core.state.znodes.tree import CONFIG_PATH
 from coord.core.status import Role, ServerStatus
@@ -86,7 +86,9 @@ class StatisticsCollector:
 
     def on_event(self, event: Event) -> None:
         """Measure the time without a leader."""
-        now, since = self._replica.now, self._searching_since
+        now = self._replica.now
+        since = self._searching_since
+
         match event:
             case ElectionStarted() | QuorumLost() | BecameFollower(_, None):
                 self._searching_since = now if since is None else since
@@ -142,12 +144,16 @@ class StatisticsCollector:
 
     def _totals(self) -> Totals:
         replica = self._replica
+        leader_searches = self._elections.count
+        if self._searching_since is not None:
+            leader_searches += 1  # the search that is in progress
+
         return Totals(
             started_ms=self.started_ms,
             rejected_connections=self._hub.acceptor.refused_connections,
             dropped_connections=self._hub.clients.dropped_connections,
             long_replies=replica.frontend.count_long_replies(),
-            leader_searches=self._elections.count + (self._searching_since is not None),
+            leader_searches=leader_searches,
             expired_sessions=self._expired["session"],
             expired_leases=self._expired["lease"],
             lost_audit_records=0 if self._audit is None else self._audit.lost,
@@ -162,7 +168,7 @@ class StatisticsCollector:
 
 def why_not_ready(replica: Replica) -> str:
     """Return why clients should use another server, and a rolling restart should wait; "" if this server is ready."""
-    role = role_of(replica.raft)
+    role = determine_role(replica.raft)
     if role in _NOT_READY:
         return _NOT_READY[role]
     if seconds := hung_disk_seconds(replica.raft, replica.now):
@@ -184,7 +190,8 @@ def why_not_ready(replica: Replica) -> str:
 
 def _configuration(settings: Settings, directory: str, mode: Mode | None) -> dict[str, object]:
     """Return the values of `conf`. `directory` is "" if the server's files are in memory."""
-    timing, members_at = settings.timing, settings.listens_to_members
+    timing = settings.timing
+    members_at = settings.listens_to_members
     snapshots = directory and os.path.join(directory, SNAPSHOTS_NAME)
     values: dict[str, object] = {
         "clientPort": settings.client.port,

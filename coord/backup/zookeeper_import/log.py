@@ -68,7 +68,7 @@ class TransactionLogFile:
             _check_header(content)
             offset = FILE_HEADER.size
         while offset < written:
-            end = _end_of(content, offset, written)
+            end = _find_entry_end(content, offset, written)
             if end is None:
                 if _hides_an_entry(content[:written], offset):
                     raise MalformedFile(offset, "a transaction has a wrong length")
@@ -95,7 +95,7 @@ def _check_header(content: bytes) -> None:
         raise MalformedFile(4, f"a transaction log of version {version}; ZooKeeper 3.4 to 3.9 have {VERSION}")
 
 
-def _end_of(content: bytes, offset: int, written: int) -> int | None:
+def _find_entry_end(content: bytes, offset: int, written: int) -> int | None:
     """Return the end of the entry at `offset`, or None if the entry is unfinished. After `written` there are only
     zeros. Raises `MalformedFile`."""
     begin = offset + ENTRY_HEAD.size
@@ -121,12 +121,14 @@ def _hides_an_entry(content: bytes, offset: int) -> bool:
     view = memoryview(content)
     begin = offset + ENTRY_HEAD.size
     checksum, _ = ENTRY_HEAD.unpack_from(content.ljust(begin, b"\0"), offset)
-    done, so_far = begin, 1
+    done = begin
+    so_far = 1
     while (mark := content.find(END, done)) >= 0:
         so_far = adler32(view[done:mark], so_far)
         if so_far == checksum and mark > begin:
             return True
-        done, so_far = mark + 1, adler32(END, so_far)
+        done = mark + 1
+        so_far = adler32(END, so_far)
     # The upper half of each checksum is zero.
     place = offset
     while (place := content.find(b"\0\0\0\0", place + 1)) >= 0 and place + _SMALLEST <= len(content):

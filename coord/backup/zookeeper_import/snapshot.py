@@ -136,9 +136,13 @@ def _check_seal(fields: Fields) -> None:
 
 
 def _read_digest(fields: Fields) -> FuzzyEnd | None:
-    zxid, version = fields.int64(), fields.int32()
+    zxid = fields.int64()
+    version = fields.int32()
+
     if version < 2:
         fields.text()  # hexadecimal, as in early releases
         return FuzzyEnd(zxid, None) if zxid else None
     digest = fields.int64() & 0xFFFF_FFFF_FFFF_FFFF
-    return FuzzyEnd(zxid, digest if version == 2 else None) if zxid else None
+    if not zxid:
+        return None
+    return FuzzyEnd(zxid, digest if version == 2 else None)

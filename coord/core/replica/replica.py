@@ -56,7 +56,7 @@ from coord.core.replica.inputs import (
 from coord.core.replica.integrity.state_comparison import StateComparison
 from coord.core.replica.messages import REPLICA_MESSAGES, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
 from coord.core.replica.reporting.events import PeerRefused
-from coord.core.replica.reporting.status import StatusCollector, role_of
+from coord.core.replica.reporting.status import StatusCollector, determine_role
 from coord.core.replica.subsystem import Subsystem, Subsystems
 from coord.core.state.log.origins import Origin
 from coord.core.status import Role, ServerStatus
@@ -141,7 +141,8 @@ class Replica:
         """Begin a turn."""
         context = self.context
         context.budget.begin()
-        context.clock.now, context.clock.wall_ms = now, wall_ms
+        context.clock.now = now
+        context.clock.wall_ms = wall_ms
         if context.sender.proposer is not None:
             context.sender.proposer.advance_time(now)
         self.frontend.begin_turn(may_read=not self._applier.is_interrupted)
@@ -198,7 +199,9 @@ class Replica:
                 self._handle_disk_answer(item)
 
     def _handle_disk_answer(self, item: SnapshotAnswer) -> None:
-        snapshots, installation = self.context.snapshots, self.context.installation
+        snapshots = self.context.snapshots
+        installation = self.context.installation
+
         match item:
             case SnapshotWritten(log_id):
                 snapshots.on_written(log_id)
@@ -221,7 +224,9 @@ class Replica:
 
     def next_deadline(self) -> float:
         """Return the time of the next turn without any input. It may be in the past."""
-        context, now = self.context, self.context.clock.now
+        context = self.context
+        now = context.clock.now
+
         if (
             self._applier.has_more
             or context.read_index.is_due
@@ -245,7 +250,10 @@ class Replica:
 
     def take_ready(self) -> ReplicaReady:
         """Return the work that follows from the inputs of this turn. Raises `RestartNeeded`."""
-        context, raft, now = self.context, self.raft, self.context.clock.now
+        context = self.context
+        raft = self.raft
+        now = context.clock.now
+
         # Raft's timeouts come after all inputs. After a long turn, or a pause of the process, acknowledgements and
         # heartbeats are still in the sockets, and they must count before an election starts.
         raft.advance_time(now)
@@ -307,7 +315,9 @@ class Replica:
 
     def apply(self, turn: ReplicaReady) -> Replies:
         """Apply committed entries, as far as the time budget allows, and return the replies to clients."""
-        context, applier = self.context, self._applier
+        context = self.context
+        applier = self._applier
+
         if turn.committed:
             applier.add(turn.committed)
         if applier.committed and not context.snapshots.is_freezing:
@@ -341,7 +351,8 @@ class Replica:
 
     def _on_leader_changed(self) -> None:
         leader = self.raft.leader
-        self._led_by, self.led_since = (self.raft.term, leader), self.now
+        self._led_by = (self.raft.term, leader)
+        self.led_since = self.now
         self.frontend.on_leader(is_known=leader is not None)
         self.context.sender.on_leader_changed()
 
@@ -351,13 +362,14 @@ class Replica:
         The log and the report may both be outdated or uncommitted. So they count only while no leader replicates to
         this member. The other members repeat their report at each attempt to connect.
         """
-        if self.raft.leader is None and (self._is_removal_reported or role_of(self.raft) is Role.REMOVED):
+        if self.raft.leader is None and (self._is_removal_reported or determine_role(self.raft) is Role.REMOVED):
             self.frontend.on_removed()
         self._is_removal_reported = False
 
     def _install_snapshot(self) -> None:
         """Replace the state by a snapshot of another member, as soon as that snapshot is loaded."""
-        context, index_before = self.context, self.machine.applied_index
+        context = self.context
+        index_before = self.machine.applied_index
         log_id = context.installation.log_id
         state = context.installation.take_state()
         if state is None or not self.raft.install(log_id, state.members.membership):

@@ -97,7 +97,9 @@ class Schedule:
     def begin_pause(self) -> None:
         """Record that the ticks run in this turn."""
         now = self._clock.now
-        self._earliest, self.due_at, self.deadline = now + MIN_PAUSE, now + MAX_PAUSE, inf
+        self._earliest = now + MIN_PAUSE
+        self.due_at = now + MAX_PAUSE
+        self.deadline = inf
 
     def wake(self, at: float = -inf) -> None:
         """Run the ticks at the given time, but not before the shortest pause has ended."""
@@ -117,10 +119,14 @@ class Subsystems:
         self._schedule = schedule
         self._urgent = [subsystem for subsystem in subsystems if subsystem.is_urgent]
         self._background = [subsystem for subsystem in subsystems if not subsystem.is_urgent]
-        self._progress_listeners = [one for one in subsystems if type(one).on_progress is not Subsystem.on_progress]
+        self._progress_listeners = [
+            subsystem for subsystem in subsystems if type(subsystem).on_progress is not Subsystem.on_progress
+        ]
         """The subsystems that override `on_progress`. Only these are called, because each write causes two calls on
         each member."""
-        self._by_message = {message_type: one for one in subsystems for message_type in one.message_handlers}
+        self._by_message = {
+            message_type: subsystem for subsystem in subsystems for message_type in subsystem.message_handlers
+        }
 
     def on_message(self, sender: MemberId, message: ReplicaMessage) -> None:
         """Give a message of another member to the subsystem that has the handler for its type."""

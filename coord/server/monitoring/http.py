@@ -83,7 +83,8 @@ class _SubtreeMetrics:
             while perf_counter() < begin + STEP_SECONDS:
                 next(steps)
         except StopIteration as end:
-            self._steps, self._latest = None, end.value
+            self._steps = None
+            self._latest = end.value
         self._next_count_at = max(self._next_count_at, begin) + CACHE_FACTOR * (perf_counter() - begin)
 
 
@@ -109,12 +110,12 @@ class HttpServer:
                 if len(self._connections) >= MAX_CONNECTIONS:
                     self._drop_one()
                 scope = trio.CancelScope(deadline=trio.current_time() + CONNECTION_TIMEOUT)
-                self._connections[scope] = _host_of(stream)
+                self._connections[scope] = _read_peer_host(stream)
                 nursery.start_soon(self._serve, stream, scope)
 
     def _drop_one(self) -> None:
         """Close the oldest connection of the address with the most connections."""
-        (busiest, _), *_ = Counter(self._connections.values()).most_common(1)
+        busiest, _ = Counter(self._connections.values()).most_common(1)[0]
         oldest = next(scope for scope, host in self._connections.items() if host == busiest)
         del self._connections[oldest]
         oldest.cancel()
@@ -131,7 +132,8 @@ class HttpServer:
 
     async def _serve_request(self, stream: trio.SocketStream) -> None:
         http = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
-        has_body, subtrees = True, b""
+        has_body = True
+        subtrees = b""
         try:
             with trio.move_on_after(REQUEST_TIMEOUT):
                 request = http.next_event()
@@ -200,7 +202,7 @@ def _text(status: int, text: str, *headers: tuple[str, str]) -> _Answer:
     return _Answer(status, "text/plain; charset=utf-8", text.encode(), headers)
 
 
-def _host_of(stream: trio.SocketStream) -> str:
+def _read_peer_host(stream: trio.SocketStream) -> str:
     try:
         return str(stream.socket.getpeername()[0])
     except OSError:

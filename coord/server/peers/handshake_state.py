@@ -14,11 +14,12 @@ def handshake_state_of(
     """Return this member's current state for a handshake. `stored_incarnations` has the incarnations of members that
     were in the log when this server started. For `address`, see `HandshakeState`."""
     machine = replica.machine
-    members, origins = machine.members.announced, machine.origins
+    members = machine.members.announced
+    origins = machine.origins
 
     def known_of(member: MemberId) -> KnownData:
         taken = origins.get(member)
-        stored = stored_incarnations.incarnation_of(member, machine.applied_index)
+        stored = stored_incarnations.find_incarnation(member, machine.applied_index)
         applied = 0 if taken is None else taken.incarnation
         return KnownData(members.get(member, NOTHING_ANNOUNCED).directory, max(applied, stored))
 

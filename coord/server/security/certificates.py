@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
-from coord.server.security.distinguished_names import period_of
+from coord.server.security.distinguished_names import read_period
 from coord.server.security.member_cas import refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
 from coord.server.security.validity import read_certificates, read_validities
@@ -34,7 +34,10 @@ def context_of(
 ) -> ssl.SSLContext:
     """Create a TLS context from the current files. Raises `ConfigError`, which names the unusable file as a key of
     `table`."""
-    cert, key, ca = settings.cert, settings.key, settings.ca
+    cert = settings.cert
+    key = settings.key
+    ca = settings.ca
+
     assert cert is not None, "the caller creates a TLS context only if a certificate is configured"
     assert key is not None, "`settings.check` requires a key for each certificate"
     context = ssl.SSLContext(protocol)
@@ -77,7 +80,8 @@ def trusting(name: str, path: Path) -> ssl.SSLContext:
 def shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> ssl.SSLObject:
     """Start a TLS connection in memory, and return the server's end. Raises `ssl.SSLError` if the client refuses the
     server's certificate. The server checks the client's certificate in its next `do_handshake`."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     client_end = client.wrap_bio(to_client, to_server)
     server_end = server.wrap_bio(to_server, to_client, server_side=True)
     for end in (client_end, server_end, client_end):
@@ -97,7 +101,7 @@ def _try_handshake(settings: TlsSettings, context: ssl.SSLContext) -> None:
             " machine's clock, with serverAuth if it has an extendedKeyUsage"
         ) from error
     # The server has no client's key, so the handshake cannot try the clients' CAs.
-    periods = [] if settings.ca is None else [*map(period_of, read_certificates("tls.ca", settings.ca))]
+    periods = [] if settings.ca is None else [*map(read_period, read_certificates("tls.ca", settings.ca))]
     if periods and not any(start <= time.time() <= end for start, end in periods):
         raise ConfigError(
             f"tls.ca = {str(settings.ca)!r} would refuse all clients; give a CA that is valid by this machine's clock"

@@ -28,7 +28,7 @@ from coord.core.frontend.subtrees.view import TreeView, View
 from coord.core.limits import Limit
 from coord.core.state.history.changes import Position
 from coord.core.state.machine import Machine
-from coord.core.state.znodes.acl import ADMIN, OPEN, READ, memory_of, permits, shown_to
+from coord.core.state.znodes.acl import ADMIN, OPEN, READ, count_acl_memory, permits, shown_to
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
@@ -170,7 +170,7 @@ class ReadHandler:
         if size is ReplySize.DATA:
             return len(znode.data or b"")
         if size is ReplySize.ACL:
-            return memory_of(znode.acl)
+            return count_acl_memory(znode.acl)
         if size is ReplySize.PAGE_OF_NAMES:
             return _weigh_page(min(znode.child_count, MAX_PAGE_ITEMS), 0)
         if size is ReplySize.PAGE_WITH_DATA:
@@ -201,10 +201,12 @@ class ReadHandler:
         # by 27 % with the decoder of its record, and by 2 % each with calls of `TreeView.find` and `reply_encoding.ok`.
         try:
             end = _PATH + _unpack_size(frame, BODY)[0]
-            path, watch = frame[_PATH:end].decode(), frame[end]
+            path = frame[_PATH:end].decode()
+            watch = frame[end]
         except (struct_error, IndexError, UnicodeDecodeError):  # the path is null, truncated, or not UTF-8
             request = GetDataRequest.decode(frame, BODY)
-            path, watch = request.path, request.watch
+            path = request.path
+            watch = request.watch
         znode = self._machine.znodes.get(path or "/") if self._is_tree else self._view.find(path or "/")
         zxid = self._machine.applied_index
         if znode is None:
@@ -279,7 +281,8 @@ class ReadHandler:
         return self._ok(xid, self._view.list_page(Page(self._machine, caller), path, found, request.before))
 
     def _read_children(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
-        request, tree = ReadChildrenRequest.decode(frame, BODY), self._machine.tree
+        request = ReadChildrenRequest.decode(frame, BODY)
+        tree = self._machine.tree
         path = request.path or "/"
         find = self._view.find if request.omits_data else tree.znodes.get
         while (parent := find(path)) is not None:
@@ -346,18 +349,19 @@ class ReadHandler:
     def answer_lock_status(self, caller: Caller, xid: int, prefix: str, *, watch: bool) -> bytes:
         """Return the reply to a `LockStatusRequest` with these fields. Raises `TooManyWatches`."""
         contenders = self._machine.indexes.contenders
-        if not caller.has_session or (place := contenders.find(caller.session, prefix)) is None:
+        if not caller.has_session or (contender := contenders.find(caller.session, prefix)) is None:
             return self._error(xid, Code.NO_NODE)
-        znode = self._machine.znodes[place.path]
-        if not all(permits(each.acl, READ, caller.identities) for each in (znode, self._machine.znodes[place.lock])):
+        znode = self._machine.znodes[contender.path]
+        lock_znode = self._machine.znodes[contender.lock]
+        if not (permits(znode.acl, READ, caller.identities) and permits(lock_znode.acl, READ, caller.identities)):
             return self._error(xid, Code.NO_AUTH)
-        is_holder = contenders.is_holder(place)
+        is_holder = contenders.is_holder(contender)
         if watch:
-            self._watches.add_data(caller.connection, place.path)
+            self._watches.add_data(caller.connection, contender.path)
             if not is_holder:
-                contenders.wait(place, caller.connection)
+                contenders.wait(contender, caller.connection)
         response = LockStatusResponse(
-            place.number, znode.czxid, znode.version, is_holder, has_given_up=False, holder_name=""
+            contender.number, znode.czxid, znode.version, is_holder, has_given_up=False, holder_name=""
         )
         return self._ok(xid, response)
 

@@ -113,7 +113,13 @@ def count_operations(caller: Caller, acl: Sequence[ACL]) -> int:
     """
     count = 0
     for entry in acl:
-        count += max(1, len(caller.logins) + bool(caller.subject)) if entry.scheme == "auth" else 1
+        if entry.scheme == "auth":
+            identities = len(caller.logins)
+            if caller.subject:
+                identities += 1
+            count += max(1, identities)
+        else:
+            count += 1
     return count or 1
 
 
@@ -203,7 +209,8 @@ def _multi(rules: MultiRules, caller: Caller, frame: bytes) -> Proposal:
 def _multi_in_steps(rules: MultiRules, caller: Caller, frame: bytes) -> Generator[None, None, Proposal]:
     """Return the body of a multi. Pauses after every `STEP` operations: 10,000 take 50 ms."""
     operations: list[bytes] = []
-    count, pause_at = 1, STEP
+    count = 1
+    pause_at = STEP
     for count in _add_operations(rules, caller, frame, operations):
         if count >= pause_at:
             pause_at = count + STEP
@@ -218,7 +225,8 @@ def _add_operations(rules: MultiRules, caller: Caller, frame: bytes, operations:
     body: Body
     for opcode, request in iterate_multi_request(frame, BODY):
         if type(request) is CheckLeaseRequest:
-            body, weight = bodies.CheckLease(rules.proven_lease(request.secret, request.lease_id)), 1
+            body = bodies.CheckLease(rules.proven_lease(request.secret, request.lease_id))
+            weight = 1
         else:
             body, weight = _OPERATIONS[type(request)](caller, request)
             rules.check_path(caller, request.path)
@@ -232,7 +240,7 @@ def _add_operations(rules: MultiRules, caller: Caller, frame: bytes, operations:
 
 def _ensure_path(caller: Caller, request: EnsurePathRequest) -> Proposal:
     body = bodies.EnsurePath(request.path, request.data, logged_acl(request.acl), request.flags, request.ttl_ms)
-    return body, count_operations(caller, request.acl) * weight_of(request.path)
+    return body, count_operations(caller, request.acl) * weigh_path(request.path)
 
 
 def _create_delayed(caller: Caller, request: CreateDelayedRequest) -> Proposal:
@@ -244,7 +252,7 @@ def _check_children(caller: Caller, request: CheckChildrenRequest) -> Proposal:
     if not len(set(request.names)) == len(request.names) == len(request.mzxids):
         raise MarshallingError(request.path, "checkChildren needs different names, and one mzxid for each name")
     body = bodies.CheckChildren(request.path, request.pzxid, dict(zip(request.names, request.mzxids, strict=True)))
-    return body, max(1, len(request.names)) * weight_of(request.path)
+    return body, max(1, len(request.names)) * weigh_path(request.path)
 
 
 def _settle(caller: Caller, request: SettleRequest) -> Proposal:
@@ -255,7 +263,7 @@ def _settle(caller: Caller, request: SettleRequest) -> Proposal:
     return bodies.Settle(request.path, how, request.delay_ms, request.error[:MAX_TEXT_LENGTH]), 1
 
 
-def weight_of(path: str) -> int:
+def weigh_path(path: str) -> int:
     """Return the number of operations that work on each ancestor of `path` counts as."""
     return 1 + path.count("/") * (_ANCESTOR_BYTES + len(path)) // _BYTES_PER_OPERATION
 

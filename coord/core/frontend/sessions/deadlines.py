@@ -1,6 +1,6 @@
 """Disconnects the clients that this server cannot serve, in time for them to keep their sessions at another server.
 
-The rule does not ask for the cause. The log confirms each handshake and each sign of life. A server that is cut off,
+The rule does not ask for the cause. The log confirms each handshake and each heartbeat. A server that is partitioned,
 lacks entries, has a stalled disk, or is not a member gets no confirmations. So a client is disconnected when it has
 waited too long for one. With a session timeout of T, these limits apply:
 
@@ -118,7 +118,10 @@ class ClientDeadlines:
             self._on_event(ClientsDisconnected(len(overdue), self._connections.has_leader))
 
     def _find_overdue_handshakes(self) -> list[Connection]:
-        now, overdue, earliest = self._clock.now, [], inf
+        now = self._clock.now
+        overdue = []
+        earliest = inf
+
         for connection_id, own_deadline in self._connections.attaching.items():
             deadline = min(own_deadline, self.outage_at)
             if deadline <= now:
@@ -127,14 +130,21 @@ class ClientDeadlines:
                 earliest = min(earliest, deadline)
         if overdue and self._waits_for_disks():
             earliest = now
-            overdue = [each for each in overdue if now >= each.opened_at + each.liveness.timeout_ms / 1000]
+            overdue = [
+                connection
+                for connection in overdue
+                if now >= connection.opened_at + connection.liveness.timeout_ms / 1000
+            ]
         self._check_handshakes_at = max(earliest, now + self._tick)
         return overdue
 
     def _find_overdue_sessions(self) -> list[Connection]:
         """Return the overdue connections with a session. While a leader is known, a silent client is not overdue: it
         keeps its connection until its session expires."""
-        now, connections, overdue, earliest = self._clock.now, self._connections, [], inf
+        now = self._clock.now
+        connections = self._connections
+        overdue = []
+        earliest = inf
         # The reply to a closeSession may still wait behind a gate when the session is gone.
         ending = [connection for connection in self._gates.closed if Pause.ENDING in connection.pauses]
         for connection in dict.fromkeys([*connections.by_session.values(), *ending]):
@@ -150,7 +160,8 @@ class ClientDeadlines:
     def _deadline_of(self, connection: Connection, waiting_since: float) -> float:
         """Return the time at which a client with a session is disconnected, unless the log confirms a message."""
         liveness = connection.liveness
-        covered_at, timeout = liveness.covered_at, liveness.timeout_ms / 1000
+        covered_at = liveness.covered_at
+        timeout = liveness.timeout_ms / 1000
         usual = max(covered_at + timeout * 2 / 3, max(waiting_since, covered_at) + self._election)
         in_outage = max(covered_at + liveness.reply_window, self.outage_at)
         # kazoo does not give up while it sends requests, and must not believe in a session that has expired.
@@ -160,7 +171,8 @@ class ClientDeadlines:
 
 def _waiting_since(connection: Connection) -> float:
     """Return the time since which the client waits for a confirmation or a reply; infinity if it does not wait."""
-    liveness, pending = connection.liveness, connection.queue.pending
+    liveness = connection.liveness
+    pending = connection.queue.pending
     if Pause.ENDING in connection.pauses and not pending:
         return liveness.touched_at
     since = liveness.unconfirmed_since if liveness.touched_at > liveness.covered_at else inf

@@ -72,8 +72,10 @@ class StateComparison(Subsystem):
         """Begin to copy the state if this batch has reached the index to compare."""
         if self._is_waiting and batch.last >= self._target:
             assert self._frozen is None, "one state is compared at a time"
-            self._target, self._is_waiting = batch.last, False
-            self._frozen, self.is_freezing = FrozenState(self._context.machine), True
+            self._target = batch.last
+            self._is_waiting = False
+            self._frozen = FrozenState(self._context.machine)
+            self.is_freezing = True
             self._step_at = self._context.clock.now
             self._context.schedule.wake_now()
 
@@ -92,7 +94,8 @@ class StateComparison(Subsystem):
 
     def _on_request(self, sender: MemberId, request: CompareState) -> None:
         if request.index > self._context.machine.applied_index and self._frozen is None:
-            self._target, self._is_waiting = request.index, True
+            self._target = request.index
+            self._is_waiting = True
             self._digests = {}
 
     def _take_step(self, frozen: FrozenState) -> None:
@@ -117,7 +120,7 @@ class StateComparison(Subsystem):
         if answer.index != self._target or not self._raft.is_leader:
             return
         self._digests[member] = answer.digest
-        differing = _outvoted(self._digests, self._raft.configuration)
+        differing = _find_outvoted(self._digests, self._raft.configuration)
         if self._raft.member in differing:
             raise MemberDiverged(answer.index)
         for other in differing:
@@ -129,15 +132,18 @@ class StateComparison(Subsystem):
 
     def _end(self) -> None:
         """Forget the state that is being compared."""
-        self._frozen, self.is_freezing, self._is_waiting, self._step_at = None, False, False, inf
+        self._frozen = None
+        self.is_freezing = False
+        self._is_waiting = False
+        self._step_at = inf
 
 
-def _outvoted(digests: Mapping[MemberId, bytes], configuration: Configuration) -> list[MemberId]:
+def _find_outvoted(digests: Mapping[MemberId, bytes], configuration: Configuration) -> list[MemberId]:
     """Return the members whose digest differs from a majority's digest; no member if no majority agrees.
 
-    >>> _outvoted({1: b"a", 2: b"b", 3: b"a"}, Configuration((1, 2, 3)))
+    >>> _find_outvoted({1: b"a", 2: b"b", 3: b"a"}, Configuration((1, 2, 3)))
     [2]
-    >>> _outvoted({1: b"a", 2: b"b"}, Configuration((1, 2, 3)))
+    >>> _find_outvoted({1: b"a", 2: b"b"}, Configuration((1, 2, 3)))
     []
     """
     assert digests, "the leader has received at least one digest"

@@ -163,7 +163,12 @@ class SnapshotWriter:
         """Read bytes of the newest or the previous snapshot file for a client. While clients read, the next snapshot is
         delayed, as it is for `read_for_member`."""
         self.fetched_at[CLIENTS] = now
-        log_id = next((log_id for log_id in (self.newest, self._previous) if log_id.index == index), BEGINNING)
+        if index == self.newest.index:
+            log_id = self.newest
+        elif index == self._previous.index:
+            log_id = self._previous
+        else:
+            log_id = BEGINNING
         self._work.append(ReadChunk(on_read, log_id, id_, offset, length))
         self.is_idle = False
 
@@ -176,7 +181,8 @@ class SnapshotWriter:
             self.chunks.append((read.requester, chunk))
 
     def take_chunks(self) -> list[tuple[MemberId, SnapshotChunk]]:
-        chunks, self.chunks = self.chunks, []
+        chunks = self.chunks
+        self.chunks = []
         return chunks
 
     # One step per turn
@@ -203,7 +209,8 @@ class SnapshotWriter:
             self._compact_some()
         is_busy = self._frozen is not None or self._is_ending or self._waiting or self._compact_until
         self.is_idle = not is_busy and self._log_bytes < self._config.snapshots.log_bytes
-        work, self._work = self._work, []
+        work = self._work
+        self._work = []
         return work
 
     @property
@@ -236,7 +243,8 @@ class SnapshotWriter:
         machine.history.flush(index, machine.time_ms)
         self._frozen = FrozenState(machine)
         self._continue_freezing(self._frozen)
-        self._current, self._waiting = _Current(log_id, now, self._log_bytes, tuple(self._waiting)), []
+        self._current = _Current(log_id, now, self._log_bytes, tuple(self._waiting))
+        self._waiting = []
         cluster = machine.cluster
         self._work.append(BeginSnapshot(self._current.log_id, cluster.id if cluster is not None else 0))
 
@@ -304,12 +312,14 @@ class SnapshotWriter:
 
     def refuse_waiters(self) -> None:
         """Tell all waiters that they get no snapshot."""
-        waiters, self._waiting = (*self._take_waiters(), *self._waiting), []
+        waiters = (*self._take_waiters(), *self._waiting)
+        self._waiting = []
         for waiter in waiters:
             waiter(None)
 
     def _take_waiters(self) -> tuple[Waiter, ...]:
-        waiters, self._current = self._current.waiters, self._current._replace(waiters=())
+        waiters = self._current.waiters
+        self._current = self._current._replace(waiters=())
         return waiters
 
     def _drop(self) -> None:
@@ -327,7 +337,8 @@ class SnapshotWriter:
         self._log_bytes = 0
         self.size = 0
         self._previous = self.newest
-        self.newest, self._current = log_id, _Current(log_id)
+        self.newest = log_id
+        self._current = _Current(log_id)
 
     def _become_newest(self, saved: SnapshotSaved) -> None:
         assert saved.keeps_from.index <= saved.log_id.index, "the log after the newest snapshot is kept"

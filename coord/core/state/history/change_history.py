@@ -18,9 +18,9 @@ from coord.core.limits import Limit
 from coord.core.state.history.changes import Position, RecordedChange, RepeatedWrite, Row, Segment
 from coord.core.state.history.files import FileHead
 from coord.core.state.history.large_parts import drop_large_parts
-from coord.core.state.history.last_acls import LastAcl, LastAcls, key_of
+from coord.core.state.history.last_acls import LastAcl, LastAcls, hash_path
 from coord.core.state.sessions.leases import Session
-from coord.core.state.znodes.acl import READ, memory_of, permits
+from coord.core.state.znodes.acl import READ, count_acl_memory, permits
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.records import EventType
 
@@ -73,7 +73,8 @@ class FileRead:
     """Functions to call when the disk has answered, or has taken too long."""
 
     def wake(self) -> None:
-        waiters, self.waiters = self.waiters, []
+        waiters = self.waiters
+        self.waiters = []
         for waiter in waiters:
             waiter()
 
@@ -121,7 +122,7 @@ class ChangeHistory:
         """Whether older files are about to arrive from other members. The archive sets this flag."""
         self.has_work = False
         """Whether the archive may have new work since its last tick."""
-        self._acl_room = 0
+        self._acl_allowance = 0
         """Memory in bytes of the longest ACLs of one change in the open segment. The segment may grow by this much, or
         each change below long ACLs would end a segment of its own."""
         self._open(Position(0), 0)
@@ -143,41 +144,48 @@ class ChangeHistory:
 
     def record(self, change: RecordedChange) -> None:
         """Add the newest change."""
-        path, replaced = change.path, change.replaced
+        path = change.path
+        replaced = change.replaced
+
         self._rows.append(change)
         self._zxids.append(change.zxid)
         self._paths.append(path)
         length = len(change.data) if isinstance(change.data, bytes) else 0
         if replaced is not None and isinstance(replaced[0], bytes):
             length += len(replaced[0])
-        if length > self._segment.most_data_bytes:
-            self._segment.most_data_bytes = length
+        if length > self._segment.max_data_bytes:
+            self._segment.max_data_bytes = length
         size = CHANGE_BYTES + 4 * len(path) + length  # a character takes up to four bytes
         if change.access is not None:
             size += 8 * len(change.ancestor_acls) + self._record_acls(change)
         if change.type == _NEW_ACL:
             self._runs.clear()  # the descendants of the znode have other `ancestor_acls` now
-        self._room -= size
-        if self._room <= 0:
+        self._free_bytes -= size
+        if self._free_bytes <= 0:
             self._close(self._recorded_until, change.time_ms)
 
     def repeat_write(self, path: str, znode: Znode, old: Znode | None, author: Session) -> bool:
         """Add a setData as a `RepeatedWrite`, if that is possible. Otherwise return False: the caller must then
         `record` the write."""
-        run, index = self._runs.get(path), len(self._rows)
+        run = self._runs.get(path)
+        index = len(self._rows)
+
         if run is None or run.znode is not old or znode.owner:  # an owner can change its name
             self._runs[path] = _Run(znode, path, index, index)
             return False
-        zxid, data, by = znode.mzxid, znode.data, author.identification or author.describe()
+        zxid = znode.mzxid
+        data = znode.data
+        by = author.identification or author.describe()
         self._rows.append(RepeatedWrite(zxid, znode.mtime_ms, by, data, znode.version, run.first, run.last))
         self._zxids.append(zxid)
         self._paths.append(run.path)
-        run.znode, run.last = znode, index
+        run.znode = znode
+        run.last = index
         length = len(data or b"")
-        if length > self._segment.most_data_bytes:
-            self._segment.most_data_bytes = length
-        self._room -= REPEATED_WRITE_BYTES + 4 * len(path) + length  # a file has each path
-        if self._room <= 0:
+        if length > self._segment.max_data_bytes:
+            self._segment.max_data_bytes = length
+        self._free_bytes -= REPEATED_WRITE_BYTES + 4 * len(path) + length  # a file has each path
+        if self._free_bytes <= 0:
             self._close(self._recorded_until, znode.mtime_ms)
         return True
 
@@ -193,20 +201,23 @@ class ChangeHistory:
         fill a segment, and each segment would store that ACL again.
         """
         if change.aversion and change.type == EventType.DELETED and not permits(change.acl, READ, ()):
-            self._last_acls.append(self.last_acls.add_newest(LastAcl(key_of(change.path), change.zxid, change.acl)))
+            self._last_acls.append(self.last_acls.add_newest(LastAcl(hash_path(change.path), change.zxid, change.acl)))
         size = 0
         for acl in change.acl, *[acl for _, acl in change.ancestor_acls]:
             if id(acl) not in self._acl_ids:
                 self._acl_ids.add(id(acl))
-                size += memory_of(acl)
-        if size > self._acl_room:
-            self._segment_bytes += size - self._acl_room
-            size, self._acl_room = self._acl_room, size
+                size += count_acl_memory(acl)
+        if size > self._acl_allowance:
+            old_allowance = self._acl_allowance
+            self._segment_bytes += size - old_allowance
+            self._acl_allowance = size
+            return old_allowance
         return size
 
     def flush(self, zxid: int, time_ms: int) -> None:
         """Let the archive store all changes. The arguments are the machine's `applied_index` and `time_ms`."""
-        self.flush_until, self.has_work = max(Position(zxid), self._recorded_until), True
+        self.flush_until = max(Position(zxid), self._recorded_until)
+        self.has_work = True
         if self._segment.start < self.flush_until:
             self._close(self.flush_until, time_ms)
 
@@ -223,17 +234,19 @@ class ChangeHistory:
         self._zxids: list[int] = []
         self._paths: list[str] = []
         self._acl_ids: set[int] = set()
-        self._acl_room = 0
+        self._acl_allowance = 0
         self._last_acls: list[LastAcl] = []
         self._segment_bytes: int = min(SEGMENT_BYTES, self.memory_bytes // 8)
-        self._room = self._segment_bytes
+        self._free_bytes = self._segment_bytes
         self._segment = Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._rows, 0, self._last_acls)
         """The open segment."""
         self.segments.append(self._segment)
 
     def _close(self, end: Position, time_ms: int) -> None:
         segment = self._segment
-        segment.end, segment.end_ms, segment.memory = end, time_ms, self._segment_bytes - self._room
+        segment.end = end
+        segment.end_ms = time_ms
+        segment.memory = self._segment_bytes - self._free_bytes
         self._closed_bytes += max(segment.memory, CHANGE_BYTES)
         self._open(end, time_ms)
         self.has_work = True
@@ -257,9 +270,11 @@ class ChangeHistory:
     def forget_segments(self, is_too_old: Callable[[Segment], bool] = lambda _: False) -> None:
         """Remove the oldest segments from memory, as far as the limit or their age requires it."""
         while len(self.segments) > 1:
-            oldest, excess = self.segments[0], self._closed_bytes + self._segment_bytes - self.memory_bytes
+            oldest = self.segments[0]
+            excess = self._closed_bytes + self._segment_bytes - self.memory_bytes
             is_stored = oldest.end <= self.stored_until
-            if excess <= (0 if is_stored else MAX_BACKLOG_BYTES) and not (is_stored and is_too_old(oldest)):
+            max_excess = 0 if is_stored else MAX_BACKLOG_BYTES
+            if excess <= max_excess and not (is_stored and is_too_old(oldest)):
                 break
             self.segments.popleft()
             self._thinned = max(self._thinned - 1, 0)
@@ -299,7 +314,8 @@ class ChangeHistory:
 
     def take_obsolete(self) -> list[FileHead]:
         """Return the files that the disk is to remove."""
-        obsolete, self._obsolete = self._obsolete, []
+        obsolete = self._obsolete
+        self._obsolete = []
         return obsolete
 
     def on_archive_tick(self) -> None:
@@ -323,7 +339,8 @@ class ChangeHistory:
     def on_thinned(self, old: Sequence[FileHead], new: FileHead) -> None:
         """Replace consecutive files. `new` has the first file's name, so it is obsolete if that file is obsolete."""
         if old[0] in self.files:
-            files, first = [*self.files], self.files.index(old[0])
+            files = [*self.files]
+            first = self.files.index(old[0])
             self.files = deque([*files[:first], new, *files[first + len(old) :]])
             self._obsolete += old[1:]
             self._cache.clear()
@@ -380,7 +397,8 @@ class ChangeHistory:
         """End a read. `body` is None if the disk could not read the file."""
         del self.reads[read.head.name]
         if body is not None and read.head.start >= self.stored_from:  # the file may have been erased meanwhile
-            read.body, read.segments = body, segments
+            read.body = body
+            read.segments = segments
             self._cache.append(read)
             while len(self._cache) > MAX_CACHED_FILES:
                 self._cache.popleft()

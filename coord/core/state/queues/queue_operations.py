@@ -15,7 +15,7 @@ from coord.core.state.sessions.leases import NEVER_MS
 from coord.core.state.znodes.acl import CREATE, DELETE, READ, Acl, permits
 from coord.core.state.znodes.applications import session_may_write
 from coord.core.state.znodes.quotas import OVERHEAD_BYTES_PER_ZNODE
-from coord.core.state.znodes.sizes import overhead_of
+from coord.core.state.znodes.sizes import count_overhead
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
 from coord.core.state.znodes.tree import Tree
@@ -48,7 +48,9 @@ _REMOVALS: Final = Settlement.CONSUME, Settlement.TO_DEAD, Settlement.TO_ITEMS
 
 def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     """Give the first due item of a directory to the transaction's session. Return None if there is no such item."""
-    tree, directory = transaction.tree, request.path
+    tree = transaction.tree
+    directory = request.path
+
     if refusal := _directory_refusal(tree, directory) or _consumer_refusal(transaction, directory):
         return refusal
     if not session_may_write(tree.znodes, transaction.session, directory):
@@ -57,11 +59,12 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     if path is None:
         return None
     item = tree.znodes[path]
-    attempt, claim_path = min(item.attempts + 1, MAX_INT32), f"{path}/{CLAIM_PREFIX}{transaction.zxid}"
+    attempt = min(item.attempts + 1, MAX_INT32)
+    claim_path = f"{path}/{CLAIM_PREFIX}{transaction.zxid}"
     if not _has_room(transaction, claim_path, item.acl):  # a refusal would also block the items behind this item
         transaction.schedule(path, item.attempts, _due_after(tree, MAX_RETRY_DELAY_MS), item.standing)
         return None
-    transaction.add(claim_path, _data_of(transaction, claim_path, request.holder), item.acl, is_ephemeral=True)
+    transaction.add(claim_path, _encode_text(transaction, claim_path, request.holder), item.acl, is_ephemeral=True)
     if item.standing:
         transaction.schedule(claim_path, 0, 0, item.standing)
     # This schedule applies if the holder dies. A settlement replaces it.
@@ -70,12 +73,13 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     error = tree.znodes.get(f"{path}/{ERROR}")
     if not _may(transaction, READ, item) or (error is not None and not _may(transaction, READ, error)):
         return Claimed(claim_path, attempt, None, "")
-    return Claimed(claim_path, attempt, item.data or b"", _text_of(error))
+    return Claimed(claim_path, attempt, item.data or b"", _read_error_text(error))
 
 
 def _choose(transaction: Transaction, request: Claim) -> str | None:
     """Return the path of the first due item that this consumer may take, or None."""
-    queues, clock_ms = transaction.tree.indexes.queues, transaction.tree.clock_ms
+    queues = transaction.tree.indexes.queues
+    clock_ms = transaction.tree.clock_ms
     items = queues.directories.get(request.path)
     if items is None:
         return None
@@ -123,7 +127,9 @@ def settle(transaction: Transaction, request: Settle) -> Code | None:
 
 def _reschedule(transaction: Transaction, path: str, claim: Znode, request: Settle) -> None:
     """Decide when an item that returns to its directory is due, and for which consumers."""
-    item, due_ms = transaction.tree.znodes[path], _due_after(transaction.tree, request.delay_ms)
+    item = transaction.tree.znodes[path]
+    due_ms = _due_after(transaction.tree, request.delay_ms)
+
     if request.how is Settlement.UNDO:
         due_ms = due_ms if request.delay_ms else min(due_ms, item.due_ms)
         transaction.schedule(path, max(0, item.attempts - 1), due_ms, claim.standing)
@@ -134,7 +140,8 @@ def _reschedule(transaction: Transaction, path: str, claim: Znode, request: Sett
 
 def _remove(transaction: Transaction, path: str, request: Settle) -> Code | None:
     """Delete an item that has no claim, or move it."""
-    item, error = transaction.tree.znodes[path], transaction.tree.znodes.get(f"{path}/{ERROR}")
+    item = transaction.tree.znodes[path]
+    error = transaction.tree.znodes.get(f"{path}/{ERROR}")
     directory, name = split(path)
     if refusal := _remove_if_exists(transaction, f"{path}/{ERROR}") or _remove_if_exists(transaction, path):
         return refusal
@@ -146,7 +153,9 @@ def _remove(transaction: Transaction, path: str, request: Settle) -> Code | None
     attempts = item.attempts if request.how is Settlement.TO_DEAD else 0
     transaction.schedule(moved, attempts, transaction.tree.clock_ms, Standing.OPEN.value)
     if error is not None and not request.error:
-        transaction.add(f"{moved}/{ERROR}", _data_of(transaction, f"{moved}/{ERROR}", _text_of(error)), error.acl)
+        transaction.add(
+            f"{moved}/{ERROR}", _encode_text(transaction, f"{moved}/{ERROR}", _read_error_text(error)), error.acl
+        )
     _set_error(transaction, moved, request.error)
     return None
 
@@ -179,9 +188,9 @@ def _directory_refusal(tree: Tree, directory: str) -> Code | None:
 
 def _consumer_refusal(transaction: Transaction, directory: str) -> Code | None:
     znode = transaction.tree.znodes.get(directory)
-    return (
-        None if znode is None or (_may(transaction, READ, znode) and _may(transaction, DELETE, znode)) else Code.NO_AUTH
-    )
+    if znode is None or (_may(transaction, READ, znode) and _may(transaction, DELETE, znode)):
+        return None
+    return Code.NO_AUTH
 
 
 def _may(transaction: Transaction, permission: int, znode: Znode) -> bool:
@@ -191,13 +200,13 @@ def _may(transaction: Transaction, permission: int, znode: Znode) -> bool:
 def _has_room(transaction: Transaction, path: str, acl: Acl) -> bool:
     """Return whether the log may add an inner znode of a queue. It counts a copy of a path and of an ACL that a client
     has chosen. If these are long, the limits apply."""
-    overhead = overhead_of(path, acl)
+    overhead = count_overhead(path, acl)
     return overhead <= OVERHEAD_BYTES_PER_ZNODE or not transaction.tree.refuses(
         path, transaction.leases.plain_bytes, overhead_bytes=overhead
     )
 
 
-def _data_of(transaction: Transaction, path: str, text: str) -> bytes:
+def _encode_text(transaction: Transaction, path: str, text: str) -> bytes:
     """Return the data of a claim or an error. It is cut at a limit, where long texts could multiply the memory."""
     data = text.encode()
     if len(data) > SHORT_TEXT_BYTES and transaction.tree.refuses(path, transaction.leases.plain_bytes, 0, len(data)):
@@ -205,7 +214,7 @@ def _data_of(transaction: Transaction, path: str, text: str) -> bytes:
     return data
 
 
-def _text_of(error: Znode | None) -> str:
+def _read_error_text(error: Znode | None) -> str:
     """Return the text of an item's error. Any client may have written to that znode."""
     return "" if error is None else (error.data or b"")[: 4 * MAX_TEXT_LENGTH].decode(errors="replace")
 
@@ -213,9 +222,10 @@ def _text_of(error: Znode | None) -> str:
 def _set_error(transaction: Transaction, path: str, text: str) -> None:
     """Replace the error of an item, unless `text` is empty. An error that cannot be stored is dropped, because the
     claim must end."""
-    error, acl = f"{path}/{ERROR}", transaction.tree.znodes[path].acl
+    error = f"{path}/{ERROR}"
+    acl = transaction.tree.znodes[path].acl
     if text and not _remove_if_exists(transaction, error) and _has_room(transaction, error, acl):
-        transaction.add(error, _data_of(transaction, error, text), acl)
+        transaction.add(error, _encode_text(transaction, error, text), acl)
 
 
 def _remove_if_exists(transaction: Transaction, path: str) -> Code | None:
@@ -228,7 +238,9 @@ def _remove_if_exists(transaction: Transaction, path: str) -> Code | None:
 
 def _add_moved(transaction: Transaction, source: str, path: str, item: Znode) -> Code | None:
     """Add an item at `path` that was removed from the directory `source`."""
-    tree, target = transaction.tree, parent_of(path)
+    tree = transaction.tree
+    target = parent_of(path)
+
     if refusal := _directory_refusal(tree, target):
         return refusal
     nearest = tree.znodes.get(target) or tree.znodes[parent_of(target)]
@@ -244,7 +256,7 @@ def _add_moved(transaction: Transaction, source: str, path: str, item: Znode) ->
         transaction.add(target, b"", tree.znodes[source].acl)
     quotas = tree.indexes.quotas
     enters_quota = quotas is not None and set(quotas.containing(target)) - set(quotas.containing(source))
-    size = len(item.data or b""), overhead_of(path, item.acl)
+    size = len(item.data or b""), count_overhead(path, item.acl)
     if enters_quota and tree.refuses(path, transaction.leases.plain_bytes, 1, *size):
         return Code.QUOTA_EXCEEDED
     transaction.add(path, item.data, item.acl)
