@@ -29,7 +29,7 @@ from coord_client._session.options import (
     default_name,
 )
 from coord_client._session.placement import Placement
-from coord_client._session.sasl import check_login, credentials_of
+from coord_client._session.sasl import check_login, encode_credentials
 from coord_client._session.session import Session
 from coord_client.renewal import Auth, Identities, Renewable, Tls, TlsContext
 from coord_protocol.address import parse_hosts
@@ -59,48 +59,55 @@ def connect(
     drift: float = DEFAULT_DRIFT,
     max_request_bytes: int = MAX_FRAME_BYTES,
 ) -> AbstractAsyncContextManager[Client]:
-    """Open a session with one of `hosts` ("host:port,host:port/chroot"), and close it at the end of the scope.
+    """Connect to a cluster, and close the session at the end of the `async with` block.
 
-    Without `hosts`, the servers, credentials, default ACL and TLS files are chosen as by the command `coord`: from
-    `COORD_SERVERS` and the other variables, then from the profile in `~/.config/coord.toml`. The default server is
-    127.0.0.1:2181. Arguments take precedence. With `hosts` and without `profile`, no variable or file is read.
+        async with connect("zk1:2181,zk2:2181,zk3:2181", name="worker 7") as client:
+            await client.put("/greeting", b"hello")
 
-    Raises `OperationTimeout` if no server accepts the session in time, and `AuthFailed` if a login is refused.
+    Without `hosts`, the servers, credentials, default ACL and TLS files are chosen as the `coord` command chooses them:
+    from `COORD_SERVERS` and the other environment variables, and then from the profile in `~/.config/coord.toml`.
+    Arguments take precedence over both. With `hosts` and without `profile`, no variable or file is read.
 
-    Identity and security:
+    Arguments:
 
-    - `profile`: name of the profile to use, or the path of a profile's file, as `coord app add` writes it. The
+    - `hosts`: the servers, as "host:port,host:port/chroot"; the chroot is optional. If neither a variable nor a profile
+      names servers, the default is 127.0.0.1:2181.
+    - `profile`: name of the profile to use, or the path of a profile file such as `coord app add` writes. The
       environment variables are then ignored.
     - `name`: shown as the holder of this client's locks and znodes, and in the list of sessions, the history and the
       audit log. The default is `host:pid`.
     - `auth`: a list of identities such as ("digest", "user:password"). ("sasl", "user:password") logs in with SASL
       DIGEST-MD5. ("kerberos", "zookeeper") logs in with a Kerberos ticket for the principal zookeeper/HOST. For
       passwords that change, see `coord_client.renewal`.
-    - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile.
-      Otherwise `coord_client.renewal.tls_files(…)`, or an `ssl.SSLContext`. New connections use renewed files.
+    - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile. For a private CA
+      or mutual TLS (mTLS), you can also pass `coord_client.renewal.tls_files(…)` or an `ssl.SSLContext`. When TLS files
+      are renewed, new connections use the new files.
     - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. By
       default, all clients can use these znodes; with `CREATOR_ALL_ACL`, only clients with the same identities can.
-
-    Times, in seconds:
-
-    - `session_timeout`: time for which the servers keep the session without hearing from the client.
-    - `connect_timeout`: time to wait for the first connection. With 0, the servers get one second. The default is
+    - `session_timeout`: seconds for which the servers keep the session without a heartbeat from the client; 10 by
+      default.
+    - `connect_timeout`: seconds to wait for the first connection. With 0, the servers get one second. The default is
       `session_timeout`, and up to 30 s more while a name server is slow.
-    - `retry_timeout`: time for which an operation waits for a connection. The default is `session_timeout`.
-
-    Special cases:
-
-    - `wait`: with False, the scope begins at once, and the client connects in the background without a time limit. So
-      an application can start while the servers are down. Its operations wait as they do after a lost connection.
+    - `retry_timeout`: seconds for which an operation waits for a connection. The default is `session_timeout`.
+    - `wait`: with False, you get the client at once, and it connects in the background without a time limit, so that an
+      application can start while the servers are down. Operations then wait as they do after a lost connection, and
       `Client.config` begins with its default.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
       to CRDT subtrees. Other writes raise `NotReadOnly`.
     - `prefer_near`: move the session to the nearest of `hosts`, and back to it after an outage. A move loses no request
       and no lock, but counts as a reconnect. With False, the client stays at a server until that server fails.
-    - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
-      the timeout that the server has granted. The maximum is 0.2, which leaves locks time to replace a silent server.
+    - `drift`: safety margin for clocks that run at different speeds; 0.05 by default. The client relies on the session
+      for only (1 - drift) of the timeout that the server has granted. The maximum is 0.2, which still leaves a lock
+      holder enough time to replace a silent server.
     - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
       requests raise `RequestTooLarge`.
+
+    Returns the `Client`, as the target of the `async with` statement.
+
+    Raises:
+
+    - `OperationTimeout`: no server has accepted the session within `connect_timeout`.
+    - `AuthFailed`: a server has refused a login.
     """
     scope = open_client(
         hosts,
@@ -158,11 +165,21 @@ async def open_client(
     """
     target = _choose_target(hosts, profile, auth, default_acl, tls)
     addresses, chroot = parse_hosts(target.hosts)
-    timeouts = {"connect_timeout": connect_timeout, "look_up_timeout": look_up_timeout, "retry_timeout": retry_timeout}
-    _check_times(session_timeout, drift, **timeouts)
+    _check_times(
+        session_timeout,
+        drift,
+        connect_timeout=connect_timeout,
+        look_up_timeout=look_up_timeout,
+        retry_timeout=retry_timeout,
+    )
+    require_type("name", name, str, optional=True)
+    require_type("max_request_bytes", max_request_bytes, int)
+    if target.tls is not None and dial is not dial_tcp:
+        raise ValueError("`dial` replaces the TCP connection, and cannot be used with TLS")
+    check_event_loop()
+
     if look_up_timeout is None:
         look_up_timeout = LOOK_UP_TIMEOUT if connect_timeout is None else 0.0
-    rng = rng or Random()  # not `SystemRandom`: each use would pass the interpreter's lock to another thread
     options = SessionOptions(
         session_timeout=session_timeout,
         connect_timeout=session_timeout if connect_timeout is None else seconds_of(connect_timeout, "connect_timeout"),
@@ -177,21 +194,16 @@ async def open_client(
         tls=target.tls,
         renewable_auth=target.renewable_auth,
     )
-    require_type("name", name, str, optional=True)
-    require_type("max_request_bytes", max_request_bytes, int)
-    if target.tls is not None and dial is not dial_tcp:
-        raise ValueError("`dial` replaces the TCP connection, and cannot be used with TLS")
-    check_event_loop()
+    if rng is None:
+        rng = Random()  # not `SystemRandom`: each use would pass the interpreter's lock to another thread
+    if host_provider is None:
+        host_provider = HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random)
     session = Session(
-        host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
-        Chroot(chroot),
-        options,
-        rng,
-        credentials=target.credentials,
-        accepts_read_only=read_only,
+        host_provider, Chroot(chroot), options, rng, credentials=target.credentials, accepts_read_only=read_only
     )
+
     async with client_tasks(session):
-        if prefer_near and not status_only and len(session.connector.host_provider.addresses) > 1:
+        if prefer_near and not status_only and len(host_provider.addresses) > 1:
             session.start_soon(Placement(session).run)
         client = Client(session=session, default_acl=target.acl)
         if observer is not None:
@@ -214,42 +226,61 @@ class _Target(NamedTuple):
 def _choose_target(
     hosts: str | None, profile: str | Path | None, auth: Auth, default_acl: Iterable[ACL] | None, tls: Tls
 ) -> _Target:
-    profile = str(profile.absolute()) if isinstance(profile, Path) else profile
+    """Combine the arguments of `connect` with the environment variables and the profile, and check the result."""
+    if isinstance(profile, Path):
+        profile = str(profile.absolute())
     require_type("profile", profile, str, optional=True)
     if profile == "":  # it must not select the servers of the variables
         raise ValueError("profile is empty; pass the name of a profile, or None")
+
+    renewable_auth: Renewable[Identities] | None = None
+    if isinstance(auth, Renewable):
+        renewable_auth = auth
+        identities = tuple(auth.value)
+    else:
+        identities = tuple(auth)
+
     acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
-    context = None
-    renewable = auth if isinstance(auth, Renewable) else None
-    auth = tuple(auth.value if isinstance(auth, Renewable) else auth)
+    tls_from_files = None
     if hosts is None or profile is not None:
         if hosts is not None:
             parse_hosts(hosts)  # an empty list must not select the profile's servers
-        explicit = {"servers": hosts, "profile": profile, "auth": auth}
-        settings = choose_settings(
-            {name: value for name, value in explicit.items() if value},
-            warn=partial(warnings.warn, category=RuntimeWarning),
-            has_tls=bool(tls),
-        )
-        hosts, auth, acl, context = settings.servers, settings.auth, settings.default_acl, settings.tls
-        renewable = renewable or settings.renewable_auth
-    acl = acl if default_acl is None else tuple(default_acl)
+        arguments = {"servers": hosts, "profile": profile, "auth": identities}
+        explicit = {name: value for name, value in arguments.items() if value}
+        settings = choose_settings(explicit, warn=partial(warnings.warn, category=RuntimeWarning), has_tls=bool(tls))
+        hosts = settings.servers
+        identities = settings.auth
+        acl = settings.default_acl
+        tls_from_files = settings.tls
+        if renewable_auth is None:
+            renewable_auth = settings.renewable_auth
+
+    if default_acl is not None:
+        acl = tuple(default_acl)
     if not acl or not all(isinstance(entry, ACL) for entry in acl):
         raise ValueError(f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}")
-    credentials = [*map(credentials_of, auth)]
+
+    credentials = [encode_credentials(identity) for identity in identities]
     for scheme, data in credentials:
         if scheme in SASL_SCHEMES:
             check_login(scheme, data)
-    return _Target(hosts, credentials, acl, context if tls is None else _context_of(tls, context), renewable)
+
+    return _Target(hosts, credentials, acl, _choose_tls_context(tls, tls_from_files), renewable_auth)
 
 
-def _context_of(tls: object, from_files: TlsContext | None) -> TlsContext | None:
+def _choose_tls_context(tls: object, from_files: TlsContext | None) -> TlsContext | None:
     """Return the context for the argument `tls`. `from_files`: the context of the variables or the profile, if any."""
-    if isinstance(tls, SSLContext | Renewable):
-        return tls
-    if not isinstance(tls, bool):
-        raise wrong_type("tls", tls, "True or an SSLContext, such as ssl.create_default_context(cafile=…)")
-    return (from_files or ssl.create_default_context()) if tls else None
+    match tls:
+        case None:
+            return from_files
+        case False:
+            return None
+        case True:
+            return from_files or ssl.create_default_context()
+        case SSLContext() | Renewable():
+            return tls
+        case _:
+            raise wrong_type("tls", tls, "True or an SSLContext, such as ssl.create_default_context(cafile=…)")
 
 
 def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:

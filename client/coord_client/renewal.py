@@ -4,8 +4,8 @@
     auth = Renewable("the password", lambda: [("sasl", Path("login").read_text().strip())])
     async with connect(hosts, tls=tls, auth=auth) as client: ...
 
-The client reads such values again before each connection. `connect` does that by itself for the TLS files of the
-environment variables, and for the TLS files and credentials of a profile.
+The client rereads such values before each connection. `connect` does this automatically for TLS files that environment
+variables name, and for the TLS files and credentials of a profile.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ Tls: TypeAlias = TlsContext | bool | None
 """The argument `tls` of `connect`: the result of `tls_files`, an `ssl.SSLContext`, True, False or None."""
 
 
-async def renewed(renewable: Renewable[T_co]) -> T_co:
+async def read_renewed(renewable: Renewable[T_co]) -> T_co:
     """Return the newest value. If the disk is slow, return the earlier value; a later call gets the new value."""
     outcome = in_daemon_thread(renewable.renew)
     with anyio.move_on_after(RENEWAL_TIMEOUT):
@@ -50,10 +50,25 @@ async def renewed(renewable: Renewable[T_co]) -> T_co:
 
 
 def tls_files(ca: File | None = None, cert: File | None = None, key: File | None = None) -> Renewable[SSLContext]:
-    """Return the argument `tls` of `connect` for PEM files. It verifies the servers' certificates and names.
+    """Set up TLS or mutual TLS (mTLS) from PEM files, which may be renewed while the client runs.
 
-    `ca` has the trusted CAs; the default is the system's CAs. `cert` is the client's certificate, and `key` its private
-    key if `cert` does not contain it. Raises `ValueError` if a file cannot be used now.
+        tls = tls_files(ca="ca.pem", cert="client.pem", key="client.key")
+        async with connect("zk1:2281", tls=tls) as client:
+            print(await client.who_am_i())
+
+    The client verifies the servers' certificates and host names.
+
+    Arguments:
+
+    - `ca`: file with the trusted CAs. The default is the system's CAs.
+    - `cert`: file with the client's certificate, for mTLS.
+    - `key`: file with the certificate's private key, if `cert` does not contain it.
+
+    Returns the value for the argument `tls` of `connect`.
+
+    Raises:
+
+    - `ValueError`: a file cannot be used now.
     """
     return read_tls_files(ca, cert, key, spell=lambda option: option.removeprefix("tls_"), warn=log.warning)
 
@@ -61,15 +76,20 @@ def tls_files(ca: File | None = None, cert: File | None = None, key: File | None
 def read_tls_files(
     ca: File | None, cert: File | None, key: File | None, *, spell: Callable[[str], str], warn: Callable[[str], None]
 ) -> Renewable[SSLContext]:
-    """Like `tls_files`. `spell` converts the key of an option, such as `tls_ca`, to its name in messages. `warn` gets
-    the warnings about unusable new files."""
+    """Do the work of `tls_files`, with the caller's own messages.
+
+    `spell`: converts the key of an option, such as `tls_ca`, to its name in messages.
+    `warn`: called with the warning if a renewed file cannot be used.
+    """
     if cert is None and key is not None:
         raise ValueError(f"{spell('tls_key')} {key}: its certificate is missing; give {spell('tls_cert')}")
+
     paths = {file: os.path.abspath(file) for file in (ca, cert, key) if file}  # the program may change its directory
-    return Renewable("the TLS files", partial(_context_of, ca, cert, key, paths, spell), [*paths.values()], warn=warn)
+    load_context = partial(_load_context, ca, cert, key, paths, spell)
+    return Renewable("the TLS files", load_context, list(paths.values()), warn=warn)
 
 
-def _context_of(
+def _load_context(
     ca: File | None, cert: File | None, key: File | None, paths: Mapping[File, str], spell: Callable[[str], str]
 ) -> SSLContext:
     """Read the files from their absolute `paths`. Errors name the files as the caller did."""
@@ -78,19 +98,21 @@ def _context_of(
     if not ca:
         context.load_default_certs()
     else:
-        with _reading(spell("tls_ca"), ca, "certificates in PEM"):
+        with _explain_file_errors(spell("tls_ca"), ca, "certificates in PEM"):
             context.load_verify_locations(paths[ca])
+
     if cert:
         # Loaded without its key, so that an error names the right file.
-        with _reading(spell("tls_cert"), cert, "a certificate in PEM"):
+        with _explain_file_errors(spell("tls_cert"), cert, "a certificate in PEM"):
             SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(paths[cert])
-        with _reading(spell("tls_key"), key, f"the private key of {cert} in PEM, without a password"):
-            context.load_cert_chain(paths[cert], paths[key] if key else None, password="")
+        key_path = paths[key] if key else None
+        with _explain_file_errors(spell("tls_key"), key, f"the private key of {cert} in PEM, without a password"):
+            context.load_cert_chain(paths[cert], key_path, password="")
     return context
 
 
 @contextmanager
-def _reading(option: str, file: File | None, expected: str) -> Iterator[None]:
+def _explain_file_errors(option: str, file: File | None, expected: str) -> Iterator[None]:
     """Turn an error in reading the file of `option` into an error that says what the file should contain."""
     try:
         yield

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord_client._profiles.settings import choose_settings
-from coord_client.renewal import Renewable, read_tls_files, renewed
+from coord_client.renewal import Renewable, read_renewed, read_tls_files
 from tests.certificates import Authority
 
 
@@ -37,7 +37,7 @@ async def test_disk_that_hangs_delays_no_connection() -> None:
 
     renewable = Renewable("the value", read)
 
-    assert [await renewed(renewable), await renewed(renewable)] == ["first", "first"]
+    assert [await read_renewed(renewable), await read_renewed(renewable)] == ["first", "first"]
     released.set()
 
 

@@ -29,11 +29,13 @@ def call_application(function: Callable[[A], R], argument: A) -> R:
     except Exception:
         raise
     except BaseException as error:
-        if isinstance(error, KeyboardInterrupt | SystemExit) and threading.current_thread() is threading.main_thread():
+        is_main_thread = threading.current_thread() is threading.main_thread()
+        if is_main_thread and isinstance(error, KeyboardInterrupt | SystemExit):
             raise
         raise RuntimeError(
             f"the application's function has raised {error!r}; let it raise an ordinary exception"
         ) from error
+
     if inspect.iscoroutine(result) or inspect.isgenerator(result):
         result.close()
         raise TypeError(f"{result.__qualname__} must be a plain function, without `async` and `yield`")

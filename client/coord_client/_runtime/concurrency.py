@@ -16,15 +16,15 @@ async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> 
 
     The first error cancels the other calls. It is raised without an exception group around it.
     """
-    waiting = iter(items)
+    remaining = iter(items)  # shared by all workers
 
-    async def work_through(first: T) -> None:
-        for item in chain([first], waiting):
+    async def run_worker(first_item: T) -> None:
+        for item in chain([first_item], remaining):
             await work(item)
 
     try:
         async with anyio.create_task_group() as tasks:
-            for item in islice(waiting, MAX_CONCURRENT):  # a task for each of a million items would take gigabytes
-                tasks.start_soon(work_through, item)
+            for item in islice(remaining, MAX_CONCURRENT):  # a task for each of a million items would take gigabytes
+                tasks.start_soon(run_worker, item)
     except ExceptionGroup as group:
         raise group.exceptions[0] from None

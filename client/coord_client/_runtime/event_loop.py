@@ -17,7 +17,7 @@ from coord_client._runtime.timeouts import RequireAnswer
 
 T = TypeVar("T")
 
-OLDEST_TRIO: Final = (0, 32)
+MIN_TRIO_VERSION: Final = (0, 32)
 """Oldest version of trio that anyio supports. On trio 0.28, anyio cannot cancel the block of a lost lock."""
 
 
@@ -37,8 +37,10 @@ def running_trio() -> ModuleType | None:
     A program on asyncio or threads may have imported any version of trio, so this function requires nothing of trio.
     """
     trio = sys.modules.get("trio")
+    if trio is None:
+        return None
     try:
-        return trio if trio is not None and trio.lowlevel.in_trio_run() else None
+        return trio if trio.lowlevel.in_trio_run() else None
     except AttributeError:  # trio is older than 0.29, or another thread is still importing it
         return None
 
@@ -48,9 +50,19 @@ def check_event_loop() -> None:
     try:
         asyncio.get_running_loop()
     except RuntimeError:
-        if (trio := sys.modules.get("trio")) and tuple(map(int, trio.__version__.split(".")[:2])) < OLDEST_TRIO:
-            remedy = f"upgrade it with `pip install 'trio>={'.'.join(map(str, OLDEST_TRIO))}'`"
-            raise RuntimeError(f"the client cannot run on trio {trio.__version__}; {remedy}") from None
+        pass
+    else:
+        return
+
+    trio = sys.modules.get("trio")
+    if trio is None:
+        return
+    version = tuple(int(part) for part in trio.__version__.split(".")[:2])
+    if version < MIN_TRIO_VERSION:
+        major, minor = MIN_TRIO_VERSION
+        raise RuntimeError(
+            f"the client cannot run on trio {trio.__version__}; upgrade it with `pip install 'trio>={major}.{minor}'`"
+        )
 
 
 def current_task() -> object:
@@ -62,12 +74,14 @@ def current_task() -> object:
 
 def is_cancelled_by_asyncio() -> bool:
     """Return whether the running task handles a cancellation by asyncio, which anyio's deadlines do not show."""
-    task = asyncio.current_task() if running_trio() is None else None
+    if running_trio() is not None:
+        return False
+    task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 
 
 def withdraw_cancellation_by_asyncio() -> bool:
-    """Let the running task continue after a cancellation by asyncio. Return False if it has had none."""
+    """Let the running task continue after a cancellation by asyncio. Return False if asyncio has not cancelled it."""
     if not is_cancelled_by_asyncio():
         return False
     task = asyncio.current_task()
@@ -80,9 +94,9 @@ def withdraw_cancellation_by_asyncio() -> bool:
 def current_clock() -> Callable[[], float]:
     """Return a function like `anyio.current_time` for the running loop, which any thread may call."""
     trio = running_trio()
-    clock: Callable[[], float] = (
-        asyncio.get_running_loop().time if trio is None else trio.lowlevel.current_clock().current_time
-    )
+    if trio is None:
+        return asyncio.get_running_loop().time
+    clock: Callable[[], float] = trio.lowlevel.current_clock().current_time
     return clock
 
 
@@ -151,7 +165,7 @@ class Mailbox(Stream[T]):
             self.close()
 
     async def next(self, timeout: float | None = None) -> T:
-        """Like `Stream.next`. A `timeout` of 0 does not wait for an item."""
+        """Wait up to `timeout` seconds for the next item, as `Stream.next` does. With 0, do not wait for an item."""
         if timeout == 0 and not self._items and not self._is_closed:
             return await self._after_timeout(0)
         return await super().next(timeout)

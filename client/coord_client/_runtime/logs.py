@@ -2,11 +2,12 @@
 
 INFO     a connection is established or lost; the client is closed
 WARNING  a server is unreachable at the start, or in an outage; a session expires; a recipe ignores invalid data;
-         a function delays a planned stop
+         a function delays a graceful shutdown
 ERROR    a function of the application has failed; the block of a lost lock has not ended in time
 
-The logger has no handler. So without a configuration of `logging`, Python prints the warnings and errors to stderr, as
-it prints the error of a thread. A `NullHandler` would hide a function that fails again and again in the background.
+The logger has no handler, so unless the application configures `logging`, Python prints the warnings and errors to
+stderr, as it does for an exception in a thread. A `NullHandler` would hide a function that keeps failing in the
+background.
 """
 
 import logging
@@ -33,10 +34,16 @@ class _ForStderr(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         if log.hasHandlers():
             return True
-        if (now := time.monotonic()) >= self._period_end:
-            self._counts, self._period_end = Counter(), now + PERIOD
-        kind = str(record.msg), record.exc_info and record.exc_info[0]
+
+        now = time.monotonic()
+        if now >= self._period_end:
+            self._counts = Counter()
+            self._period_end = now + PERIOD
+
+        exception_class = record.exc_info[0] if record.exc_info else None
+        kind = (str(record.msg), exception_class)
         self._counts[kind] += 1
+
         record.msg = f"coord_client: {record.msg}"
         if self._counts[kind] == MAX_SIMILAR:
             record.msg += " (omitting similar messages for up to a minute; configure logging to see all)"

@@ -1,4 +1,4 @@
-"""Reports of mistakes that Python would let pass silently, or without naming the remedy."""
+"""Clear errors for misuse of the API that Python would ignore, or would report without naming the remedy."""
 
 from __future__ import annotations
 
@@ -14,9 +14,12 @@ P = ParamSpec("P")
 T = TypeVar("T")
 C = TypeVar("C", bound=type)
 
+_factory_calls: dict[type, str] = {}
+"""For each class that `made_by` has decorated, the call that creates its objects."""
+
 
 def mark_used(target: object) -> None:
-    """Prevent the warning of a scope that is never entered, because its caller gets an exception instead."""
+    """Suppress the warning that a scope was never entered. Call this if its user gets an exception instead."""
     if isinstance(target, _Scope):
         target._is_used = True
 
@@ -56,7 +59,7 @@ def made_by(call: str) -> Callable[[C], C]:
                 refuse_construction(kind)
             initialize(self, **options)
 
-        _calls[kind] = call
+        _factory_calls[kind] = call
         setattr(kind, "__init__", checked)  # noqa: B010  (type checkers refuse the assignment)
         return kind
 
@@ -65,11 +68,11 @@ def made_by(call: str) -> Callable[[C], C]:
 
 def refuse_construction(kind: type) -> NoReturn:
     """Raise the `TypeError` for an application that calls a class of the API."""
-    remedy = f"call `{_calls[kind]}`" if kind in _calls else "get its objects from the client's methods"
+    if kind in _factory_calls:
+        remedy = f"call `{_factory_calls[kind]}`"
+    else:
+        remedy = "get its objects from the client's methods"
     raise TypeError(f"the class `{kind.__name__}` is only for annotations; {remedy}")
-
-
-_calls: dict[type, str] = {}
 
 
 def checked_scope(name: str, manager: AbstractAsyncContextManager[T]) -> AbstractAsyncContextManager[T]:
@@ -91,7 +94,7 @@ def scope_function(function: Callable[P, AsyncIterator[T]]) -> Callable[P, Abstr
 class _Scope(Generic[T]):
     """A context manager that can be entered once.
 
-    If it is dropped without an entry, it causes a `RuntimeWarning`, as a coroutine does that is never awaited.
+    If it is never entered, it causes a `RuntimeWarning`, like a coroutine that is never awaited.
     """
 
     def __init__(self, manager: AbstractAsyncContextManager[T], name: str) -> None:
@@ -111,7 +114,8 @@ class _Scope(Generic[T]):
     def __aenter__(self) -> Coroutine[Any, Any, T]:
         if self._is_entered:
             raise RuntimeError(f"the result of {self._name} can be entered only once; call the function again")
-        self._is_entered = self._is_used = True
+        self._is_entered = True
+        self._is_used = True
         return self._manager.__aenter__()
 
     def __aexit__(
@@ -124,7 +128,5 @@ class _Scope(Generic[T]):
 
     def __del__(self) -> None:
         if not self._is_used:
-            omission = (
-                f"{self._name} had no effect, because it was never entered: use `async with` (in threads: `with`)"
-            )
-            warnings.warn(omission, RuntimeWarning, stacklevel=2)
+            message = f"{self._name} had no effect, because it was never entered: use `async with` (in threads: `with`)"
+            warnings.warn(message, RuntimeWarning, stacklevel=2)

@@ -42,9 +42,10 @@ def lock_file(file: int) -> bool:
     The lock ends when the file is closed.
     """
     fcntl = _load_fcntl()
-    if fcntl is not None:
-        fcntl.flock(file, fcntl.LOCK_EX)
-    return fcntl is not None
+    if fcntl is None:
+        return False
+    fcntl.flock(file, fcntl.LOCK_EX)
+    return True
 
 
 def sync_file(file: int) -> None:

@@ -1,4 +1,4 @@
-"""Retries of operations that are harmless if applied twice."""
+"""Retries of idempotent operations."""
 
 from __future__ import annotations
 
@@ -28,10 +28,7 @@ TEMPORARY: Final = (ConnectionLost, NotReadOnly, SessionExpired, SessionMoved, T
 
 
 async def retry_forever(operation: Callable[[], Awaitable[T]]) -> T:
-    """Repeat the operation after each temporary error, without a time limit.
-
-    The operation must be harmless if applied twice.
-    """
+    """Retry an idempotent operation after each temporary error, without a time limit."""
     while True:
         try:
             return await operation()

@@ -11,7 +11,13 @@ T = TypeVar("T")
 
 
 class Stream(Generic[T]):
-    """Items that arrive over time, for one reader: `async for item in stream: …`. A cancelled step loses no item."""
+    """Delivers items that arrive over time, such as changes or states, to one reader.
+
+        async for item in stream:
+            print(item)
+
+    No item is lost if a wait times out, or if async code cancels it.
+    """
 
     _require_answer: RequireAnswer | None = None
     """None if the items do not come from a server."""
@@ -19,19 +25,28 @@ class Stream(Generic[T]):
     """Whether the stream's scope has ended. A loop that begins later raises an error, as it would get no item."""
 
     async def next(self, timeout: float | None = None) -> T:
-        """Wait for the next item, and return it.
+        """Wait for the next item, with an optional timeout.
 
-        Raises `WaitTimeout` after `timeout` seconds. If the items come from the cluster, the call first sends a sync,
-        also with a timeout of 0, and raises `OperationTimeout` if no server answers it. The stream stays usable, and
-        loses no item. A stream that reads its items from the server needs a timeout that is longer than these reads;
-        with 0, they get one second.
+        After a timeout, the stream stays usable and has lost no item.
 
-        Raises `RuntimeError` if the stream has ended.
+        Arguments:
+
+        - `timeout`: seconds to wait. The default, None, waits without a limit. If the stream has to read its items from
+          the server, the timeout must be long enough for these reads. With 0, the reads get one second.
+
+        Returns the item.
+
+        Raises:
+
+        - `WaitTimeout`: no item has arrived within `timeout`.
+        - `OperationTimeout`: the items come from the cluster, the timeout has passed, and no server answers the sync
+          that the call then sends. The call also sends this sync with a `timeout` of 0.
+        - `RuntimeError`: the stream has ended.
         """
         try:
             with within(timeout):
                 return await self.__anext__()
-            return await self._after_timeout(timeout or 0)
+            return await self._after_timeout(timeout or 0)  # reached only if the timeout has ended the block above
         except StopAsyncIteration:
             raise RuntimeError("this stream has ended with its `with` block or its client; open it again") from None
 

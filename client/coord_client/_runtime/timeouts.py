@@ -5,7 +5,7 @@
     0         the call does not wait for other clients. If it needs the server, it waits `REPLY_TIMEOUT` for it
 
 A call that has waited for other clients until its timeout asks the server one last time (`request_deadline`). It raises
-`WaitTimeout` only if the server answers, and otherwise `OperationTimeout`. So an outage never looks like a held lock.
+`WaitTimeout` only if the server answers, and otherwise `OperationTimeout`, so an outage never looks like a held lock.
 
 A call may then take a little longer to finish or undo its own writes. Each such step has a limit of one or two seconds.
 """
@@ -41,11 +41,13 @@ def seconds_of(timeout: float | None, name: str = "timeout") -> float:
         return inf
     if not timeout >= 0:
         raise ValueError(f"{name} is {timeout}; pass a non-negative number of seconds, or None")
-    return timeout or REPLY_TIMEOUT
+    if timeout == 0:
+        return REPLY_TIMEOUT
+    return timeout
 
 
 def within(timeout: float | None) -> anyio.CancelScope:
-    """Return a scope that ends its block silently when a call with this timeout must end."""
+    """Return a cancel scope that silently ends its block when `timeout` has passed."""
     return anyio.move_on_after(seconds_of(timeout))
 
 
@@ -59,7 +61,8 @@ def request_deadline(timeout: float | None, subject: str, *, definite: bool = Tr
     if timeout is None:
         yield inf
         return
-    seconds = seconds_of(timeout) if timeout != 0 else 0
+
+    seconds = 0 if timeout == 0 else seconds_of(timeout)
     deadline = anyio.current_time() + seconds
     with anyio.CancelScope(deadline=deadline + REPLY_TIMEOUT) as scope:
         yield deadline
@@ -69,11 +72,15 @@ def request_deadline(timeout: float | None, subject: str, *, definite: bool = Tr
 
 @contextmanager
 def waiting(timeout: float | None, problem: str) -> Iterator[None]:
-    """End a block that sends no request with `WaitTimeout` after `timeout`. `problem` begins the error's message."""
+    """Interrupt the block with `WaitTimeout` after `timeout`. Use it for waits that send no request.
+
+    `problem` begins the error's message.
+    """
     if timeout is None:
         yield
         return
-    seconds_of(timeout)
+
+    seconds_of(timeout)  # only to validate the timeout
     with anyio.move_on_after(timeout) as scope:
         yield
     if scope.cancelled_caught:

@@ -25,10 +25,16 @@ class Chroot:
         `is_sequence`: `path` is the prefix of a sequential znode. It may end with a slash, because the server appends
         a number.
         """
-        validate_path(f"{path}0" if is_sequence and isinstance(path, str) else path)
+        if is_sequence and isinstance(path, str):
+            validate_path(f"{path}0")
+        else:
+            validate_path(path)
+
         if not self.path:
             return path
-        return self.path if path == "/" and not is_sequence else self.path + path
+        if path == "/" and not is_sequence:
+            return self.path
+        return self.path + path
 
     def to_client(self, full: str) -> str:
         """Return the client's path for a path on the server. A path outside of the chroot is returned unchanged."""

@@ -38,7 +38,7 @@ _asyncio_tasks: set[object] = set()  # references to the running tasks, as async
 async def client_tasks(session: Session) -> AsyncIterator[None]:
     """Run `session` and its task group. On exit, close the session and end all tasks, even if cancelled.
 
-    Before the session is closed, the functions of `run` and `running` get a planned stop.
+    Before the session is closed, the functions of `run` and `running` get a graceful shutdown.
 
     If a background task fails, the session is closed: its grants end, calls raise `ClientClosed`, and the exit raises
     the task's error. The caller's block is not cancelled, because only the entering task could leave a cancel scope.
@@ -53,8 +53,11 @@ async def client_tasks(session: Session) -> AsyncIterator[None]:
         top.closing_blocks = current_blocks()
         top.left.set()
         with anyio.CancelScope(shield=True):
-            # The function of a runner must not wait for the end of its own task.
-            await (top.closed if session.grants.runners_around(top.closing_blocks) else top.ended).wait()
+            if session.grants.runners_around(top.closing_blocks):
+                # A runner's function is closing the client, and must not wait for the end of its own task.
+                await top.closed.wait()
+            else:
+                await top.ended.wait()
         if top.failure is not None:
             raise top.failure
 
@@ -64,29 +67,41 @@ async def wait_for_first_connection(session: Session, hosts: str) -> None:
 
     Raises `OperationTimeout` after `connect_timeout`. `hosts`: the list of servers, for the error's message.
     """
+    await _wait_for_name_look_ups(session)
+
     timeout = session.options.connect_timeout
-    names = session.connector.start_look_ups()
-    give_up_at = anyio.current_time() + session.options.look_up_timeout
-    while any(name.is_new for name in names) and anyio.current_time() < give_up_at and not session.connections:
-        with anyio.move_on_after(POLL):
-            await session.states.wait_changed()
     with anyio.move_on_after(timeout):
         while True:
             with suppress(ConnectionLost, ClusterReset):
                 await session.wait_connected(inf)
                 if session.handshake.credentials:
-                    # The server answers this read only if it has accepted the credentials, which were sent before it.
-                    root = session.chroot.to_server("/")
-                    body = ExistsRequest(root, watch=False).encode()
-                    with suppress(NoAuth, NoNode, NotReadOnly):
-                        await session.call(Request(OpCode.EXISTS, body, root, is_repeatable=True))
+                    await _confirm_credentials(session)
                 return
+
     problem = f"{hosts}: no server reached in {timeout:g} s: {session.last_error}"
-    if session.connector.may_lack_quorum and not (
-        session.handshake.accepts_read_only or session.options.is_status_only
-    ):
+    needs_quorum = not session.handshake.accepts_read_only and not session.options.is_status_only
+    if needs_quorum and session.connector.may_lack_quorum:
         problem += "; to use CRDT subtrees without a quorum, a program connects with read_only=True"
     raise OperationTimeout(problem, definite=True)
+
+
+async def _wait_for_name_look_ups(session: Session) -> None:
+    """Wait up to `look_up_timeout` for the first look-up of each server's name. A connection ends the wait early."""
+    names = session.connector.start_look_ups()
+    give_up_at = anyio.current_time() + session.options.look_up_timeout
+    while any(name.is_new for name in names):
+        if session.connections or anyio.current_time() >= give_up_at:
+            return
+        with anyio.move_on_after(POLL):
+            await session.states.wait_changed()
+
+
+async def _confirm_credentials(session: Session) -> None:
+    """Send a read, which the server answers only if it has accepted the credentials that were sent before it."""
+    root = session.chroot.to_server("/")
+    body = ExistsRequest(root, watch=False).encode()
+    with suppress(NoAuth, NoNode, NotReadOnly):
+        await session.call(Request(OpCode.EXISTS, body, root, is_repeatable=True))
 
 
 class _TopTask:
@@ -94,9 +109,13 @@ class _TopTask:
 
     def __init__(self, session: Session) -> None:
         self.started = new_event()
+        """Set when the task group is open."""
         self.left = new_event()
+        """Set when the application leaves the scope of `connect`."""
         self.closed = new_event()
+        """Set when the session is closed. Background tasks may still be running."""
         self.ended = new_event()
+        """Set when all background tasks have ended."""
         self.failure: BaseException | None = None
         self.closing_blocks: tuple[Grant, ...] = ()
         """Blocks around the code that closes the client."""
@@ -116,8 +135,8 @@ class _TopTask:
                     await self._close()
         except BaseExceptionGroup as group:
             _, errors = group.split(anyio.get_cancelled_exc_class())
-            self.failure = errors.exceptions[0] if errors is not None and len(errors.exceptions) == 1 else errors
-            if self.failure is not None:
+            if errors is not None:
+                self.failure = errors.exceptions[0] if len(errors.exceptions) == 1 else errors
                 log.error("the client is closed after an error: %r", self.failure)
         finally:
             self.ended.set()
@@ -138,7 +157,10 @@ class _TopTask:
                 except BaseException:
                     # At its end, `asyncio.run` cancels all tasks, also the tasks of the connection. The session needs a
                     # new connection to release its grants and to close.
-                    if self._session_scope.cancel_called or not withdraw_cancellation_by_asyncio():
+                    if self._session_scope.cancel_called:
+                        raise
+                    was_cancelled_by_asyncio = withdraw_cancellation_by_asyncio()
+                    if not was_cancelled_by_asyncio:
                         raise
 
     async def _close(self) -> None:
@@ -158,6 +180,7 @@ def _start_top_level(top: _TopTask) -> "asyncio.Task[None] | None":
     if (trio := running_trio()) is not None:
         trio.lowlevel.spawn_system_task(top.run, context=contextvars.copy_context())
         return None
+
     task = asyncio.create_task(top.run())
     _asyncio_tasks.add(task)
     task.add_done_callback(_asyncio_tasks.discard)

@@ -1,10 +1,10 @@
 """Connection attempts: try the servers one after the other, and remember why each attempt has failed.
 
-A client cannot tell a frozen server from a slow one, and one address may be a load balancer with both behind it. So if
-an attempt gets no answer, the next attempt starts beside it. The first answer cancels the other attempts.
+A client cannot tell a frozen server from a slow one, and one address may be a load balancer with both behind it. If an
+attempt gets no answer, the next attempt therefore starts in parallel. The first answer cancels the other attempts.
 
-The handshake of a cancelled attempt may still reach a server, and move the session there. The client then loses its new
-connection. It knows by then how long an attempt takes, and waits long enough before it starts a second one.
+The handshake of a cancelled attempt may still reach a server and move the session there, so that the client loses its
+new connection. By then the client knows how long an attempt takes, and waits long enough before it starts a second one.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ MIN_ATTEMPT: Final = 0.5
 MAX_ATTEMPT: Final = 5.0
 
 MIN_HEAD_START: Final = 0.1
-"""Least number of seconds that an attempt runs before the next attempt starts beside it, as in RFC 8305."""
+"""Minimum seconds that an attempt runs before the next attempt starts in parallel, as in RFC 8305."""
 
 ASSUMED_SERVERS: Final = 3
-"""Least number of attempts that start in one round's time if the client has no deadline to meet."""
+"""Minimum number of attempts that start in one round if the client has no deadline to meet."""
 
 # Shares of the time that the session or a grant has left when a connection ends.
 HEAD_START_SHARE: Final = 1 / 8
@@ -50,12 +50,15 @@ MAX_PAUSE_SHARE: Final = 1 / 3
 """Share of a round's time that one pause may take. A longer pause could outlast a short session."""
 
 WARN_AFTER: Final = 2.0
-"""Seconds after a lost connection until the client logs a warning. A planned restart of one server is no fault: the
-client reaches another server in less time, also if the cluster must first elect a leader."""
+"""Seconds after a lost connection until the client logs a warning. A graceful restart of one server causes no warning,
+because the client reaches another server sooner, even if the cluster must first elect a leader."""
 
+
+_ATTEMPT_ERRORS: Final = (OSError, ValueError, ConnectionLost, anyio.EndOfStream, anyio.BrokenResourceError)
+"""Errors after which the next server is tried. `OSError` includes `TimeoutError`."""
 
 _LOOK_UP: Final = ""
-"""Key of a look-up's failure among the failures of a server's IP addresses."""
+"""Stands in for an IP address as the key under which a failed name look-up is recorded."""
 
 
 class _Step(Enum):
@@ -76,17 +79,20 @@ class _Failure(NamedTuple):
     """True if the server has closed a plain connection without an answer."""
 
     def __str__(self) -> str:
-        guess = "it may have no quorum, or accept only TLS" if self.may_require_tls else "it may have no quorum"
-        return f"{self.text}; {guess}" if self.may_lack_quorum else self.text
+        if not self.may_lack_quorum:
+            return self.text
+        if self.may_require_tls:
+            return f"{self.text}; it may have no quorum, or accept only TLS"
+        return f"{self.text}; it may have no quorum"
 
 
 class _Pace(NamedTuple):
-    """The times of one search for a server, in seconds. No I/O.
+    """Computes the pauses and timeouts of one search for a server, in seconds. No I/O.
 
     `deadline` is the next time at which the session or a grant may end, or inf. `servers` counts the IP addresses.
 
     >>> pace = _Pace(began_at=0, round_timeout=6, expected=0.01)
-    >>> pace.longest_pause(deadline=8), pace.timeout(servers=6), pace.head_start(3, 0, 8, is_alone=False)
+    >>> pace.max_pause(deadline=8), pace.timeout(servers=6), pace.head_start(3, 0, 8, is_alone=False)
     (0.5, 2.0, 1.0)
     """
 
@@ -96,26 +102,28 @@ class _Pace(NamedTuple):
     expected: float
     """Time that a successful attempt probably takes."""
 
-    def longest_pause(self, deadline: float) -> float:
+    def max_pause(self, deadline: float) -> float:
         """Return the limit for the pause before an attempt."""
         urgent = max(FIRST_PAUSE, (deadline - self.began_at) * URGENT_PAUSE_SHARE)
         return min(urgent, self.round_timeout * MAX_PAUSE_SHARE)
 
     def timeout(self, servers: int) -> float:
         """Return the limit for an attempt. More servers must not shorten it: a handshake waits for the disks."""
-        return self._turn(min(servers, ASSUMED_SERVERS))
+        return self._time_per_server(min(servers, ASSUMED_SERVERS))
 
     def head_start(self, servers: int, now: float, deadline: float, *, is_alone: bool) -> float:
-        """Return the time until the next attempt starts beside this one. `is_alone`: no other attempt is running."""
+        """Return the time until the next attempt starts in parallel. `is_alone`: no other attempt is running."""
         if deadline == inf:
-            share = self.round_timeout / ASSUMED_SERVERS
+            seconds = self.round_timeout / ASSUMED_SERVERS
         elif is_alone:  # a slower server could not answer both a handshake and a keep-alive
-            share = (deadline - now) / 2
+            seconds = (deadline - now) / 2
         else:
-            share = (deadline - self.began_at) * HEAD_START_SHARE
-        return max(MIN_HEAD_START, min(share, self._turn(servers)), self.expected * 1.5)
+            seconds = (deadline - self.began_at) * HEAD_START_SHARE
 
-    def _turn(self, servers: int) -> float:
+        seconds = min(seconds, self._time_per_server(servers))
+        return max(seconds, MIN_HEAD_START, self.expected * 1.5)
+
+    def _time_per_server(self, servers: int) -> float:
         return max(MIN_ATTEMPT, min(MAX_ATTEMPT, self.round_timeout / servers))
 
 
@@ -140,10 +148,11 @@ class _Race:
 
     async def add(self, attempt: Callable[[OnAnswer], Awaitable[Transport | None]], head_start: float) -> None:
         """Start an attempt. Wait until it has failed, or has got no answer for `head_start` seconds."""
-        scope, ended = anyio.CancelScope(), anyio.Event()
+        scope = anyio.CancelScope()
+        ended = anyio.Event()
 
         async def cancel_others() -> None:
-            await anyio.lowlevel.checkpoint_if_cancelled()  # two answers may arrive in one turn of the event loop
+            await anyio.lowlevel.checkpoint_if_cancelled()  # two answers may arrive in one iteration of the event loop
             self._answered = ended
             for other in self._running:
                 if other is not scope:
@@ -152,9 +161,13 @@ class _Race:
         async def run() -> None:
             with scope:
                 try:
-                    self.outcome = await attempt(cancel_others) or self.outcome
+                    transport = await attempt(cancel_others)
+                    if transport is not None:
+                        self.outcome = transport
                 except Exception as error:  # `connect` raises it, without an exception group
-                    self.outcome = self.outcome or error
+                    if self.outcome is None:
+                        self.outcome = error
+
             if self.outcome is not None:
                 self.tasks.cancel_scope.cancel()
             self._running.remove(scope)
@@ -183,7 +196,7 @@ class Connector:
         self._connected_at = -inf
         self._latest_duration = 0.0
         """Seconds that the latest successful attempt took."""
-        self._shortest_duration = inf
+        self._min_duration = inf
         """Seconds that the fastest successful attempt took."""
         self._closed_because: str | None = None
         """Reason why the last connection has ended; None until a connection ends."""
@@ -198,7 +211,7 @@ class Connector:
     def last_error(self) -> str:
         """Message that says why the last connection has ended, and why each server could not be reached since."""
         reasons = [
-            f"{_label(address, ip)}: {failure}"
+            f"{_format_server(address, ip)}: {failure}"
             for address, failures in self._failures.items()
             for ip, failure in failures.items()
         ]
@@ -209,11 +222,14 @@ class Connector:
     @property
     def may_lack_quorum(self) -> bool:
         """Whether a server has not answered an attempt, which is how a server without a quorum behaves."""
-        return any(failure.may_lack_quorum for failures in self._failures.values() for failure in failures.values())
+        for failures in self._failures.values():
+            if any(failure.may_lack_quorum for failure in failures.values()):
+                return True
+        return False
 
     def may_connect_within(self, seconds: float) -> bool:
         """Return False if the client has one address, and each connection to it took longer than `seconds`."""
-        return len(self.host_provider.addresses) > 1 or self._shortest_duration <= seconds
+        return len(self.host_provider.addresses) > 1 or self._min_duration <= seconds
 
     def start_look_ups(self) -> list[Name]:
         """Look up the names of all servers at the same time. Return the names whose first look-up is not finished."""
@@ -231,33 +247,45 @@ class Connector:
         `next_deadline`: returns the first time after its argument at which the session or a grant may end, or inf.
         """
         self.start_look_ups()
-        began_at, race = anyio.current_time(), _Race()
-        # One slow attempt, as during an election, says little about much later attempts.
-        is_recent = began_at < self._connected_at + round_timeout
-        expected = self._latest_duration if is_recent else min(self._latest_duration, self._shortest_duration)
-        pace = _Pace(began_at, round_timeout, expected)
+        pace = self._choose_pace(round_timeout)
+        race = _Race()
         try:
             async with race.tasks:
                 if self._closed_because is not None:
                     race.tasks.start_soon(self._warn_of_outage)
                 while race.outcome is None:
                     deadline = next_deadline(anyio.current_time())
-                    address = await self._next_server(pace.longest_pause(deadline))
-                    ips = await self._ips_of(address)
-                    self._rng.shuffle(ips)
-                    servers = len(self.host_provider.addresses) * len(ips)
-                    for ip in ips:
-                        attempt = partial(self._attempt, address, ip, do_handshake, pace.timeout(servers))
-                        now = anyio.current_time()
-                        await race.add(attempt, pace.head_start(servers, now, deadline, is_alone=race.is_empty))
+                    await self._try_next_server(race, pace, deadline, do_handshake)
         except BaseException:
             if isinstance(race.outcome, Transport):
                 await close_now(race.outcome.stream)
             raise
+
         if isinstance(race.outcome, Exception):
             raise race.outcome
         assert race.outcome is not None, "only an outcome ends the race"
         return race.outcome
+
+    def _choose_pace(self, round_timeout: float) -> _Pace:
+        """Return the pace of a search that begins now."""
+        now = anyio.current_time()
+        if now < self._connected_at + round_timeout:
+            expected = self._latest_duration
+        else:  # one slow attempt, as during an election, says little about much later attempts
+            expected = min(self._latest_duration, self._min_duration)
+        return _Pace(now, round_timeout, expected)
+
+    async def _try_next_server(self, race: _Race, pace: _Pace, deadline: float, do_handshake: _Handshake) -> None:
+        """Add an attempt to `race` for each IP address of the next server."""
+        address = await self._next_server(pace.max_pause(deadline))
+        ips = await self._look_up_ips(address)
+        self._rng.shuffle(ips)
+
+        servers = len(self.host_provider.addresses) * len(ips)
+        for ip in ips:
+            attempt = partial(self._attempt, address, ip, do_handshake, pace.timeout(servers))
+            head_start = pace.head_start(servers, anyio.current_time(), deadline, is_alone=race.is_empty)
+            await race.add(attempt, head_start)
 
     def on_disconnected(self, reason: str) -> None:
         """Record why a connection has ended, and forget the failed attempts before that connection."""
@@ -270,15 +298,15 @@ class Connector:
         log.warning("no connection for %g s: %s", WARN_AFTER, self.last_error)
         self._log_level = logging.WARNING
 
-    async def _next_server(self, longest_pause: float) -> Address:
-        """Pause, and return the server to try. A late first answer of the name server ends the pause."""
-        pause, address = self.host_provider.next_attempt(longest_pause)
+    async def _next_server(self, max_pause: float) -> Address:
+        """Pause, and return the server to try. If the first look-up of a name finishes, return that server at once."""
+        pause, address = self.host_provider.next_attempt(max_pause)
         end = anyio.current_time() + pause
         while self._new_names and anyio.current_time() < end:
-            for late, name in self._new_names.items():
+            for skipped_address, name in self._new_names.items():
                 if not name.is_new:
-                    del self._new_names[late]
-                    return late
+                    del self._new_names[skipped_address]
+                    return skipped_address
             await anyio.sleep(POLL)
             pause = max(0.0, end - anyio.current_time())
         await anyio.sleep(pause)
@@ -290,13 +318,20 @@ class Connector:
             return await look_up(address.host).resolve(anyio.sleep)
         return Answer((address.host,))  # a custom `dial` gets the unresolved name
 
-    async def _ips_of(self, address: Address) -> list[str]:
+    async def _look_up_ips(self, address: Address) -> list[str]:
         """Return the IP addresses to try for a server, and record a failure of its look-up."""
         ips, problem = await self.resolve(address)
-        current = (*ips, _LOOK_UP) if problem else ips
-        self._failures[address] = {ip: old for ip, old in self._failures.get(address, {}).items() if ip in current}
+
+        # Forget the failures of IP addresses that the name no longer has.
+        current_keys = set(ips)
         if problem:
-            self._record(address, _LOOK_UP, _Failure(f"{problem}; using its last known address" if ips else problem))
+            current_keys.add(_LOOK_UP)
+        failures = self._failures.get(address, {})
+        self._failures[address] = {key: failure for key, failure in failures.items() if key in current_keys}
+
+        if problem:
+            text = f"{problem}; using its last known address" if ips else problem
+            self._record(address, _LOOK_UP, _Failure(text))
         return list(ips)
 
     async def _attempt(
@@ -309,11 +344,11 @@ class Connector:
     ) -> Transport | None:
         """Try one IP address of a server. If that fails, record the step and the reason, and return None."""
         failures = self._failures.setdefault(address, {})
-        is_first = ip not in failures
+        is_first_attempt = ip not in failures
 
         def begin(step: _Step) -> _Step:
-            if is_first:  # `connect_timeout` may end before this attempt
-                failures[ip] = _Failure(f"{step.value}no answer yet", step is _Step.HANDSHAKE)
+            if is_first_attempt:  # `connect_timeout` may end before this attempt does, and its error needs a reason
+                failures[ip] = _Failure(f"{step.value}no answer yet", may_lack_quorum=step is _Step.HANDSHAKE)
             return step
 
         async def restart_timeout() -> None:
@@ -321,7 +356,8 @@ class Connector:
                 scope.deadline = anyio.current_time() + timeout  # a login is one more write, and the disks may be slow
             await on_answer()
 
-        began_at, step = anyio.current_time(), begin(_Step.CONNECTION)
+        began_at = anyio.current_time()
+        step = begin(_Step.CONNECTION)
         try:
             with anyio.fail_after(timeout) as scope:
                 stream = await self._options.dial(Address(ip, address.port))
@@ -334,31 +370,40 @@ class Connector:
                 except BaseException:
                     await close_now(stream)
                     raise
-        except TimeoutError:
-            # The text omits the timeout, which varies: each attempt would count as a new reason, and be logged.
-            failure = _Failure(f"{step.value}no answer in time", step is _Step.HANDSHAKE)
-            if step is _Step.HANDSHAKE and awaits_ticket(address.host):
-                failure = _Failure("Kerberos has no ticket yet: its name server or KDC is slow")
-        except anyio.EndOfStream:
-            text = f"{step.value}it closed the connection during the handshake"
-            failure = _Failure(text, step is _Step.HANDSHAKE, may_require_tls=self._options.tls is None)
-        except anyio.BrokenResourceError:
-            failure = _Failure(f"{step.value}the connection broke during the handshake")
-        except (OSError, ValueError, ConnectionLost) as error:
-            failure = _Failure(f"{step.value}{describe(error)}")
-        else:
-            self._connected_at = anyio.current_time()
-            self._latest_duration = self._connected_at - began_at
-            self._shortest_duration = min(self._shortest_duration, self._latest_duration)
-            return transport
-        self._record(address, ip, failure)
-        return None
+        except _ATTEMPT_ERRORS as error:
+            self._record(address, ip, self._describe_failure(error, step, address))
+            return None
+
+        self._connected_at = anyio.current_time()
+        self._latest_duration = self._connected_at - began_at
+        self._min_duration = min(self._min_duration, self._latest_duration)
+        return transport
+
+    def _describe_failure(self, error: Exception, step: _Step, address: Address) -> _Failure:
+        """Return the reason to report for an attempt that has raised `error` in `step`."""
+        is_handshake = step is _Step.HANDSHAKE
+        match error:
+            case TimeoutError() if is_handshake and awaits_ticket(address.host):
+                return _Failure("Kerberos has no ticket yet: its name server or KDC is slow")
+            case TimeoutError():
+                # The text omits the timeout, which varies: each attempt would count as a new reason, and be logged.
+                return _Failure(f"{step.value}no answer in time", may_lack_quorum=is_handshake)
+            case anyio.EndOfStream():
+                text = f"{step.value}it closed the connection during the handshake"
+                return _Failure(text, may_lack_quorum=is_handshake, may_require_tls=self._options.tls is None)
+            case anyio.BrokenResourceError():
+                return _Failure(f"{step.value}the connection broke during the handshake")
+            case _:
+                return _Failure(f"{step.value}{describe(error)}")
 
     def _record(self, address: Address, ip: str, failure: _Failure) -> None:
-        if self._failures.setdefault(address, {}).get(ip) != failure:  # log each new reason, not each attempt
-            log.log(self._log_level, "cannot connect to %s: %s", _label(address, ip), failure)
-        self._failures[address][ip] = failure
+        failures = self._failures.setdefault(address, {})
+        if failures.get(ip) != failure:  # log each new reason, not each attempt
+            log.log(self._log_level, "cannot connect to %s: %s", _format_server(address, ip), failure)
+        failures[ip] = failure
 
 
-def _label(address: Address, ip: str) -> str:
-    return str(address) if ip in (address.host, _LOOK_UP) else f"{address} ({ip})"
+def _format_server(address: Address, ip: str) -> str:
+    if ip in (address.host, _LOOK_UP):
+        return str(address)
+    return f"{address} ({ip})"

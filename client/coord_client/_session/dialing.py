@@ -14,7 +14,7 @@ from anyio.abc import SocketAttribute
 from anyio.streams.tls import TLSStream
 
 from coord_client._runtime.event_loop import running_trio
-from coord_client.renewal import Renewable, TlsContext, renewed
+from coord_client.renewal import Renewable, TlsContext, read_renewed
 from coord_protocol.address import Address
 
 
@@ -71,8 +71,12 @@ class _AsyncioStream(asyncio.Protocol, anyio.abc.ByteStream):
     @property
     def extra_attributes(self) -> Mapping[Any, Callable[[], Any]]:
         names = {SocketAttribute.local_address: "sockname", SocketAttribute.remote_address: "peername"}
-        addresses = {attribute: self._transport.get_extra_info(name) for attribute, name in names.items()}
-        return {attribute: partial(tuple, address[:2]) for attribute, address in addresses.items() if address}
+        getters: dict[Any, Callable[[], Any]] = {}
+        for attribute, name in names.items():
+            if address := self._transport.get_extra_info(name):
+                host_and_port = address[:2]  # an IPv6 address has two more fields
+                getters[attribute] = partial(tuple, host_and_port)
+        return getters
 
     async def receive(self, max_bytes: int = 65536) -> bytes:
         if data := await self._reader.read(max_bytes):
@@ -92,14 +96,16 @@ class _AsyncioStream(asyncio.Protocol, anyio.abc.ByteStream):
 
     async def aclose(self) -> None:
         self._transport.abort()
-        await asyncio.sleep(0)  # the next turn of the loop closes the socket
+        await asyncio.sleep(0)  # the next iteration of the event loop closes the socket
 
 
 async def dial_tcp(address: Address) -> ByteStream:
     """Open a TCP connection. Raises `OSError`."""
     try:
         if running_trio() is None:
-            return (await asyncio.get_running_loop().create_connection(_AsyncioStream, address.host, address.port))[1]
+            loop = asyncio.get_running_loop()
+            _, stream = await loop.create_connection(_AsyncioStream, address.host, address.port)
+            return stream
         return await anyio.connect_tcp(address.host, address.port)
     except OSError as error:
         cause = error.__cause__ or error  # the error itself only says that the attempt has failed
@@ -118,7 +124,7 @@ async def close_now(stream: ByteStream) -> None:
 async def start_tls(stream: ByteStream, tls: TlsContext, host: str) -> ByteStream:
     """Carry out the TLS handshake on a stream of `dial_tcp`. The server's certificate must be valid for `host`."""
     assert isinstance(stream, anyio.abc.ByteStream), "`open_client` refuses TLS with a custom `dial`"
-    context = await renewed(tls) if isinstance(tls, Renewable) else tls
+    context = await read_renewed(tls) if isinstance(tls, Renewable) else tls
     # With `standard_compatible`, closing would wait for the server's closing message. That message protects against
     # truncated data, which the length of each frame reveals anyway.
     return await TLSStream.wrap(stream, hostname=host, ssl_context=context, standard_compatible=False)

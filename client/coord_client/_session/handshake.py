@@ -12,17 +12,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 import anyio
 
 from coord_client._runtime.logs import log
 from coord_client._session.connection import NO_SESSION, Connected, Expired, Hello, Phase
-from coord_client._session.lineage import NO_CLUSTER
+from coord_client._session.host_provider import HostProvider
+from coord_client._session.lifetime import SessionLifetime
+from coord_client._session.lineage import NO_CLUSTER, Lineage
+from coord_client._session.options import SessionOptions
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
-from coord_client._session.sasl import NoTicket, credentials_of, log_in
+from coord_client._session.sasl import NoTicket, encode_credentials, log_in
 from coord_client._session.transport import OnAnswer, Transport
-from coord_client.renewal import renewed
+from coord_client.renewal import Identities, Renewable, read_renewed
 from coord_protocol.errors import (
     AuthFailed,
     Code,
@@ -33,22 +36,53 @@ from coord_protocol.errors import (
 )
 from coord_protocol.requests import SASL_SCHEMES, AuthPacket, GetSASLRequest, OpCode, SetSASLResponse, SyncRequest
 
-if TYPE_CHECKING:
-    from coord_client._session.session import Session
-
 _REFUSED_CERTIFICATE: Final = (
     "the certificate was replaced, or its application was removed; use the folder that `coord app rekey` has written"
     " last, which `coord app list` checks"
 )
 
 
+class HandshakeOwner(Protocol):
+    """The part of `Session` that a handshake uses."""
+
+    @property
+    def lineage(self) -> Lineage:
+        """Lineage that the servers must continue. `expire` replaces it after a reset, so do not keep a reference."""
+
+    @property
+    def last_zxid(self) -> int:
+        """Highest zxid that an answer has shown."""
+
+    @property
+    def connections(self) -> int:
+        """Number of connections so far."""
+
+    def expire(self, reset: str | None = None) -> None:
+        """Treat the session as expired. With a `reset` message, the lineage ends too."""
+
+    def check_request_size(self, request: Request) -> None:
+        """Raise `RequestTooLarge` if the request exceeds the server's limit."""
+
+
 class Handshake:
     """Opens the connections of one session."""
 
-    def __init__(self, session: Session, credentials: Iterable[tuple[str, bytes]], *, accepts_read_only: bool) -> None:
-        self._session = session
+    def __init__(
+        self,
+        owner: HandshakeOwner,
+        options: SessionOptions,
+        lifetime: SessionLifetime,
+        host_provider: HostProvider,
+        *,
+        credentials: Iterable[tuple[str, bytes]],
+        accepts_read_only: bool,
+    ) -> None:
+        self._owner = owner
+        self._options = options
+        self._lifetime = lifetime
+        self._host_provider = host_provider
         self.credentials = list(credentials)
-        """Pairs of authentication scheme and data. They are used first on each connection, beginning with SASL."""
+        """Pairs of authentication scheme and data. Each connection sends them before other requests, SASL first."""
         self.accepts_read_only = accepts_read_only
         """Whether the next connection may be to a server without a quorum."""
         self.answer: Connected | None = None
@@ -56,54 +90,69 @@ class Handshake:
         self.refusal: CoordError | None = None
         """Error that ends the session, if a server has refused the credentials, or requires other credentials."""
 
-    async def new_hello(self, cancel_others: OnAnswer) -> Hello:
+    async def build_hello(self, cancel_others: OnAnswer) -> Hello:
         """Return the first message of a connection. `cancel_others` ends the attempts at other servers."""
-        session = self._session
-        is_overdue = anyio.current_time() > session.deadline
-        if self.accepts_read_only and session.session_id != NO_SESSION and is_overdue:
+        lifetime = self._lifetime
+        is_overdue = anyio.current_time() > lifetime.deadline
+        if self.accepts_read_only and lifetime.session_id != NO_SESSION and is_overdue:
             # Only a quorum can tell whether the session is alive, and a server without one accepts only new sessions.
             await cancel_others()  # an earlier attempt must not resume the session after this
-            session.expire()
+            self._owner.expire()
+
         # A restored ZooKeeper would never answer a client that has seen a higher zxid.
-        may_be_ahead = session.lineage.cluster == NO_CLUSTER and is_overdue
+        may_be_ahead = self._owner.lineage.cluster == NO_CLUSTER and is_overdue
         return Hello(
-            timeout=session.options.session_timeout,
-            session_id=session.session_id,
-            password=session.lifetime.password,
-            last_zxid=0 if may_be_ahead else session.last_zxid,
+            timeout=self._options.session_timeout,
+            session_id=lifetime.session_id,
+            password=lifetime.password,
+            last_zxid=0 if may_be_ahead else self._owner.last_zxid,
             accepts_read_only=self.accepts_read_only,
-            is_status_only=session.options.is_status_only,
-            name=session.options.handshake_name,
+            is_status_only=self._options.is_status_only,
+            name=self._options.handshake_name,
         )
 
     async def perform(self, transport: Transport, cancel_others: OnAnswer) -> None:
-        """Carry out all steps. Also raises `AuthFailed` and the errors of the stream."""
-        session, connection = self._session, transport.connection
-        is_resumed = session.session_id != NO_SESSION
+        """Carry out the steps in the module's docstring. Also raises `AuthFailed` and the errors of the stream."""
+        connection = transport.connection
+        is_resumed = self._lifetime.session_id != NO_SESSION
+
         await transport.do_handshake(cancel_others)
         answer = connection.handshake
-        if isinstance(answer, Expired) and answer.server is not None and answer.server.is_refused:
-            if session.connections:  # a running program continues as soon as its files are replaced
-                raise ConnectionLost(_REFUSED_CERTIFICATE)
-            raise AuthFailed(detail=f"{transport.address}: {_REFUSED_CERTIFICATE}")
         if isinstance(answer, Expired):
-            self._skip_stray_server(NO_CLUSTER if answer.server is None else answer.server.cluster)
-            if answer.server is not None:
-                self._require_lineage(transport, answer.server.cluster, answer.server.zxid)
-            session.expire()
-            session.connector.host_provider.prefer(transport.address)  # calls wait for the new session, so do not pause
+            self._on_expired(transport, answer)
         if not isinstance(answer, Connected):
             raise ConnectionLost(connection.closed_because)
-        if not session.options.is_status_only:
+
+        if not self._options.is_status_only:
             self._compare_lineage(transport, answer)
         self.answer = answer
-        session.lifetime.on_connected(answer)
-        session.lifetime.on_confirmed(connection.confirmed_at)
+        self._lifetime.on_connected(answer)
+        self._lifetime.on_confirmed(connection.confirmed_at)
+
         await self._log_in(transport)
-        if not answer.extensions and not answer.is_read_only and connection.last_zxid < session.lineage.zxid:
-            await self._compare_zookeeper(transport, is_resumed=is_resumed)
+
+        is_zookeeper_with_quorum = not answer.extensions and not answer.is_read_only
+        if is_zookeeper_with_quorum and connection.last_zxid < self._owner.lineage.zxid:
+            await self._compare_zookeeper_zxid(transport, is_resumed=is_resumed)
+
         if connection.phase is not Phase.OPEN:
             raise self.refusal or ConnectionLost(connection.closed_because)
+
+    def _on_expired(self, transport: Transport, answer: Expired) -> None:
+        """Expire the session that a server does not know. Raise an error if the answer has another cause."""
+        server = answer.server
+        if server is None:
+            self._skip_stray_server(NO_CLUSTER)
+        elif server.is_refused:
+            if self._owner.connections:  # a running program continues as soon as its files are replaced
+                raise ConnectionLost(_REFUSED_CERTIFICATE)
+            raise AuthFailed(detail=f"{transport.address}: {_REFUSED_CERTIFICATE}")
+        else:
+            self._skip_stray_server(server.cluster)
+            self._require_lineage(transport, server.cluster, server.zxid)
+
+        self._owner.expire()
+        self._host_provider.prefer(transport.address)  # calls wait for the new session, so do not pause
 
     def on_refused(self, transport: Transport, request: Request) -> None:
         """Close the connection if a request without a caller has failed because of the credentials."""
@@ -120,72 +169,88 @@ class Handshake:
     # The lineage
 
     def _skip_stray_server(self, cluster: int) -> None:
-        """Raise `ConnectionLost` if a server of another cluster has answered, while the session can be alive.
+        """Raise `ConnectionLost` if the server belongs to another cluster and the session may still be alive.
 
-        That server cannot know the session. Only after the session's deadline does it count as a replacement.
+        Such a server cannot know the session. Only after the session's deadline does the client conclude that the
+        cluster was replaced.
         """
-        session = self._session
-        if session.lineage.cluster not in (None, cluster) and anyio.current_time() < session.deadline:
+        is_other_cluster = self._owner.lineage.cluster not in (None, cluster)
+        if is_other_cluster and anyio.current_time() < self._lifetime.deadline:
             raise ConnectionLost("it belongs to another cluster than the session; check the list of servers")
 
     def _compare_lineage(self, transport: Transport, answer: Connected) -> None:
-        session, server = self._session, answer.server
+        server = answer.server
         if server is None:
             self._require_lineage(transport, NO_CLUSTER, None)
             return
-        if session.lineage.cluster == NO_CLUSTER and answer.session_id == session.session_id:
-            # `coord admin migrate` has taken over ZooKeeper's data with this session.
-            session.lineage.cluster = server.cluster
-        self._require_lineage(transport, server.cluster, None if answer.is_read_only else server.zxid)
 
-    async def _compare_zookeeper(self, transport: Transport, *, is_resumed: bool) -> None:
+        lineage = self._owner.lineage
+        if lineage.cluster == NO_CLUSTER and answer.session_id == self._lifetime.session_id:
+            # `coord admin migrate` has taken over ZooKeeper's data with this session.
+            lineage.cluster = server.cluster
+
+        zxid = None if answer.is_read_only else server.zxid  # a server without a quorum may lag behind
+        self._require_lineage(transport, server.cluster, zxid)
+
+    async def _compare_zookeeper_zxid(self, transport: Transport, *, is_resumed: bool) -> None:
         request = Request(OpCode.SYNC, SyncRequest("/").encode())
         await transport.ask(request)
+
         if request.state is not RequestState.ANSWERED or request.err:
             transport.connection.close("the server has not answered a sync")
         elif not is_resumed:
             self._require_lineage(transport, NO_CLUSTER, request.zxid)
-        elif request.zxid < self._session.lineage.zxid:
-            # A deposed leader also answers a sync. The creation of a new session needs a quorum, and so gives proof.
+        elif request.zxid < self._owner.lineage.zxid:
+            # A deposed leader also answers a sync, so this does not prove a data loss. Creating a new session needs a
+            # quorum, so the next handshake settles the question.
             transport.connection.close("the server lacks data that the session has seen")
-            self._session.expire()
+            self._owner.expire()
 
     def _require_lineage(self, transport: Transport, cluster: int, zxid: int | None) -> None:
-        """Raise `ConnectionLost`, and end the lineage and the session, unless the server continues that lineage."""
-        session = self._session
-        reason = session.lineage.contradiction(cluster, zxid)
+        """If the server does not continue the lineage, end the lineage and the session, and raise `ConnectionLost`."""
+        lineage = self._owner.lineage
+        reason = lineage.find_contradiction(cluster, zxid)
         if reason is None:
-            session.lineage.cluster = cluster
+            lineage.cluster = cluster
             return
+
         message = f"the cluster was restored or replaced: {reason}; earlier writes may be lost, so read the data again"
         log.warning("%s: %s", transport.address, message)
-        session.expire(reset=message)
+        self._owner.expire(reset=message)
         raise ConnectionLost("the cluster was restored or replaced")
 
     # The login
 
     async def _log_in(self, transport: Transport) -> None:
         """Carry out the SASL logins, and queue the other credentials."""
-        session = self._session
-        if session.options.renewable_auth is not None:
-            # A new SASL password replaces the old password. A new password of the scheme digest is another identity,
-            # and the session still needs the old identity for the znodes that it has created.
-            kept = [each for each in self.credentials if each[0] not in SASL_SCHEMES]
-            latest = map(credentials_of, await renewed(session.options.renewable_auth))
-            self.credentials = [*kept, *(each for each in latest if each not in kept)]
+        if self._options.renewable_auth is not None:
+            await self._renew_credentials(self._options.renewable_auth)
+
         try:
             for scheme, data in self.credentials:
                 if scheme in SASL_SCHEMES:
                     await log_in(scheme, data, transport.address.host, partial(_exchange_token, transport))
         except NoTicket as error:
-            if session.connections:  # the session is kept, and the next attempt may get a ticket
+            if self._owner.connections:  # the session is kept, and the next attempt may get a ticket
                 raise ConnectionLost(str(error)) from None
             raise AuthFailed(detail=str(error)) from None
+
         for scheme, data in self.credentials:
             if scheme not in SASL_SCHEMES:
                 request = Request(OpCode.AUTH, AuthPacket(0, scheme, data).encode(), scheme)
-                session.require_fitting(request)
+                self._owner.check_request_size(request)
                 transport.submit(request)
+
+    async def _renew_credentials(self, source: Renewable[Identities]) -> None:
+        """Read the latest credentials. SASL credentials replace the old ones, and other credentials are added.
+
+        A new password of the scheme digest is another identity, and the session still needs the old identity for the
+        znodes that it has created.
+        """
+        kept = [(scheme, data) for scheme, data in self.credentials if scheme not in SASL_SCHEMES]
+        latest = [encode_credentials(identity) for identity in await read_renewed(source)]
+        added = [credentials for credentials in latest if credentials not in kept]
+        self.credentials = kept + added
 
 
 async def _exchange_token(transport: Transport, token: bytes) -> bytes | None:

@@ -15,9 +15,9 @@ SETTLED_AFTER = 1.0  # seconds; a connection that lasts this long resets the pau
 class HostProvider:
     """Decide which server to try next, and how long to wait before the attempt.
 
-    Servers are tried in turn: in a shuffled order, or in the order from `reorder`. There are no pauses in the first
-    round, as another server is probably up. Later pauses grow and have jitter, so that thousands of clients do not
-    reconnect at the same moment.
+    Servers are tried round-robin: in a shuffled order, or in the order from `reorder`. There are no pauses in the first
+    round, as another server is probably up. Later rounds use exponential backoff with jitter, so that thousands of
+    clients do not reconnect at the same moment.
     """
 
     def __init__(
@@ -42,18 +42,21 @@ class HostProvider:
         """Try the servers in this order from now on. The attribute `addresses` keeps the shuffled order."""
         self._round = cycle(addresses)
 
-    def next_attempt(self, longest_pause: float = MAX_PAUSE) -> tuple[float, Address]:
-        """Return the seconds to wait, at most `longest_pause`, and the server to try after that."""
+    def next_attempt(self, max_pause: float = MAX_PAUSE) -> tuple[float, Address]:
+        """Return the seconds to wait, at most `max_pause`, and the server to try after that."""
         if self._preferred is not None:
-            preferred, self._preferred = self._preferred, None
+            preferred = self._preferred
+            self._preferred = None
             return 0.0, preferred
-        rounds = self._tries // len(self.addresses)
+
+        finished_rounds = self._tries // len(self.addresses)
         self._tries += 1
-        pause = 0.0
-        if rounds:
-            # Half of the pause is fixed, half is random. The exponent is limited to prevent an overflow.
-            grown = FIRST_PAUSE * 2.0 ** min(rounds - 1, 16)
-            pause = min(grown, longest_pause, MAX_PAUSE) * (0.5 + self._jitter() / 2)
+        if finished_rounds == 0:
+            return 0.0, next(self._round)
+
+        doublings = min(finished_rounds - 1, 16)  # limited to prevent an overflow
+        backoff = min(FIRST_PAUSE * 2.0**doublings, max_pause, MAX_PAUSE)
+        pause = backoff * (0.5 + self._jitter() / 2)  # half of the pause is fixed, half is random
         return pause, next(self._round)
 
     def on_disconnected(self, lived: float) -> None:

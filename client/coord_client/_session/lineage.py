@@ -1,12 +1,13 @@
 """Detects that the cluster was restored or replaced, so that writes which the client has seen may no longer exist.
 
-A restore, a recovery, and a start on empty directories each make a cluster with a new id. A rolled back
-disk keeps the id, but takes the zxids back. The session compares both numbers before it uses a connection. If they do
-not continue its `Lineage`, it marks that lineage as lost, expires, and begins a new lineage. A server of another
-cluster may be only a stray server, so the client skips it until the session's deadline.
+A restore, a disaster recovery and a start on empty directories each give the cluster a new id. A disk that was rolled
+back keeps the id, but has lower zxids. The session compares both numbers before it uses a connection. If they do not
+continue its `Lineage`, the session marks that lineage as lost, expires, and begins a new lineage. A server of another
+cluster may simply be in the list by mistake, so the client skips such a server until the session's deadline.
 
-Pending requests then raise `ExpiredByReset`. Code that carries knowledge beyond that error, or across a pause,
-keeps the `Lineage` in which it has gained that knowledge, and sends its requests within `Lineage.pinned`.
+When a lineage is lost, pending requests raise `ExpiredByReset`. Some code retries after that error, or keeps what it
+has read while it sends no requests. Such code remembers the `Lineage` in which it has read its data, and sends its
+requests within `Lineage.pinned`.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ NO_CLUSTER: Final = 0
 """Cluster id of ZooKeeper, which reports none."""
 
 FIRST_POSITION: Final = 1 << 62
-"""Lower numbers are plain zxids. A position is a zxid plus an offset that depends on the cluster, and fits into an
-int64. In another cluster, it stands for a random number, which is almost never one of that cluster's zxids."""
+"""Lowest position; lower numbers are plain zxids. A position is a zxid plus an offset that depends on the cluster, and
+fits into an int64. Another cluster decodes it to a random number, which is almost never one of that cluster's zxids."""
 
 _pins: ContextVar[tuple[tuple[Lineage, str], ...]] = ContextVar("coord_client._session.lineage", default=())
 """The lineages on which the running code relies, each with the path for the error message."""
@@ -48,7 +49,7 @@ class Lineage:
     def is_lost(self) -> bool:
         return self.lost_because is not None
 
-    def contradiction(self, cluster: int, zxid: int | None) -> str | None:
+    def find_contradiction(self, cluster: int, zxid: int | None) -> str | None:
         """Return why a server does not continue this lineage, or None. `zxid` is None if the server may lag behind."""
         if self.cluster not in (None, cluster):
             return "it has another id, as after a restore, a recovery or a start without data"
@@ -73,11 +74,16 @@ class Lineage:
 
     def position(self, zxid: int) -> int:
         """Return a number that stands for `zxid` only in this cluster."""
-        return FIRST_POSITION + self.cluster % (FIRST_POSITION // 2) + zxid if self.cluster else zxid
+        if not self.cluster:  # ZooKeeper, or no connection yet
+            return zxid
+        cluster_offset = self.cluster % (FIRST_POSITION // 2)
+        return FIRST_POSITION + cluster_offset + zxid
 
     def zxid_of(self, position: int) -> int:
         """Return the zxid for a position or a plain zxid. A position of another cluster is out of range."""
-        return position if position < FIRST_POSITION else position - self.position(0)
+        if position < FIRST_POSITION:
+            return position
+        return position - self.position(0)
 
 
 def require_pinned_lineages() -> None:

@@ -1,8 +1,8 @@
 """Keeps a session at a near server, and spreads the sessions evenly over servers at equal distances.
 
 Each client ranks the servers of its list: nearer servers first, and servers at equal distances in the client's own
-random order. The first server is the client's *home*. So an outage changes no home, and the clients are spread evenly
-again when they have returned.
+random order. The first server is the client's *home*. An outage does not change any client's home, so the clients are
+spread evenly again once they have returned.
 
 A *probe* is a status-only handshake on a new connection. It gives the round-trip time, and tells whether the server can
 take the session. A client probes only the servers that rank before its current server. At home, it sends no probes.
@@ -46,7 +46,7 @@ MAX_PAUSE: Final = 8.0
 STABLE_AFTER: Final = 60.0
 MAX_BACKOFF: Final = 300.0
 
-# Time that a move may take: seconds for the disks and the turns of the servers, and round trips to the farthest server.
+# Time that a move may take: seconds for the servers' disks and main loops, plus round trips to the farthest server.
 # The replies, the connection, TLS, the handshake and the first keep-alive need at most eight round trips together.
 MOVE_SECONDS: Final = 0.5
 MOVE_ROUND_TRIPS: Final = 8
@@ -60,13 +60,17 @@ def rank(addresses: Sequence[Address], distances: Mapping[Address, float]) -> li
     A server without a distance counts as near, so that it is probed.
 
     >>> a, b, c, d = (Address(host, 2181) for host in "abcd")
-    >>> [each.host for each in rank([a, b, c, d], {a: 0.07, b: 0.002, c: 0.06, d: 0.0001})]
+    >>> [address.host for address in rank([a, b, c, d], {a: 0.07, b: 0.002, c: 0.06, d: 0.0001})]
     ['b', 'd', 'a', 'c']
     """
+    remaining = {address: distances.get(address, 0.0) for address in addresses}
     ranked: list[Address] = []
-    while others := {each: distances.get(each, 0.0) for each in addresses if each not in ranked}:
-        limit = min(others.values()) * (1 + EQUAL_SHARE) + EQUAL_SECONDS
-        ranked += [each for each, distance in others.items() if distance <= limit]
+    while remaining:
+        max_equal_distance = min(remaining.values()) * (1 + EQUAL_SHARE) + EQUAL_SECONDS
+        nearest = [address for address, distance in remaining.items() if distance <= max_equal_distance]
+        ranked += nearest
+        for address in nearest:
+            del remaining[address]
     return ranked
 
 
@@ -81,14 +85,19 @@ class Placement:
 
     async def run(self) -> None:
         """Move the session to its home after the first connection, and each time that it has left its home."""
-        session, first_pause = self._session, FIRST_PAUSE
+        session = self._session
+        first_pause = FIRST_PAUSE
         while True:
             home = await self._find_home(first_pause)
             arrived_at = anyio.current_time()
             while session.transport is None or session.transport.address == home:
                 await session.states.wait_changed()
-            was_stable = anyio.current_time() - arrived_at >= STABLE_AFTER
-            first_pause = FIRST_PAUSE if was_stable else min(2 * first_pause, MAX_BACKOFF)
+
+            time_at_home = anyio.current_time() - arrived_at
+            if time_at_home >= STABLE_AFTER:
+                first_pause = FIRST_PAUSE
+            else:
+                first_pause = min(2 * first_pause, MAX_BACKOFF)
 
     async def _find_home(self, pause: float) -> Address:
         """Probe and move until the session is at its home or on the way there. Return that server."""
@@ -96,88 +105,117 @@ class Placement:
         while True:
             while session.transport is None:
                 await session.states.wait_changed()
+            transport = session.transport
             # A server that has caught up has this zxid after the pause, even if it is far from the leader.
-            transport, zxid = session.transport, session.last_zxid
+            zxid = session.last_zxid
+
             await anyio.sleep(pause * (1 + session.rng.random()))
             pause = min(2 * pause, MAX_PAUSE)
             if session.needs_leader or not session.has_extensions:
                 return transport.address
-            if transport is session.transport and not session.is_read_only and await self._is_measured(transport):
-                server = await self._improve(transport, zxid)
-                if server == self._ranking()[0]:
-                    return server
+            if transport is not session.transport or session.is_read_only:
+                continue
 
-    async def _is_measured(self, transport: Transport) -> bool:
-        """Measure the distance of the current server, unless it is known. Return whether it is known now."""
-        if transport.address not in self._distances:
-            await self._measure(transport.address, 0)
-        return transport.address in self._distances
+            if transport.address not in self._distances:
+                await self._measure(transport.address, 0)
+            if transport.address not in self._distances:  # the probe has failed
+                continue
 
-    def _ranking(self) -> list[Address]:
+            server = await self._move_to_better_server(transport, zxid)
+            if server == self._rank_servers()[0]:
+                return server
+
+    def _rank_servers(self) -> list[Address]:
         return rank(self._hosts.addresses, self._distances)
 
-    def _before(self, address: Address) -> list[Address]:
+    def _list_better_servers(self, address: Address) -> list[Address]:
         """Return the servers that rank before `address`, the best server first."""
-        ranking = self._ranking()
+        ranking = self._rank_servers()
         return ranking[: ranking.index(address)]
 
-    async def _improve(self, transport: Transport, zxid: int) -> Address:
+    async def _move_to_better_server(self, transport: Transport, zxid: int) -> Address:
         """Move to the best server that is ready and has applied `zxid`, if it ranks before the current server.
 
         Return the server that the session is at, or is moving to.
         """
-        current, ready = transport.address, set[Address]()
+        current = transport.address
+        chosen = current
+        target = await self._find_better_server(current, zxid)
+        if target is not None and await self._drain(transport):
+            chosen = target
+
+        if transport is self._session.transport:
+            # If the chosen server fails, the client tries all other servers first, beginning with the best.
+            others = [address for address in self._rank_servers() if address != chosen]
+            self._hosts.reorder([*others, chosen])
+        if chosen != current:
+            await self._session.move_to(chosen)
+        return chosen
+
+    async def _find_better_server(self, current: Address, zxid: int) -> Address | None:
+        """Probe the servers that rank before `current`. Return the best one that is ready and has applied `zxid`."""
+        ready: set[Address] = set()
 
         async def measure(address: Address) -> None:
             if await self._measure(address, zxid):
                 ready.add(address)
 
-        await for_each(self._before(current), measure)
-        target = next((each for each in self._before(current) if each in ready), None)
-        server = target if target is not None and await self._drain(transport) else current
-        if transport is self._session.transport:
-            self._hosts.reorder([*(each for each in self._ranking() if each != server), server])
-        if server != current:
-            await self._session.move_to(server)
-        return server
+        await for_each(self._list_better_servers(current), measure)
+
+        for address in self._list_better_servers(current):  # the probes may have changed the ranking
+            if address in ready:
+                return address
+        return None
 
     async def _drain(self, transport: Transport) -> bool:
-        """Return whether the session can leave its connection now, without any loss."""
+        """Wait for the outstanding replies. Return whether the session can now leave its connection without a loss."""
+        move_duration = MOVE_SECONDS + MOVE_ROUND_TRIPS * max(self._distances.values())
+        if not self._can_move(transport, move_duration):
+            return False
+        is_drained = await transport.drain(move_duration / 2)
+        return is_drained and self._can_move(transport, move_duration)
+
+    def _can_move(self, transport: Transport, move_duration: float) -> bool:
+        """Return whether the session may leave `transport`, and its grants and requests would outlast the move."""
         session = self._session
-        needed = MOVE_SECONDS + MOVE_ROUND_TRIPS * max(self._distances.values())
-
-        def may_move() -> bool:
-            next_loss = min([session.deadline, *session.grants.loss_times()])
-            has_time = min(next_loss - anyio.current_time(), session.options.retry_timeout) > needed
-            return has_time and transport is session.transport and not session.needs_leader
-
-        return may_move() and await transport.drain(needed / 2) and may_move()
+        if transport is not session.transport or session.needs_leader:
+            return False
+        next_loss_at = min([session.deadline, *session.grants.loss_times()])
+        time_left = min(next_loss_at - anyio.current_time(), session.options.retry_timeout)
+        return time_left > move_duration
 
     async def _measure(self, address: Address, zxid: int) -> bool:
         """Update the distance of a server. Return whether the server is ready, and has applied `zxid`."""
-        is_new, applied = address not in self._distances, 0
-        for sample in range(SAMPLES if is_new else 1):
-            await anyio.sleep(SAMPLE_PAUSE if sample else 0)
-            if (answer := await self._probe(address)) is None:
+        samples = 1 if address in self._distances else SAMPLES
+        applied_zxid = 0
+        for sample in range(samples):
+            await anyio.sleep(SAMPLE_PAUSE if sample > 0 else 0)
+            answer = await self._probe(address)
+            if answer is None:
                 return False
-            handshake, seconds = answer
+
+            handshake, round_trip = answer
             server = handshake.server
             if server is None or server.cluster != self._session.lineage.cluster or not server.is_ready:
                 return False
-            applied = server.zxid
-            self._distances[address] = min(seconds, self._distances.get(address, inf))
+
+            applied_zxid = server.zxid
+            self._distances[address] = min(round_trip, self._distances.get(address, inf))
             if self._distances[address] <= EQUAL_SECONDS:
                 break
-        return applied >= zxid
+        return applied_zxid >= zxid
 
     async def _probe(self, address: Address) -> tuple[Connected, float] | None:
         """Return a server's answer to a status-only handshake with its round-trip time, or None after a failure."""
-        session, options = self._session, self._session.options
+        session = self._session
+        options = session.options
         with suppress(*_PROBE_ERRORS), anyio.move_on_after(PROBE_TIMEOUT):
             ips, _ = await session.connector.resolve(address)
             if not ips:
                 return None
-            stream = await options.dial(Address(session.rng.choice(ips), address.port))
+
+            ip = session.rng.choice(ips)
+            stream = await options.dial(Address(ip, address.port))
             try:
                 if options.tls is not None:
                     stream = await start_tls(stream, options.tls, address.host)
@@ -185,9 +223,10 @@ class Placement:
                 connection = Connection(Hello(options.session_timeout, is_status_only=True), sent_at)
                 await stream.send(connection.take_bytes())
                 data = await stream.receive(RECEIVE_BYTES)
-                match connection.receive(data, now := anyio.current_time()):
+                received_at = anyio.current_time()
+                match connection.receive(data, received_at):
                     case [Connected() as handshake]:
-                        return handshake, now - sent_at
+                        return handshake, received_at - sent_at
             finally:
                 await close_now(stream)
         return None

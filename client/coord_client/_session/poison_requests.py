@@ -48,9 +48,10 @@ class PoisonRequests:
 
     def on_lost(self, requests: list[Request], reason: str) -> None:
         """Record that these requests were in flight when a connection ended. Equal requests count once."""
-        for key in dict.fromkeys(map(_key, requests)):
-            before = self._losses[key].number if key in self._losses else 0
-            self._losses[key] = _Losses(before + 1, anyio.current_time(), reason)
+        distinct_keys = dict.fromkeys(_key(request) for request in requests)
+        for key in distinct_keys:
+            earlier_losses = self._losses[key].number if key in self._losses else 0
+            self._losses[key] = _Losses(earlier_losses + 1, anyio.current_time(), reason)
 
     def on_answered(self, request: Request) -> None:
         """Forget the losses of this request."""
@@ -59,16 +60,19 @@ class PoisonRequests:
 
     def forget_old(self, now: float) -> None:
         """Forget the requests that were not lost recently."""
-        self._losses = {key: each for key, each in self._losses.items() if now < each.last_at + KEPT_FOR}
+        self._losses = {key: losses for key, losses in self._losses.items() if now < losses.last_at + KEPT_FOR}
 
     async def admit(self, request: Request) -> None:
         """Pause if the request was lost repeatedly, and raise `ConnectionLost` if it is refused.
 
         For all other requests, return without a checkpoint.
         """
-        losses = self._losses.get(_key(request)) if self._losses else None
+        if not self._losses:
+            return
+        losses = self._losses.get(_key(request))
         if losses is None or losses.number < LOSSES_TO_PAUSE:
             return
+
         await anyio.sleep(self._rng.uniform(0, MAX_PAUSE))
         if losses.number >= LOSSES_TO_REFUSE and anyio.current_time() < losses.last_at + REFUSED_FOR:
             raise ConnectionLost(

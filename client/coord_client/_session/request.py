@@ -18,7 +18,7 @@ class RequestState(Enum):
     """State of a request. The last three states are outcomes."""
 
     WAITING = auto()
-    """The request waits for its turn, or for its answer."""
+    """The request waits to be sent, or waits for its answer."""
 
     RECALLING = auto()
     """The connection has ended before the answer to this numbered write. The next server knows its outcome."""
@@ -72,11 +72,11 @@ class Request:
         self.path = path
         """Path on the server, for error messages and for the watch."""
         self.is_repeatable = is_repeatable
-        """True if the request may be sent again after its answer was lost."""
+        """True if the request is idempotent, so that it may be sent again after its answer was lost."""
         self.watch = watch
         """One-shot watch that this request sets, or None."""
         self.blocks: tuple[Grant, ...] = ()
-        """Blocks that have asked for this write. It is not sent after the end of one of their grants."""
+        """Grants in whose blocks this write was called. The write is not sent once one of them has ended."""
         self.is_bound = False
         """Whether this write belongs to the session of its call, and so must not continue in the next session."""
         self.is_abandoned = False
@@ -110,7 +110,10 @@ class Request:
         return self.is_abandoned or ended_among(self.blocks) is not None
 
     def on_answer(self, zxid: int, err: int, frame: bytes) -> None:
-        self.state, self.zxid, self.err, self.frame = RequestState.ANSWERED, zxid, err, frame
+        self.state = RequestState.ANSWERED
+        self.zxid = zxid
+        self.err = err
+        self.frame = frame
 
     def wake_caller(self) -> None:
         if self.done is not None:

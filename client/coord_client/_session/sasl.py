@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from functools import partial
 from importlib.util import find_spec
 from random import SystemRandom
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import anyio
 
@@ -34,16 +34,25 @@ T = TypeVar("T")
 
 MAX_TOKEN_AGE: Final = 60.0  # seconds; a server refuses a token that is older than Kerberos's clock skew of 300 s
 
-_abandoned: dict[tuple[str, str], tuple[float, Future[tuple[Any, bytes]]]] = {}
-"""First steps of Kerberos logins that have outlasted their connection attempt, by host and service, with their start
-time. That step asks name servers and the KDC. The next attempt continues with it, because a new step is as slow."""
+
+class _FirstStep(NamedTuple):
+    """The first step of a Kerberos login, which runs in a thread because it asks name servers and the KDC."""
+
+    began_at: float
+    result: Future[tuple[Any, bytes]]
+    """The security context and its first token."""
+
+
+_abandoned: dict[tuple[str, str], _FirstStep] = {}
+"""First steps that have outlasted their connection attempt, by host and service. The next attempt continues with such a
+step, because a new step would be just as slow."""
 
 
 class NoTicket(Exception):
     """Kerberos has no ticket for the server. This can change, because a KDC may return, and `kinit` may run."""
 
 
-def credentials_of(identity: object) -> tuple[str, bytes]:
+def encode_credentials(identity: object) -> tuple[str, bytes]:
     """Return the scheme and the encoded credentials of an item of `auth`. Raises `TypeError`."""
     match identity:
         case (str(scheme), str(text)):
@@ -80,16 +89,22 @@ async def log_in(scheme: str, data: bytes, host: str, exchange: Exchange) -> Non
     if scheme == "sasl":
         await _prove_password(data.decode(), host, next_token)
     else:
-        await exchange(await _present_ticket(data.decode() or DEFAULT_SERVICE, host, next_token))
+        service = data.decode() or DEFAULT_SERVICE
+        last_token = await _present_ticket(service, host, next_token)
+        await exchange(last_token)
 
 
 async def _prove_password(credentials: str, host: str, exchange: Callable[[bytes], Awaitable[bytes]]) -> None:
     name, _, password = credentials.partition(":")
     try:
-        answer, expected = digest_md5.respond(await exchange(b""), name, password, SystemRandom().randbytes(16).hex())
+        challenge = await exchange(b"")
+        nonce = SystemRandom().randbytes(16).hex()
+        response, expected_proof = digest_md5.respond(challenge, name, password, nonce)
     except digest_md5.InvalidProof as error:
         raise AuthFailed(detail=f"{host} sent an invalid challenge: {error}") from None
-    if await exchange(answer) != expected:
+
+    server_proof = await exchange(response)
+    if server_proof != expected_proof:
         raise AuthFailed(detail=f"{host} has not proved that it knows the password")
 
 
@@ -98,40 +113,44 @@ async def _present_ticket(service: str, host: str, exchange: Callable[[bytes], A
 
     `service` is the first part of the server's principal, or the whole principal.
     """
-    context, token = await _first_token(service, host)
+    context, token = await _get_first_token(service, host)
     while True:
         answer = await exchange(token)
         if context.complete:
             break
-        token = await _in_kerberos(partial(_step, context, answer))
-    offer = await _in_kerberos(lambda: context.unwrap(answer).message)
+        token = await _run_in_kerberos(partial(_step, context, answer))
+
+    # The offer has one byte of flags for the security layers, and three bytes for the maximum message size.
+    offer = await _run_in_kerberos(lambda: context.unwrap(answer).message)
     if len(offer) != 4 or not offer[0] & _NO_SECURITY_LAYER:
         raise AuthFailed(detail=f"{host} demands a security layer of SASL, which ZooKeeper's protocol does not have")
-    return await _in_kerberos(lambda: bytes(context.wrap(bytes([_NO_SECURITY_LAYER, 0, 0, 0]), False).message))
+    choice = bytes([_NO_SECURITY_LAYER, 0, 0, 0])
+    return await _run_in_kerberos(lambda: bytes(context.wrap(choice, False).message))
 
 
 def awaits_ticket(host: str) -> bool:
     """Return whether a login at `host` was abandoned while it waited for Kerberos."""
-    return any(one == host for one, _ in list(_abandoned))
+    return any(abandoned_host == host for abandoned_host, _ in list(_abandoned))
 
 
-async def _first_token(service: str, host: str) -> tuple[Any, bytes]:
+async def _get_first_token(service: str, host: str) -> tuple[Any, bytes]:
     """Return a new security context and its first token."""
-    began, step = _abandoned.pop((host, service), (0.0, None))
-    if step is None or time.monotonic() > began + MAX_TOKEN_AGE:
-        began, step = time.monotonic(), _start_in_kerberos(partial(_begin, service, host))
+    step = _abandoned.pop((host, service), None)
+    if step is None or time.monotonic() > step.began_at + MAX_TOKEN_AGE:
+        step = _FirstStep(time.monotonic(), _start_in_kerberos(partial(_begin, service, host)))
+
     try:
-        return await _outcome_of(step)
+        return await _wait_for_result(step.result)
     except anyio.get_cancelled_exc_class():
-        _abandoned[host, service] = began, step
+        _abandoned[host, service] = step
         raise
 
 
-async def _in_kerberos(function: Callable[[], T]) -> T:
-    return await _outcome_of(_start_in_kerberos(function))
+async def _run_in_kerberos(function: Callable[[], T]) -> T:
+    return await _wait_for_result(_start_in_kerberos(function))
 
 
-async def _outcome_of(step: Future[T]) -> T:
+async def _wait_for_result(step: Future[T]) -> T:
     while not step.done():
         await anyio.sleep(POLL)
     return step.result()

@@ -14,7 +14,15 @@ STATES_KEPT: Final = 64  # number of unread state changes that are kept for one 
 
 
 class SessionState(Enum):
-    """State of a session. `coord_client._session.session` describes what happens to requests in each state."""
+    """Tells whether a client is connected, and whether its session is alive. See `Client.state` and `Client.states`.
+
+    While the state is SUSPENDED, calls wait up to `retry_timeout` seconds for a new connection, and then continue.
+    Each write takes effect exactly once. On ZooKeeper, a write that was already sent raises `ConnectionLost`.
+
+    When the state becomes LOST, calls continue in the next session. A write raises `SessionExpired` instead if it was
+    already sent, or if it may rely on a lock or an ephemeral znode of the lost session. All pending calls raise that
+    error if the cluster was restored or replaced.
+    """
 
     CONNECTED = "connected"
     """The client has a connection, and sends requests."""
@@ -54,7 +62,7 @@ class StateBroadcast:
 
     @contextmanager
     def until_closed(self) -> Iterator[None]:
-        """End a wait that involves no request with `ClientClosed` when the client is closed."""
+        """Interrupt the block with `ClientClosed` when the client is closed. Use it for waits that send no request."""
         if self._is_closed:
             raise ClientClosed(definite=True)
         with anyio.CancelScope() as scope:

@@ -15,7 +15,7 @@ from coord_client._session.request import Request, RequestState
 from coord_protocol.address import Address
 
 RECEIVE_BYTES: Final = 1 << 16
-READ_TURNS: Final = 20  # turns of the event loop for the reader to get bytes from the socket; it needs only a few
+READ_ITERATIONS: Final = 20  # event loop iterations for the reader to get bytes from the socket; it needs only a few
 MAX_ARRIVED_READS: Final = 1000  # limit for a server that never stops sending; 16 MB with TLS, more than a socket holds
 DRAIN_POLL: Final = 0.002  # seconds between two checks for the last reply; an event would cost time for each reply
 _STREAM_ERRORS: Final = (OSError, anyio.BrokenResourceError, anyio.ClosedResourceError)
@@ -43,7 +43,7 @@ class Transport:
         """Address of the server as the host provider has it, before name resolution."""
         self.stream = stream
         self.connection = connection
-        self.is_left_by_plan = False
+        self.is_left_for_move = False
         """Whether the client has closed this connection only to move to a nearer server."""
         self._on_events = on_events
         self._before_send = before_send
@@ -90,8 +90,10 @@ class Transport:
         await self._receive_during(Phase.HANDSHAKE)
 
     async def ask(self, request: Request) -> None:
-        """Before `serve`: send a request, and wait until it is answered or the connection is closed. Raises the
-        stream's errors."""
+        """Send a request, and wait until it is answered or the connection is closed. Raises the stream's errors.
+
+        Call this only before `serve`, because it uses the stream itself.
+        """
         self.connection.submit(request)
         await self.stream.send(self.connection.take_bytes())
         while self.connection.phase is Phase.OPEN and request.state is RequestState.WAITING:
@@ -113,10 +115,10 @@ class Transport:
         call this method before concluding that the server has not answered.
         """
         for _ in range(MAX_ARRIVED_READS):
-            reads = self._reads
-            for _ in range(READ_TURNS):
+            reads_before = self._reads
+            for _ in range(READ_ITERATIONS):
                 await anyio.lowlevel.checkpoint()
-            if self._reads == reads:
+            if self._reads == reads_before:
                 return
 
     async def _receive_during(self, phase: Phase) -> None:

@@ -54,11 +54,12 @@ class WatchRegistration:
         in_flight = {(request.opcode, request.path) for request in unanswered if request.watch is not None}
         removals = []
         for watch in list(self._watches.cancelled):
-            if not in_flight.isdisjoint(_requests_that_set(watch)):
+            if in_flight.intersection(_requests_that_set(watch)):
                 continue
             del self._watches.cancelled[watch]
             if self._watches.is_in_use(watch):
                 continue
+
             removal = Request(OpCode.REMOVE_WATCHES, RemoveWatchesRequest(watch.path, watch.type).encode())
             # A removal is three bytes longer than its read, and a request above the limit would break the connection.
             if removal.size <= max_request_bytes:
@@ -67,27 +68,35 @@ class WatchRegistration:
 
     def on_answered(self, request: Request) -> None:
         """Register the one-shot watch that an answered read has set."""
-        if request.watch is not None:
-            if request.err == Code.OK and request.opcode == OpCode.READ_CHANGES:
-                self._watches.arm_for_connection(EventType.HISTORY_GREW, request.path, request.watch)
-            elif request.err == Code.OK and request.opcode == OpCode.CLAIM:
-                self._on_claimed(request, request.watch)
-            elif request.err == Code.OK and request.opcode in (OpCode.CONTEND, OpCode.LOCK_STATUS):
+        watch = request.watch
+        if watch is None:
+            return
+        if request.err != Code.OK:
+            if request.err == Code.NO_NODE and request.opcode == OpCode.EXISTS:
+                self._watches.arm(WatchKind.EXIST, request.path, watch)
+            return
+
+        match request.opcode:
+            case OpCode.READ_CHANGES:
+                self._watches.arm_for_connection(EventType.HISTORY_GREW, request.path, watch)
+            case OpCode.CLAIM:
+                self._on_claimed(request, watch)
+            case OpCode.CONTEND | OpCode.LOCK_STATUS:
                 with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
-                    response = LockStatusResponse.decode(request.frame, ANSWER_OFFSET)
-                    if not response.has_given_up:
-                        self._watches.arm_for_own_znode(response.path(request.path), request.watch)
-            elif request.err == Code.OK:
-                self._watches.arm(_KINDS[request.opcode], request.path, request.watch)
-            elif request.err == Code.NO_NODE and request.opcode == OpCode.EXISTS:
-                self._watches.arm(WatchKind.EXIST, request.path, request.watch)
+                    status = LockStatusResponse.decode(request.frame, ANSWER_OFFSET)
+                    if not status.has_given_up:
+                        self._watches.arm_for_own_znode(status.path(request.path), watch)
+            case _:
+                self._watches.arm(_KINDS[request.opcode], request.path, watch)
 
     def _on_claimed(self, request: Request, watch: Watch) -> None:
         with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
             claim = ClaimResponse.decode(request.frame, ANSWER_OFFSET)
-            if claim.is_watched and claim.path:
+            if not claim.is_watched:
+                return
+            if claim.path:
                 self._watches.arm_for_own_znode(claim.path, watch)
-            elif claim.is_watched:
+            else:
                 self._watches.arm_for_connection(EventType.ITEM_FREE, request.path, watch)
 
     def on_disconnected(self, last_zxid: int) -> None:

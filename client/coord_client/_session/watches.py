@@ -31,10 +31,12 @@ EMPTY_REARM_BYTES = 36  # header, zxid and the counts of five lists
 
 
 class WatchEvent(NamedTuple):
-    """A change of the kind `type` to the znode `path`. The event does not contain the znode's new state."""
+    """Tells a `Watch` that its znode has changed. The event does not contain the new state, so read the znode again."""
 
     type: EventType
+    """Kind of the change."""
     path: str
+    """Path of the watched znode."""
     zxid: int
     """zxid of the change; -1 from ZooKeeper before 3.9, which does not send it."""
 
@@ -70,7 +72,14 @@ class ServerWatch(NamedTuple):
 
 
 class Watch:
-    """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
+    """Waits for the next change of a znode after a read such as `Client.get_and_watch`.
+
+        znode, watch = await client.get_and_watch("/config")
+        event = await watch.wait()
+
+    A watch is one-shot: it fires once. Only one task or thread may wait for it. To follow every change, use
+    `Client.watch`.
+    """
 
     __slots__ = ("_callbacks", "_disarm", "_event", "_failure", "_fired", "_is_cancelled", "_require_answer")
 
@@ -87,26 +96,40 @@ class Watch:
         self._is_cancelled = False
 
     async def wait(self, timeout: float | None = None) -> WatchEvent:
-        """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
+        """Wait until the znode changes.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers a sync then, also with
-        a timeout of 0. The watch stays set in both cases, so call `cancel` if you do not wait again.
+        The watch stays set after a timeout, so call `cancel` if you do not wait again.
 
-        Raises `RuntimeError` if `cancel` is called before the event.
+        Arguments:
+
+        - `timeout`: seconds to wait. The default, None, waits without a limit.
+
+        Returns the event.
+
+        Raises:
+
+        - `WaitTimeout`: the znode has not changed within `timeout`.
+        - `OperationTimeout`: the timeout has passed, and no server answers the sync that the call then sends. The call
+          also sends this sync with a `timeout` of 0.
+        - `SessionExpired`, `ClientClosed`: the watch has ended with its session or its client.
+        - `RuntimeError`: `cancel` was called before the event.
         """
         is_over = self._event is not None or self._failure is not None or self._is_cancelled
         if self._fired is None:
             self._fired = new_event()
         if is_over:
             self._fired.set()
+            timeout = None
+
         try:
-            with waiting(None if is_over else timeout, "the watch has not fired"):
+            with waiting(timeout, "the watch has not fired"):
                 await self._fired.wait()
         except WaitTimeout as error:
             if self._require_answer is not None:
                 await self._require_answer(str(error))
             if self._event is None:  # the event may have arrived before the answer
                 raise
+
         if self._failure is not None:
             raise self._failure
         if self._event is None:
@@ -124,10 +147,12 @@ class Watch:
         return self._is_cancelled
 
     def add_callback(self, callback: Callable[[WatchEvent], None]) -> None:
-        """Have `callback` called with the event, in the task that reads the connection. It must not wait.
+        """Call `callback` with the event when the watch fires.
 
-        `callback` is called at once if the event has arrived already, for example with the answer to the read.
-        Otherwise its exceptions are logged.
+        The callback runs in the client's event loop, so it must not block. Its exceptions are logged.
+
+        If the event has already arrived, for example together with the answer to the read, the callback is called at
+        once, and its exceptions reach the caller.
         """
         self._callbacks.append(callback)
         if self._event is not None:
@@ -172,7 +197,7 @@ class Watches:
             EventType.ITEM_FREE: {},
             EventType.LOCK_GRANTED: {},
         }
-        """One-shot watches of readChanges, claims and turns. They end with their connection, and are not set again."""
+        """One-shot watches of readChanges, claims and waiters. They end with the connection, and are not set again."""
 
     def arm(self, kind: WatchKind, path: str, watch: Watch) -> None:
         """Register the one-shot watch of a read that was answered."""
@@ -241,21 +266,21 @@ class Watches:
         A watch whose path alone is too long ends with `RequestTooLarge`.
         """
         packets: list[SetWatches2] = []
-        size = MAX_REARM_BYTES
-        for position, by_path in enumerate(self._one_shot.values()):
+        max_packet_size = min(limit, MAX_REARM_BYTES)
+        packet_size = 0
+        for kind, by_path in self._one_shot.items():
             for path in list(by_path):
-                length = LENGTH.size + len(path.encode())
-                if EMPTY_REARM_BYTES + length > limit:
-                    self._fail_path(
-                        path, RequestTooLarge(self._chroot.to_client(path), EMPTY_REARM_BYTES + length, limit)
-                    )
+                entry_size = LENGTH.size + len(path.encode())
+                size_alone = EMPTY_REARM_BYTES + entry_size
+                if size_alone > limit:
+                    self._fail_path(path, RequestTooLarge(self._chroot.to_client(path), size_alone, limit))
                     continue
-                if size + length > min(limit, MAX_REARM_BYTES):
+
+                if not packets or packet_size + entry_size > max_packet_size:
                     packets.append(SetWatches2(last_zxid, [], [], [], [], []))
-                    size = EMPTY_REARM_BYTES
-                packet = packets[-1]
-                (packet.data, packet.exist, packet.child)[position].append(path)
-                size += length
+                    packet_size = EMPTY_REARM_BYTES
+                _add_to_packet(packets[-1], kind, path)
+                packet_size += entry_size
         return packets
 
     def _fail_path(self, path: str, failure: Exception) -> None:
@@ -266,7 +291,8 @@ class Watches:
     def on_disconnected(self, last_zxid: int) -> None:
         """Handle the end of a connection, on which the client has seen the state `last_zxid`.
 
-        The connection's own watches fire with the first zxid that the client has not seen, which may be a change.
+        The watches that end with the connection fire with the first zxid that the client has not seen, because their
+        znodes may have changed at that zxid.
         """
         for by_path in self._of_connection.values():
             while by_path:
@@ -281,6 +307,16 @@ class Watches:
                 for watch in armed:
                     watch._fail(failure)
             by_path.clear()
+
+
+def _add_to_packet(packet: SetWatches2, kind: WatchKind, path: str) -> None:
+    match kind:
+        case WatchKind.DATA:
+            packet.data.append(path)
+        case WatchKind.EXIST:
+            packet.exist.append(path)
+        case WatchKind.CHILD:
+            packet.child.append(path)
 
 
 def end_early(watch: Watch, zxid: int) -> None:

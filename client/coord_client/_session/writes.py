@@ -1,4 +1,4 @@
-"""Keeps the writes of a session in order across its connections, and gives each write its one outcome. No I/O.
+"""Keeps the writes of a session in order across its connections, so that each takes effect exactly once. No I/O.
 
 `coord_protocol.numbering` describes the protocol. A write changes its `RequestState` in these ways:
 
@@ -37,19 +37,22 @@ class WriteNumbers:
     def __init__(self) -> None:
         self._next = 1
         self._pending: deque[Request] = deque()
-        """The numbered writes in the order of their numbers, from the oldest write that had no outcome."""
+        """The numbered writes in ascending order, beginning with the oldest write that may still lack an outcome."""
         self._pending_bytes = 0
         self._unacknowledged_bytes = 0
-        """Memory of the outcomes that the client has, and that the servers still remember."""
+        """Size of the outcomes that the client has received, and that the servers still keep in memory."""
 
     def assign(self, request: Request, connection: int) -> WriteNumber | None:
         """Return the number with which a write is sent now. Return None if the write must wait for earlier replies."""
         if request.number is not None:
             return request.number._replace(is_sent_again=True)
-        acknowledged = self._oldest_pending()
+
+        self._drop_finished()
         if len(self._pending) >= MAX_PENDING_WRITES or self._pending_bytes >= MAX_PENDING_BYTES:
             return None
-        request.number = WriteNumber(self._next, acknowledged, connection, is_sent_again=False)
+
+        oldest_pending = self._next - len(self._pending)
+        request.number = WriteNumber(self._next, oldest_pending, connection, is_sent_again=False)
         self._next += 1
         self._pending.append(request)
         self._pending_bytes += request.size
@@ -58,23 +61,24 @@ class WriteNumbers:
 
     def new_recall(self) -> Request:
         """Return the request for the outcomes that the client lacks. It also acknowledges the other outcomes."""
-        request = Request(OpCode.RECALL, RecallRequest(self._oldest_pending()).encode())
+        self._drop_finished()
+        oldest_pending = self._next - len(self._pending)
+        request = Request(OpCode.RECALL, RecallRequest(oldest_pending).encode())
         self._unacknowledged_bytes = 0
         return request
 
     def should_acknowledge(self) -> bool:
         """Return whether the unacknowledged outcomes are too large to wait for the client's next write."""
-        self._oldest_pending()
+        self._drop_finished()
         return self._unacknowledged_bytes > SMALL_OUTCOMES_BYTES
 
-    def _oldest_pending(self) -> int:
-        """Drop the oldest writes that have outcomes. Return the number below which all writes have outcomes."""
+    def _drop_finished(self) -> None:
+        """Drop the writes before the oldest write that has no outcome."""
         pending = self._pending
         while pending and pending[0].has_outcome:
             request = pending.popleft()
             self._pending_bytes -= request.size
             self._unacknowledged_bytes += OUTCOME_BYTES + len(request.frame)
-        return self._next - len(pending)
 
 
 class HeldWrites:
@@ -106,19 +110,23 @@ class HeldWrites:
 
     def on_recalled(self, recall: Request) -> None:
         """Answer the writes that the log has applied. Raises `MarshallingError`."""
-        outcomes = {each.number: each for each in RecallResponse.decode(recall.frame, ANSWER_OFFSET).outcomes}
+        response = RecallResponse.decode(recall.frame, ANSWER_OFFSET)
+        outcomes = {outcome.number: outcome for outcome in response.outcomes}
         for request in list(self._requests):
-            if request.number is not None and (outcome := outcomes.get(request.number.number)) is not None:
-                header = REPLY_HEADER.pack(request.xid, outcome.zxid, outcome.err)
-                request.on_answer(outcome.zxid, outcome.err, header + (outcome.body or b""))
-                del self._requests[request]
-            else:
+            if request.number is None or request.number.number not in outcomes:
                 request.state = RequestState.WAITING
+                continue
+
+            outcome = outcomes[request.number.number]
+            header = REPLY_HEADER.pack(request.xid, outcome.zxid, outcome.err)
+            request.on_answer(outcome.zxid, outcome.err, header + (outcome.body or b""))
+            del self._requests[request]
 
     def take_all(self) -> list[Request]:
         """Remove and return the writes for a new connection."""
         assert not self.needs_recall, "a write is sent again only if the log has not applied it"
-        requests, self._requests = list(self._requests), {}
+        requests = list(self._requests)
+        self._requests = {}
         return requests
 
     def on_expired(self, new_error: Callable[[], CoordError], *, is_reset: bool) -> None:
@@ -131,5 +139,7 @@ class HeldWrites:
                 request.failure = new_error()
                 request.failure.definite = not is_sent
                 del self._requests[request]
+
             # A later write must not take effect without this write, unless the caller has given up this write.
-            ends_all |= is_sent and not request.is_abandoned
+            if is_sent and not request.is_abandoned:
+                ends_all = True

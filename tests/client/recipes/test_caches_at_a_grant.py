@@ -160,6 +160,6 @@ async def test_wait_for_a_copy_ends_at_the_timeout_and_is_logged(kind: str, capl
                 pytest.fail("the block has begun with an old replica")
 
         assert anyio.current_time() - began < 5
-        assert "waits until the copy of /records" in caplog.text
+        assert "waits until the local cache of /records" in caplog.text
         async with other.lock("/lock", timeout=1), other.queue("/queue", int).take(timeout=1) as item:
             assert item.attempt == 1
