@@ -12,15 +12,15 @@
 
 Each recipe is a method of the client:
 
-    client.lock(path)                 exclude other processes; also for readers, and as a semaphore
+    client.lock(path)                 exclude other processes; also a read-write lock or a semaphore
     client.election(path)             elect a leader
     client.once_per(path, seconds)    run a periodic job on one worker
     client.queue(path, Type)          distribute jobs
     client.partitions(path, ids)      share partitions among workers
     client.replicated(path, Type)     share state, and find other processes
     client.config(path, Type)         follow a configuration
-    client.counter(path)              count
-    client.lease(ttl)                 keep znodes for a time
+    client.counter(path)              share a counter
+    client.lease(ttl)                 give znodes a time limit
 
 This package exports `connect`, `stop_on_signals`, `Client`, and the types of their arguments and results. The other
 public modules are:

@@ -54,9 +54,10 @@ SAME_MEMBER_LIMIT: Final = 8  # connections that all reach one member, after whi
 
 
 class Answer(NamedTuple, Generic[T]):
-    """The `value` that a read returns, and the state that it comes from."""
+    """The result of a read through `Client.reads`, together with the server that has answered and how fresh it was."""
 
     value: T
+    """Result of the read."""
 
     zxid: int
     """Last zxid that the server had applied."""
@@ -75,39 +76,66 @@ class Answer(NamedTuple, Generic[T]):
 
 
 class Reads:
-    """Reads of one consistency. `Client.reads` returns it."""
+    """Reads znodes with one chosen consistency. `Client.reads` returns this object."""
 
     def __init__(self, session: Session, consistency: ReadConsistency, max_age: float | None) -> None:
-        """`max_age`: highest accepted age of the server's state in seconds, or None for any age."""
-        if consistency not in get_args(ReadConsistency):
-            raise ValueError(
-                f"{consistency!r} is not a read consistency: use one of {', '.join(get_args(ReadConsistency))}"
-            )
+        """`max_age`: maximum age of the server's state in seconds, or None for any age."""
+        consistencies = get_args(ReadConsistency)
+        if consistency not in consistencies:
+            raise ValueError(f"{consistency!r} is not a read consistency: use one of {', '.join(consistencies)}")
         require_optional_seconds(max_age=max_age)
         if max_age is not None and not max_age >= 0:
             raise ValueError(f"max_age must be a number of seconds, not {max_age!r}")
+
         self._session = session
-        session.needs_leader |= consistency == "leader"
-        self._check = FreshnessRequest(
-            _CHECKS.get(consistency, ConsistencyCheck.ANY), _ANY_AGE if max_age is None else round(max_age * 1000)
-        ).encode()
+        if consistency == "leader":
+            session.needs_leader = True
+        check = _CHECKS.get(consistency, ConsistencyCheck.ANY)
+        max_age_ms = _ANY_AGE if max_age is None else round(max_age * 1000)
+        self._check_body = FreshnessRequest(check, max_age_ms).encode()
 
     async def get(self, path: str) -> Answer[Znode]:
-        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`, `StaleState`."""
-        found = await self._ask(OpCode.GET_DATA, path, GetDataRequest)
-        response = GetDataResponse.decode(found.value.frame, ANSWER_OFFSET)
-        return found._with_value(Znode(response.data or b"", response.stat))
+        """Read the znode `path`.
+
+        Returns an `Answer` whose value is a `Znode` with the data and the `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `StaleState`: the server's state is older than `max_age`.
+        """
+        answer = await self._ask(OpCode.GET_DATA, path, GetDataRequest)
+        response = GetDataResponse.decode(answer.value.frame, ANSWER_OFFSET)
+        return answer._with_value(Znode(response.data or b"", response.stat))
 
     async def exists(self, path: str) -> Answer[Stat | None]:
-        """Return the `Stat` of the znode `path`, or None if it does not exist. Raises `StaleState`."""
-        found = await self._ask(OpCode.EXISTS, path, ExistsRequest)
-        read = found.value
-        return found._with_value(None if read.err else ExistsResponse.decode(read.frame, ANSWER_OFFSET).stat)
+        """Check whether the znode `path` exists.
+
+        Returns an `Answer` whose value is the znode's `Stat`, or None if the znode does not exist.
+
+        Raises:
+
+        - `StaleState`: the server's state is older than `max_age`.
+        """
+        answer = await self._ask(OpCode.EXISTS, path, ExistsRequest)
+        if answer.value.err:
+            return answer._with_value(None)
+        response = ExistsResponse.decode(answer.value.frame, ANSWER_OFFSET)
+        return answer._with_value(response.stat)
 
     async def get_children(self, path: str) -> Answer[list[str]]:
-        """Return the names of the children of `path`, in any order. Raises `NoNode`, `StaleState`."""
-        found = await self._ask(OpCode.GET_CHILDREN2, path, GetChildrenRequest)
-        return found._with_value(GetChildren2Response.decode(found.value.frame, ANSWER_OFFSET).children)
+        """List the children of the znode `path`.
+
+        Returns an `Answer` whose value is the names of the children, in no particular order.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `StaleState`: the server's state is older than `max_age`.
+        """
+        answer = await self._ask(OpCode.GET_CHILDREN2, path, GetChildrenRequest)
+        response = GetChildren2Response.decode(answer.value.frame, ANSWER_OFFSET)
+        return answer._with_value(response.children)
 
     async def _ask(
         self, opcode: OpCode, path: str, record: type[GetDataRequest | ExistsRequest | GetChildrenRequest]
@@ -117,8 +145,9 @@ class Reads:
         Raises `NoNode`, except for `exists`.
         """
         full = self._session.chroot.to_server(path)
-        request = Request(opcode, record(full, False).encode(), full, is_repeatable=True)
-        check = Request(OpCode.FRESHNESS, self._check)
+        request = Request(opcode, record(full, watch=False).encode(), full, is_repeatable=True)
+        check = Request(OpCode.FRESHNESS, self._check_body)
+
         give_up_at = anyio.current_time() + self._session.options.retry_timeout
         left_members: list[int] = []
         while True:
@@ -132,23 +161,31 @@ class Reads:
                     raise
                 await self._look_for_leader(error, left_members)
                 continue
-            checked = Freshness.decode(check.frame, ANSWER_OFFSET)
-            return Answer(request, request.zxid, None if checked.age_ms < 0 else checked.age_ms, checked.member)
+
+            freshness = Freshness.decode(check.frame, ANSWER_OFFSET)
+            age_ms = None if freshness.age_ms < 0 else freshness.age_ms
+            return Answer(request, request.zxid, age_ms, freshness.member)
 
     async def _look_for_leader(self, error: NotLeader, left_members: list[int]) -> None:
         """Move to the leader that a server has named. Credentials are sent only to the servers in the client's list.
 
         `left_members`: ids of the members that this read has left so far. This method adds to the list.
         """
-        session, listed = self._session, self._session.connector.host_provider.addresses
+        session = self._session
+        listed = session.connector.host_provider.addresses
         try:
             leader = Address.parse(error.leader_hint)
         except ValueError:  # the server knows no leader, or no usable address
-            leader = None
-        if leader is not None and (leader in listed or not session.handshake.credentials):
+            await anyio.sleep(PAUSE)
+            return
+
+        if leader in listed or not session.handshake.credentials:
             await session.move_to(leader)
             return
-        if leader is not None and (len(left_members) < SAME_MEMBER_LIMIT or len(set(left_members)) > 1):
+
+        # The leader may still be in the list under another name, or behind a load balancer, so try another connection.
+        reaches_only_one_member = len(left_members) >= SAME_MEMBER_LIMIT and len(set(left_members)) == 1
+        if not reaches_only_one_member:
             member, advertised = await _identify_server(session)
             # The address that a member advertises leads to no other member.
             if any(str(address) != advertised for address in listed):
@@ -163,6 +200,7 @@ async def _identify_server(session: Session) -> tuple[int, str | None]:
     try:
         status = json.loads(StatusResponse.decode(answer.frame, ANSWER_OFFSET).json)
         member = int(status["member"])
-        return member, status["members"].get(str(member), {}).get("client")
+        addresses = status["members"].get(str(member), {})
+        return member, addresses.get("client")
     except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError) as error:
         raise ProtocolError(f"the server sent an invalid status: {error!r}") from error

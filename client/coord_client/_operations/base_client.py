@@ -17,10 +17,10 @@ from coord_client._operations.transaction import (
     NO_SEQUENCE_NUMBER,
     Op,
     OpResult,
+    build_create_request,
     commit,
-    creation,
     has_ephemeral,
-    missing_parent,
+    missing_parent_error,
     not_creatable,
 )
 from coord_client._runtime.misuse import scope_function
@@ -87,11 +87,18 @@ class BaseClient:
 
     @property
     def state(self) -> SessionState:
-        """CONNECTED, SUSPENDED or LOST; see `coord_client._session.session`."""
+        """Current state of the session: CONNECTED, SUSPENDED or LOST. `SessionState` describes these states."""
         return self.session.states.current
 
     def states(self) -> AbstractContextManager[Stream[SessionState]]:
-        """Iterate over the current and later states: `with client.states() as s: async for state in s: …`."""
+        """Follow the state of the session, for example to log outages.
+
+            with client.states() as states:
+                async for state in states:
+                    print(state)
+
+        Returns a context manager for a `Stream` that delivers the current `SessionState`, and then each later state.
+        """
         return self.session.states.observe()
 
     @property
@@ -152,29 +159,45 @@ class BaseClient:
         ttl: float | None = None,
         include_stat: bool = False,
     ) -> str | tuple[str, Stat]:
-        """Create the znode `path` with `data`, and return its path. Raises `NodeExists`, `NoNode`.
+        """Create a znode.
 
-        `sequence` appends a unique, increasing number of ten digits to the name. `include_stat` returns a tuple of the
-        path and the znode's `Stat`.
+            await client.create("/app/config", b"debug=0", make_parents=True)
+            path = await client.create("/app/worker-", ephemeral=True, sequence=True)
 
-        Without `acl`, the znode gets the client's `default_acl`. `make_parents` first creates missing parents, as
-        persistent znodes with the same ACL.
+        By default, the znode stays until a client deletes it. With `ephemeral`, `lease`, `container` or `ttl`, the
+        servers delete it automatically. Pass at most one of these four arguments.
 
-        By default the znode stays until a client deletes it. With one of these options, the servers delete it:
+        Arguments:
 
-        - `ephemeral`: at the end of the session.
-        - `lease`: at the end of that lease. Raises `NoLease` if the lease has ended already.
-        - `container`: some time after its last child was deleted.
-        - `ttl`: after that many seconds without children and without writes.
+        - `path`: path of the new znode.
+        - `data`: its content; empty by default.
+        - `ephemeral`: delete the znode when the session ends.
+        - `sequence`: append a unique, increasing number of ten digits to the name.
+        - `acl`: ACL of the znode. The default is the client's `default_acl`.
+        - `make_parents`: first create missing parents, as persistent znodes with the same ACL.
+        - `lease`: delete the znode when the lease with this key ends.
+        - `container`: delete the znode some time after its last child was deleted. A container cannot be sequential.
+        - `ttl`: delete the znode after this many seconds without children and without writes.
+        - `include_stat`: also return the znode's `Stat`.
+
+        Returns the path of the znode, or with `include_stat` a tuple of the path and the `Stat`.
+
+        Raises:
+
+        - `NodeExists`: the znode already exists.
+        - `NoNode`: its parent does not exist.
+        - `NoLease`: the lease has already ended.
         """
-        if sum((ephemeral, lease is not None, container, ttl is not None)) > 1 or (container and sequence):
+        lifetime_options = [ephemeral, lease is not None, container, ttl is not None]
+        if sum(lifetime_options) > 1 or (container and sequence):
             raise ValueError(
                 f"{path}: pass at most one of ephemeral, lease, container and ttl; a container cannot be sequential"
             )
-        entries = self._acl(acl)
+
+        acl = self._choose_acl(acl)
         full = self.session.chroot.to_server(path, sequence)
-        opcode, record = creation(
-            full, data, entries, ephemeral=ephemeral, sequence=sequence, lease=lease, container=container, ttl=ttl
+        opcode, record = build_create_request(
+            full, data, acl, ephemeral=ephemeral, sequence=sequence, lease=lease, container=container, ttl=ttl
         )
         call = self.session.call if lease is None else self.session.call_extension
         while True:
@@ -183,23 +206,33 @@ class BaseClient:
                 break
             except NoNode:
                 if not make_parents:
-                    raise missing_parent(path, self.session.chroot, "pass make_parents=True") from None
-                await self.ensure_path(parent_of(path), acl=entries)
+                    raise missing_parent_error(path, self.session.chroot, "pass make_parents=True") from None
+                await self.ensure_path(parent_of(path), acl=acl)
             except BadArguments as error:
                 if sequence and not isinstance(error, RequestTooLarge):
                     raise BadArguments(path, NO_SEQUENCE_NUMBER) from error
                 raise
-        self.session.lifetime.has_ephemerals |= ephemeral
+
+        if ephemeral:
+            self.session.lifetime.has_ephemerals = True
         response = Create2Response.decode(answer.frame, ANSWER_OFFSET)
-        created = self.session.chroot.to_client(response.path)
-        return (created, response.stat) if include_stat else created
+        created_path = self.session.chroot.to_client(response.path)
+        if include_stat:
+            return created_path, response.stat
+        return created_path
 
     async def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
-        """Create `path` and its missing parents, with `acl` or the client's `default_acl`. Existing znodes are kept.
+        """Make sure that a znode exists, by creating it and its parents if they are missing.
 
-        A znode that a recipe has created as a parent stays temporary: the servers delete it after its last child.
+        Existing znodes stay as they are. In particular, a parent that a recipe has created stays temporary: the servers
+        delete it after its last child.
+
+        Arguments:
+
+        - `path`: path of the znode.
+        - `acl`: ACL of the new znodes. The default is the client's `default_acl`.
         """
-        acl = self._acl(acl)
+        acl = self._choose_acl(acl)
         try:
             await self.create(path, acl=acl)
         except NodeExists:
@@ -215,9 +248,10 @@ class BaseClient:
             await self.ensure_path(path, acl=acl)
 
     async def _make_chroot(self, acl: tuple[ACL, ...]) -> None:
-        parts = self.session.chroot.path.split("/")
-        for length in range(2, len(parts) + 1):
-            path = "/".join(parts[:length])
+        """Create the chroot and its missing ancestors, from the top down."""
+        path = ""
+        for name in self.session.chroot.path.split("/")[1:]:
+            path = f"{path}/{name}"
             try:
                 await self.session.call(Request(OpCode.CREATE, CreateRequest(path, b"", acl, 0).encode(), path))
             except NodeExists:
@@ -233,19 +267,30 @@ class BaseClient:
         except NoNode:
             raise not_creatable(self.session.chroot.to_client(full), self.session.chroot) from None
 
-    def _acl(self, acl: Sequence[ACL] | None) -> tuple[ACL, ...]:
+    def _choose_acl(self, acl: Sequence[ACL] | None) -> tuple[ACL, ...]:
         """Return the ACL of a new znode: `acl`, or `default_acl` if that is None."""
         return self.default_acl if acl is None else tuple(acl)
 
     async def delete(self, path: str, version: int = ANY_VERSION, *, recursive: bool = False) -> None:
-        """Delete the znode `path`. Raises `NoNode`, `NotEmpty`, `BadVersion`.
+        """Delete a znode, or a whole subtree.
 
-        `version`: the `Stat.version` that the znode must have; -1 accepts any version.
+            await client.delete("/app/config")
+            await client.delete("/app", recursive=True)
 
-        `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
-        transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
-        the subtree may be deleted. With `recursive`, `NotEmpty` means that other clients keep creating znodes there.
-        As in kazoo, a recursive deletion of a missing znode does nothing.
+        A recursive deletion is not atomic. It deletes from the leaves up, in transactions of up to 500 znodes, each of
+        which checks `version`. After an error that is not `definite`, a part of the subtree may have been deleted.
+
+        Arguments:
+
+        - `path`: path of the znode.
+        - `version`: the `Stat.version` that the znode must have. The default, -1, accepts any version.
+        - `recursive`: first delete the znode's descendants. As in kazoo, a missing znode is then not an error.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist, and `recursive` is False.
+        - `NotEmpty`: the znode has children. With `recursive`, other clients keep creating znodes below it.
+        - `BadVersion`: the znode has another version.
         """
         if recursive:
             with suppress(NoNode):
@@ -255,9 +300,25 @@ class BaseClient:
         await self.session.call(Request(OpCode.DELETE, DeleteRequest(full, version).encode(), full))
 
     async def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Stat:
-        """Write `data` to the znode `path`, and return its new `Stat`. Raises `NoNode`, `BadVersion`.
+        """Replace the data of an existing znode.
 
-        `version`: the `Stat.version` that the znode must have; -1 accepts any version.
+        With `version`, the write is a compare-and-set:
+
+            znode = await client.get("/app/config")
+            await client.set("/app/config", b"debug=1", znode.stat.version)
+
+        Arguments:
+
+        - `path`: path of the znode.
+        - `data`: its new content.
+        - `version`: the `Stat.version` that the znode must have. The default, -1, accepts any version.
+
+        Returns the znode's new `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `BadVersion`: the znode has another version.
         """
         full = self.session.chroot.to_server(path)
         answer = await self.session.call(Request(OpCode.SET_DATA, SetDataRequest(full, data, version).encode(), full))
@@ -266,49 +327,103 @@ class BaseClient:
     async def put(
         self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False
     ) -> Stat:
-        """Write `data` to the znode `path`, or create the znode if it does not exist. Return its new `Stat`.
+        """Write a znode, and create it if it does not exist.
 
-        `acl` and `make_parents` apply to a creation, as in `create`. Raises `NoNode` for a missing parent.
+            await client.put("/app/config", b"debug=1", make_parents=True)
+
+        Arguments:
+
+        - `path`: path of the znode.
+        - `data`: its new content.
+        - `acl`: ACL of the znode if this call creates it. The default is the client's `default_acl`.
+        - `make_parents`: first create missing parents, as persistent znodes with the same ACL.
+
+        Returns the znode's new `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode's parent does not exist.
         """
         while True:
             with suppress(NoNode):
                 return await self.set(path, data)
             with suppress(NodeExists):
-                return (await self.create(path, data, acl=acl, make_parents=make_parents, include_stat=True))[1]
+                _, stat = await self.create(path, data, acl=acl, make_parents=make_parents, include_stat=True)
+                return stat
 
     async def set_acl(self, path: str, acl: Sequence[ACL], version: int = ANY_VERSION) -> Stat:
-        """Replace the ACL of the znode `path` by `acl`. Raises `NoNode`, `BadVersion`.
+        """Change which clients may access a znode, by replacing its ACL.
 
-        `version`: the `Stat.aversion` that the znode must have; -1 accepts any version.
+        Arguments:
+
+        - `path`: path of the znode.
+        - `acl`: its new ACL.
+        - `version`: the `Stat.aversion` that the znode must have. The default, -1, accepts any version.
+
+        Returns the znode's new `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `BadVersion`: the znode's ACL has another version.
         """
         full = self.session.chroot.to_server(path)
-        answer = await self.session.call(
-            Request(OpCode.SET_ACL, SetACLRequest(full, tuple(acl), version).encode(), full)
-        )
+        body = SetACLRequest(full, tuple(acl), version).encode()
+        answer = await self.session.call(Request(OpCode.SET_ACL, body, full))
         return SetACLResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
     async def transaction(self, *operations: Op) -> list[OpResult]:
-        """Apply all `operations` or none, and return one result for each.
+        """Change several znodes atomically: either all operations are applied, or none.
 
-        `await client.transaction(held.fence(), Set("/jobs/7", b"done"), Delete("/todo/7"))`
+            await client.transaction(held.fence(), Set("/jobs/7", b"done"), Delete("/todo/7"))
 
-        The result is the znode's path for a `Create`, its `Stat` for a `Set`, and None for a `Delete` or a `Check`.
+        Arguments:
 
-        Raises the error of the operation that was refused. The error's `op_index` is the index of that operation.
+        - `operations`: any number of `Check`, `Create`, `Set` and `Delete` values, which are applied in this order.
+
+        Returns one result for each operation: the znode's path for a `Create`, its `Stat` for a `Set`, and None for a
+        `Delete` or a `Check`.
+
+        Raises:
+
+        - `ApiError`: an operation was refused, for example with `NoNode` or `BadVersion`. The error's `op_index` is the
+          index of that operation.
+        - `LockLost`: a fence has refused the transaction, because its grant has ended.
         """
         results, _ = await commit(self.session, self.default_acl, operations)
-        self.session.lifetime.has_ephemerals |= has_ephemeral(operations)
+        if has_ephemeral(operations):
+            self.session.lifetime.has_ephemerals = True
         return results
 
     # Reads.
 
     async def get(self, path: str) -> Znode:
-        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`."""
+        """Read the znode `path`.
+
+            znode = await client.get("/app/config")
+            print(znode.data, znode.stat.version)
+
+        Returns a `Znode` with the data and the `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        """
         return await self._get(path, None)
 
     async def get_and_watch(self, path: str) -> tuple[Znode, Watch]:
-        """Like `get`, and watch `path` for the next write or the deletion. No watch is set if `NoNode` is raised."""
-        return await self._watching(lambda watch: self._get(path, watch))
+        """Read the znode `path`, and watch for its next write or its deletion.
+
+            znode, watch = await client.get_and_watch("/app/config")
+            event = await watch.wait()
+
+        Returns the `Znode` and a one-shot `Watch`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist. No watch is set in this case.
+        """
+        return await self._read_with_watch(lambda watch: self._get(path, watch))
 
     async def _get(self, path: str, watch: Watch | None) -> Znode:
         full = self.session.chroot.to_server(path)
@@ -318,13 +433,19 @@ class BaseClient:
         return Znode(response.data or b"", response.stat)
 
     async def exists(self, path: str) -> Stat | None:
-        """Return the `Stat` of the znode `path`, or None if it does not exist."""
+        """Check whether the znode `path` exists.
+
+        Returns the znode's `Stat`, or None if the znode does not exist.
+        """
         return await self._exists(self.session.chroot.to_server(path), None)
 
     async def exists_and_watch(self, path: str) -> tuple[Stat | None, Watch]:
-        """Like `exists`, and watch `path` for the next write, the deletion or the creation."""
+        """Check whether the znode `path` exists, and watch for its creation, its next write or its deletion.
+
+        Returns the znode's `Stat`, or None if the znode does not exist, and a one-shot `Watch`.
+        """
         full = self.session.chroot.to_server(path)
-        return await self._watching(lambda watch: self._exists(full, watch))
+        return await self._read_with_watch(lambda watch: self._exists(full, watch))
 
     async def _exists(self, full: str, watch: Watch | None) -> Stat | None:
         body = ExistsRequest(full, watch is not None).encode()
@@ -335,25 +456,51 @@ class BaseClient:
         return ExistsResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
     async def count_descendants(self, path: str) -> int:
-        """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
+        """Count the znodes below `path`, at any depth, without listing them.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        """
         full = self.session.chroot.to_server(path)
         body = GetAllChildrenNumberRequest(full).encode()
         answer = await self.session.call(Request(OpCode.GET_ALL_CHILDREN_NUMBER, body, full, is_repeatable=True))
         return GetAllChildrenNumberResponse.decode(answer.frame, ANSWER_OFFSET).total_number
 
     async def get_children(self, path: str, *, in_pages: bool = False) -> list[str]:
-        """Return the names of the children of `path`, in no defined order. Raises `NoNode`.
+        """List the children of a znode.
 
-        By default, one reply of at most 64 MiB has all names, from one state of the tree. With `in_pages`, the list
-        can have any length, but its pages may show different states. A ZooKeeper sends the whole list in both cases.
+            names = sorted(await client.get_children("/app"))
+
+        Arguments:
+
+        - `path`: path of the parent.
+        - `in_pages`: read the list in pages. It can then have any length, but the pages may show different states of
+          the tree. By default, one reply of at most 64 MiB has all names, from one state. ZooKeeper always sends the
+          whole list in one reply.
+
+        Returns the names of the children, in no particular order.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
         """
         if in_pages:
-            return await ChildPages(self.session, self.session.chroot.to_server(path)).read_all()
-        return (await self._get_children(path, None)).children
+            pages = ChildPages(self.session, self.session.chroot.to_server(path))
+            return await pages.read_all()
+        response = await self._get_children(path, None)
+        return response.children
 
     async def get_children_and_watch(self, path: str) -> tuple[list[str], Watch]:
-        """Like `get_children`, and watch for the next child created or deleted, or the deletion of `path`."""
-        response, watch = await self._watching(lambda watch: self._get_children(path, watch))
+        """List the children of `path`, and watch until a child is created or deleted, or the znode itself is deleted.
+
+        Returns the names of the children, in no particular order, and a one-shot `Watch`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        """
+        response, watch = await self._read_with_watch(lambda watch: self._get_children(path, watch))
         return response.children, watch
 
     async def _get_children(self, path: str, watch: Watch | None) -> GetChildren2Response:
@@ -362,7 +509,8 @@ class BaseClient:
         answer = await self.session.call(Request(OpCode.GET_CHILDREN2, body, full, is_repeatable=True, watch=watch))
         return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET)
 
-    async def _watching(self, read: Callable[[Watch], Awaitable[T]]) -> tuple[T, Watch]:
+    async def _read_with_watch(self, read: Callable[[Watch], Awaitable[T]]) -> tuple[T, Watch]:
+        """Call `read` with a new watch, and return its result and the watch. Cancel the watch if the read fails."""
         watch = Watch(self.session.require_answer)
         try:
             return await read(watch), watch
@@ -371,43 +519,69 @@ class BaseClient:
             raise
 
     async def get_acl(self, path: str) -> tuple[tuple[ACL, ...], Stat]:
-        """Return ACL and `Stat` of the znode `path`. Raises `NoNode`, `NoAuth`."""
+        """Read the ACL of the znode `path`.
+
+        Returns the entries of the ACL, and the znode's `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `NoAuth`: this client may not read the ACL.
+        """
         full = self.session.chroot.to_server(path)
-        answer = await self.session.call(
-            Request(OpCode.GET_ACL, GetACLRequest(full).encode(), full, is_repeatable=True)
-        )
+        body = GetACLRequest(full).encode()
+        answer = await self.session.call(Request(OpCode.GET_ACL, body, full, is_repeatable=True))
         response = GetACLResponse.decode(answer.frame, ANSWER_OFFSET)
         return response.acl, response.stat
 
     def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> Reads:
-        """Choose a consistency for reads: `await client.reads("linearizable").get(path)`; see `coord_client.reads`.
+        """Read with a chosen consistency, and learn how fresh each answer is.
 
-        `consistency` is one of:
+            answer = await client.reads("linearizable").get("/app/config")
+            print(answer.value.data, answer.age_ms)
 
-        - "session": the client sees its own writes, and never an older state than before. Other reads do the same.
+        The consistency levels are:
+
+        - "session": the client sees its own writes, and never an older state than before. Plain reads do the same.
         - "any": the state that the server has. With `connect(read_only=True)`, the server needs no quorum.
         - "linearizable": everything that was committed before the call.
         - "leader": only the leader answers. The client moves its connection to the leader.
 
-        `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server.
+        Arguments:
+
+        - `consistency`: one of these levels; "session" by default.
+        - `max_age`: maximum age of the server's state, in seconds. The default accepts any age. Requires a coord
+          server.
+
+        Returns a `coord_client.reads.Reads` with the methods `get`, `exists` and `get_children`.
         """
         return Reads(self.session, consistency, max_age)
 
     async def sync(self, path: str = "/", *, at_least: int | None = None) -> None:
-        """Wait until the server has applied all writes committed before this call, so that later reads see them.
+        """Make later reads see all writes that were committed before this call, including those of other clients.
 
-        `at_least`: the `position()` of another client. The call then waits only if this client has not seen that state
-        yet. Raises `ClusterReset` for a position of another cluster, or from before a restore.
+        The call waits until this client's server has applied these writes.
 
-        `path` is sent to the server, as in ZooKeeper. The call covers the writes to all paths.
+        Arguments:
+
+        - `path`: sent to the server, as in ZooKeeper. The call covers the writes to all paths, whatever this path is.
+        - `at_least`: the `position()` of another client. The call then waits only if this client has not seen that
+          state yet.
+
+        Raises:
+
+        - `ClusterReset`: `at_least` is a position of another cluster, or from before a restore.
         """
         require_type("at_least", at_least, int, optional=True)
         if at_least is not None and self._has_seen(at_least):
             return
+
         full = self.session.chroot.to_server(path)
         await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
         if at_least is None or self._has_seen(at_least):
             return
+
+        # The server has caught up, so this cluster has never had the state `at_least`.
         if at_least >= FIRST_POSITION:
             raise ClusterReset(
                 f"{path}: the position {at_least} is from another cluster, or from before a restore or a loss"
@@ -422,18 +596,28 @@ class BaseClient:
         return 0 <= self.session.lineage.zxid_of(position) <= self.session.last_zxid
 
     def position(self) -> int:
-        """Return a 64-bit number for the newest state that this client has seen.
+        """Get a token with which another client can catch up with the newest state that this client has seen.
 
-        Any client can pass it to `sync` as `at_least`, or to `watch` as `after`.
+        Returns a 64-bit number. Any client can pass it to `sync` as `at_least`, or to `watch` as `after`.
         """
         return self.session.lineage.position(self.session.lineage.zxid)
 
     # Identity.
 
     async def add_auth(self, scheme: str, auth: str | bytes) -> None:
-        """Add an identity, now and after each reconnect: for example `scheme` "digest" with `auth` "user:password".
+        """Authenticate with an additional identity, now and after each reconnect.
 
-        Raises `AuthFailed`; the server then closes the connection, and the client reconnects without the identity.
+            await client.add_auth("digest", "user:password")
+
+        Arguments:
+
+        - `scheme`: the authentication scheme, such as "digest". Pass SASL and Kerberos logins to `connect` instead.
+        - `auth`: the credentials, such as "user:password".
+
+        Raises:
+
+        - `AuthFailed`: the server has refused the credentials. It then closes the connection, and the client reconnects
+          without this identity.
         """
         if scheme in SASL_SCHEMES:
             raise ValueError(f"a SASL login precedes all requests: pass the {scheme} credentials to connect()")
@@ -442,11 +626,13 @@ class BaseClient:
         self.session.handshake.credentials.append((scheme, data))
 
     async def who_am_i(self) -> list[tuple[str, str]]:
-        """Return the identities of the connection as (scheme, user)."""
+        """Ask the server which identities it has authenticated for this connection.
+
+        Returns a list of (scheme, user) pairs.
+        """
         answer = await self.session.call(Request(OpCode.WHO_AM_I, b"", is_repeatable=True))
-        return [
-            (each.auth_scheme, each.user) for each in WhoAmIResponse.decode(answer.frame, ANSWER_OFFSET).client_info
-        ]
+        response = WhoAmIResponse.decode(answer.frame, ANSWER_OFFSET)
+        return [(identity.auth_scheme, identity.user) for identity in response.client_info]
 
     # Watches.
 
@@ -454,27 +640,41 @@ class BaseClient:
     async def watch(
         self, path: str, *, recursive: bool = False, after: int | Literal["now"] = "now"
     ) -> AsyncIterator[ChangeStream]:
-        """`async with client.watch(path) as changes: async for change_set in changes: …`: follow each change of `path`.
+        """Follow every change of a znode or a subtree.
 
-        The watch covers the znode, and the creation and deletion of its children. With `recursive`, it covers all
-        znodes in the subtree. `path` need not exist.
+            async with client.watch("/jobs", recursive=True) as changes:
+                async for change_set in changes:
+                    for event in change_set.events:
+                        print(event.type, event.path, event.data)
 
         The watch delivers one `ChangeSet` for each transaction, with the data and the `Stat` of each change. It misses
-        nothing, also across lost connections and expired sessions. `coord_client._operations.changes` has the details.
-
-        The watch begins with the first change after `after`, which is a `ChangeStream.position` or a zxid. With "now",
-        it begins after all writes that are acknowledged so far. Raises `HistoryCompacted` if the server lacks these
-        changes, and `ClusterReset` for a position of another cluster, or from before a restore.
+        nothing, even across lost connections and expired sessions, because it reads the changes from the servers'
+        history. To resume after a restart of the program, store `ChangeStream.position` and pass it as `after`.
 
         In a CRDT subtree, the watch shows a write only when the log has merged it. A read may show that write earlier.
 
-        Raises `ExtensionUnavailable` on ZooKeeper. `get_and_watch` and `Client.config` work there.
+        Arguments:
+
+        - `path`: path of the znode, which need not exist. The watch covers the znode, and the creation and deletion of
+          its children.
+        - `recursive`: cover all znodes in the subtree.
+        - `after`: a `ChangeStream.position` or a zxid; the watch begins with the first change after it. With the
+          default, "now", the watch begins after all writes that have been acknowledged so far.
+
+        Returns a context manager for a `ChangeStream`.
+
+        Raises:
+
+        - `HistoryCompacted`: the server no longer has the changes that follow `after`.
+        - `ClusterReset`: `after` is a position of another cluster, or from before a restore.
+        - `ExtensionUnavailable`: the server is a ZooKeeper. Use `get_and_watch` or `Client.config` there.
         """
         if after != "now":
             if not isinstance(after, int):
                 raise wrong_type("after", after, 'a zxid (an int) or "now"')
             if after < 0:
                 raise ValueError(f'{path}: after is {after}; pass a zxid, or "now"')
+
         self.session.require_own_loop()
         await self.session.require_extensions(f"{path}: this watch needs coord's servers")
         if after == "now":
@@ -482,8 +682,10 @@ class BaseClient:
             after = self.position()
         else:
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
-        full, zxid = self.session.chroot.to_server(path), self.session.lineage.zxid_of(after)
+
+        full = self.session.chroot.to_server(path)
+        zxid = self.session.lineage.zxid_of(after)
         reader = TransactionReader(self.session, full, zxid, is_recursive=recursive)
-        await reader.fetch()  # the entry raises the errors of the first page, such as `HistoryCompacted`
+        await reader.fetch()  # so that entering the block raises the first page's errors, such as `HistoryCompacted`
         with closing(ChangeStream(self.session, path, reader)) as stream:
             yield stream

@@ -6,9 +6,9 @@
                 print(event.type, event.path, event.data)
             stored = changes.position                     # store it, to resume after a restart of the program
 
-Each server keeps a history of changes. The iteration reads it in pages, when it has run out of changes. So no
-queue grows behind a slow reader, and a new connection or session needs no special treatment. After the last page, the
-server's watch reports the zxid of the next change.
+Each server keeps a history of changes. The iteration reads the next page of that history only when it has run out of
+changes, so no queue grows behind a slow reader, and a new connection or session needs no special treatment. After the
+last page, a watch on the server reports the zxid of the next change.
 
 The position of a watch also advances while its znodes do not change. Otherwise, the writes to other znodes would push
 the position of a quiet watch out of the servers' history.
@@ -35,7 +35,7 @@ EMPTY_PAGE_PAUSE: Final = 0.05
 
 
 class ZnodeEvent(NamedTuple):
-    """One change of a znode, with the znode's state directly after the change."""
+    """Describes one change of a watched znode, with the znode's state immediately after the change."""
 
     type: EventType
     """CREATED, DATA_CHANGED or DELETED."""
@@ -44,17 +44,17 @@ class ZnodeEvent(NamedTuple):
     """Path of the znode."""
 
     data: bytes | None
-    """None for a deletion."""
+    """Data of the znode after the change; None for a deletion."""
 
     stat: Stat | None
-    """None for a deletion."""
+    """`Stat` of the znode after the change; None for a deletion."""
 
 
 class ChangeSet(NamedTuple):
     """All changes that one transaction has made to the watched znodes."""
 
     zxid: int
-    """Zxid of the transaction. To resume a watch, store `ChangeStream.position`, which names the cluster too."""
+    """Zxid of the transaction. To resume a watch, store `ChangeStream.position`, which also identifies the cluster."""
 
     events: tuple[ZnodeEvent, ...]
     """The changes, in the order in which they were made. There is at least one."""
@@ -73,17 +73,20 @@ class HistoryCursor:
         self.after = after
         """Zxid up to which all changes were read."""
         self._skip = 0
-        """Number of the server's recorded changes after `after` that were passed. A page can end in a transaction."""
+        """Number of history records past `after` that were already read. A page can end inside a transaction."""
         self.lineage = session.lineage
 
     def skip_to(self, zxid: int) -> None:
         """Leave out the changes up to `zxid`. This never moves the cursor back."""
         if zxid > self.after:
-            self.after, self._skip = zxid, 0
+            self.after = zxid
+            self._skip = 0
 
     def new_request(self, watch: Watch | None = None) -> Request:
-        """Return the request for the next page. After the last page, `watch` fires at the next change, or when the
-        connection ends."""
+        """Return the request for the next page.
+
+        If that page is the last one, `watch` fires at the next change, or when the connection ends.
+        """
         record = ReadChangesRequest(self._full, self._is_recursive, self.after, self._skip, watch=watch is not None)
         return Request(OpCode.READ_CHANGES, record.encode(), self._full, is_repeatable=True, watch=watch)
 
@@ -94,10 +97,14 @@ class HistoryCursor:
         """
         request = request or self.new_request()
         with self.lineage.pinned(self._session.chroot.to_client(self._full)):
-            page = ChangesPage.decode((await self._session.call_extension(request)).frame, ANSWER_OFFSET)
-        if page.has_more and (page.after, page.skip) == (self.after, self._skip):
+            answer = await self._session.call_extension(request)
+        page = ChangesPage.decode(answer.frame, ANSWER_OFFSET)
+
+        has_advanced = page.after != self.after or page.skip != self._skip
+        if page.has_more and not has_advanced:
             await anyio.sleep(EMPTY_PAGE_PAUSE)
-        self.after, self._skip = page.after, page.skip
+        self.after = page.after
+        self._skip = page.skip
         return page
 
 
@@ -150,11 +157,13 @@ class TransactionReader:
         self.next_change = None
         watch = request.watch
         assert watch is not None, "each request of this reader has a watch"
+
         try:
             page = await self.cursor.read(request)
         except BaseException:
             watch.cancel()
             raise
+
         self.unread += page.changes
         if page.has_more:
             watch.cancel()
@@ -164,20 +173,30 @@ class TransactionReader:
         return page
 
     def take_transaction(self) -> list[ChangeRecord]:
-        """Remove and return the changes of the oldest transaction; no changes if it is not completely fetched."""
+        """Remove and return the changes of the oldest transaction, or an empty list if it is not completely fetched."""
+        if not self.unread:
+            return []
+        zxid = self.unread[0].zxid
+        if zxid > self.cursor.after:  # the next page may continue this transaction
+            return []
+
         changes: list[ChangeRecord] = []
-        zxid = self.unread[0].zxid if self.unread else 0
-        while self.unread and self.unread[0].zxid == zxid <= self.cursor.after:
+        while self.unread and self.unread[0].zxid == zxid:
             changes.append(self.unread.popleft())
         return changes
 
 
 class ChangeStream(Stream[ChangeSet]):
-    """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
+    """Delivers the changes of a `Client.watch` to one task or thread, as one `ChangeSet` for each transaction.
 
-    The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
-    raises `HistoryCompacted` if the member no longer has the next change, and `NoAuth` if the client may no longer read
-    the watched znode. It raises `ClusterReset` if the cluster was restored or replaced.
+    The iteration continues across lost connections and expired sessions. No change is lost if a wait times out, or if
+    async code cancels it.
+
+    The iteration raises:
+
+    - `HistoryCompacted`: the server no longer has the next change.
+    - `NoAuth`: the client may no longer read the watched znode.
+    - `ClusterReset`: the cluster was restored or replaced.
     """
 
     def __init__(self, session: Session, path: str, reader: TransactionReader) -> None:
@@ -189,16 +208,19 @@ class ChangeStream(Stream[ChangeSet]):
 
     @property
     def position(self) -> int:
-        """A 64-bit number for `zxid` in this cluster. A new watch with `after=position` continues the iteration."""
+        """Token for resuming this watch: pass it to `Client.watch` as `after`.
+
+        It is a 64-bit number that identifies both `zxid` and the cluster.
+        """
         return self._reader.cursor.lineage.position(self.zxid)
 
     @property
     def zxid(self) -> int:
-        """Zxid up to which the iteration has returned all changes. Store `position`, which names the cluster too."""
+        """Zxid up to which the iteration has returned all changes. To resume the watch, store `position` instead."""
         return self._reader.zxid
 
     def close(self) -> None:
-        """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
+        """End the iteration, even if its reader is waiting. Leaving the watch's `with` block also does this."""
         self._is_left = True
         self._reader.stop_watching()
 
@@ -207,7 +229,9 @@ class ChangeStream(Stream[ChangeSet]):
         while not self._is_left:
             self._reader.cursor.lineage.require(self.path)
             if changes := self._reader.take_transaction():
-                return ChangeSet(changes[0].zxid, tuple(map(self._event_of, changes)), changes[0].time_ms)
+                events = tuple(self._build_event(change) for change in changes)
+                return ChangeSet(changes[0].zxid, events, changes[0].time_ms)
+
             if self._reader.next_change is not None and self._reader.is_watching:
                 await self._reader.next_change.wait()
             else:
@@ -226,6 +250,9 @@ class ChangeStream(Stream[ChangeSet]):
         if self._is_left:  # also if it was closed during the request
             self._reader.stop_watching()
 
-    def _event_of(self, change: ChangeRecord) -> ZnodeEvent:
-        state = (None, None) if change.type == EventType.DELETED else (change.data or b"", change.stat)
-        return ZnodeEvent(EventType(change.type), self._session.chroot.to_client(change.path), *state)
+    def _build_event(self, change: ChangeRecord) -> ZnodeEvent:
+        event_type = EventType(change.type)
+        path = self._session.chroot.to_client(change.path)
+        if event_type is EventType.DELETED:
+            return ZnodeEvent(event_type, path, data=None, stat=None)
+        return ZnodeEvent(event_type, path, change.data or b"", change.stat)

@@ -11,7 +11,7 @@ from coord_protocol.errors import ApiError, CoordError, NoNode, NotEmpty, Reques
 from coord_protocol.paths import join
 from coord_protocol.requests import ANY_VERSION
 
-BATCH: Final = 500  # deletes per transaction
+BATCH_SIZE: Final = 500  # deletes per transaction
 MAX_ATTEMPTS: Final = 10  # attempts to delete a subtree in which other clients create znodes meanwhile
 
 
@@ -29,25 +29,29 @@ async def delete_subtree(client: ListingClient, path: str, version: int, deleted
     """Implement `Client.delete` with `recursive`. The deleted paths are appended to `deleted`, also before an error."""
     if client.session.chroot.to_server(path) == "/":
         raise ValueError("the root cannot be deleted; name the znodes below it")
+
     checks: list[Op] = [] if version == ANY_VERSION else [Check(path, version)]
     deleted_before = len(deleted)
-    found = await _list_subtree(client, path)
+    paths = await _list_subtree(client, path)
     try:
         for _ in range(MAX_ATTEMPTS):
             with suppress(NotEmpty):
-                found.reverse()
-                for start in range(0, len(found), BATCH):
-                    await _delete_all(client, found[start : start + BATCH], checks, deleted)
+                paths.reverse()  # children before their parents
+                for start in range(0, len(paths), BATCH_SIZE):
+                    await _delete_all(client, paths[start : start + BATCH_SIZE], checks, deleted)
                 return
+
+            # Another client has created a znode in the subtree.
             try:
-                found = await _list_subtree(client, path)
+                paths = await _list_subtree(client, path)
             except NoNode:
                 return
         raise NotEmpty(path, "other clients keep creating znodes below it")
     except CoordError as error:
-        error.definite = error.definite and len(deleted) == deleted_before
+        if len(deleted) > deleted_before:
+            error.definite = False
         if isinstance(error, ApiError):
-            error.op_index = None
+            error.op_index = None  # the caller does not know these transactions
         raise
 
 
@@ -60,11 +64,13 @@ async def _list_subtree(client: ListingClient, path: str) -> list[str]:
         with suppress(NoNode):
             children[parent] = await client.get_children(parent, in_pages=True)
 
-    while level := sorted(join(parent, name) for parent, names in children.items() for name in names):
+    while True:
+        level = sorted(join(parent, name) for parent, names in children.items() for name in names)
+        if not level:
+            return found
         found += level
         children.clear()
         await for_each(level, list_children)
-    return found
 
 
 async def _delete_all(client: ListingClient, paths: list[str], checks: list[Op], deleted: list[str]) -> None:

@@ -9,9 +9,10 @@ from coord_protocol.extensions import LEASE_SECRET_BYTES
 
 @dataclass(frozen=True, slots=True, repr=False)
 class LeaseKey:
-    """The `id` and `secret` of a lease, which are needed to keep it alive, create znodes under it and end it.
+    """Gives a client the right to keep a lease alive, to create znodes under it, and to end it.
 
-    `str` returns the key as text for storage, and `parse` reads that text. `repr` hides the secret.
+    A key consists of the lease's `id` and its `secret`. `str` returns the key as text for storage, and `parse` reads
+    that text. `repr` hides the secret.
 
     >>> key = LeaseKey(0x1A2B, bytes(range(16)))
     >>> str(key), key
@@ -25,13 +26,18 @@ class LeaseKey:
 
     @classmethod
     def parse(cls, text: str) -> LeaseKey:
-        """Read a key from `text`. Raises `ValueError` if the text is invalid; the message hides the text."""
-        number, _, secret = text.strip().partition("-")
+        """Restore a key from the `text` that `str` has returned for it.
+
+        Raises:
+
+        - `ValueError`: the text is not a key. The message does not repeat the text, which may contain a secret.
+        """
+        id_text, _, secret_text = text.strip().partition("-")
         try:
-            key = cls(int(number, 16), bytes.fromhex(secret))
+            key = cls(int(id_text, 16), bytes.fromhex(secret_text))
         except ValueError:
-            key = cls(0, b"")
-        if key.id <= 0 or len(key.secret) != LEASE_SECRET_BYTES:
+            key = None  # raise below, so that the traceback does not show this error, which quotes the text
+        if key is None or key.id <= 0 or len(key.secret) != LEASE_SECRET_BYTES:
             raise ValueError(f"a lease's key is its id, '-' and {2 * LEASE_SECRET_BYTES} hex digits")
         return key
 

@@ -44,13 +44,16 @@ class ChildPages:
     async def __anext__(self) -> list[str]:
         if self._before is None:
             raise StopAsyncIteration
-        session, full = self._session, self._full
+
+        session = self._session
+        full = self._full
         await session.wait_connected()
         if not session.has_extensions:
             body = GetChildrenRequest(full, watch=False).encode()
             answer = await session.call(Request(OpCode.GET_CHILDREN2, body, full, is_repeatable=True))
             self._before = None
             return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET).children
+
         body = ChildrenPageRequest(full, self._before).encode()
         answer = await session.call_extension(Request(OpCode.CHILDREN_PAGE, body, full, is_repeatable=True))
         page = ChildrenPage.decode(answer.frame, ANSWER_OFFSET)
@@ -66,17 +69,26 @@ class ChildPages:
         names = await anext(self)
         if self._before is None:
             return names
+
         with suppress(NotReadOnly):  # a read-only server refuses readChildren, but it applies no multi either
-            if (ordered := await self._read_by_name()) is not None:
-                return ordered
-        return list(dict.fromkeys([*names, *[name async for page in self for name in page]]))
+            ordered_names = await self._read_by_name()
+            if ordered_names is not None:
+                return ordered_names
+
+        async for page in self:
+            names += page
+        return list(dict.fromkeys(names))
 
     async def _read_by_name(self) -> list[str] | None:
-        """Return None for a CRDT znode whose children have no index. No multi can change such a znode."""
+        """Return the names of all children in ascending order.
+
+        Return None for a CRDT znode whose children have no index. No multi can change such a znode.
+        """
         names: list[str] = []
         while True:
-            # In ascending order, the list would follow a producer of sequential znodes for ever.
-            body = ReadChildrenRequest(self._full, names[-1] if names else "", omits_data=True).encode()
+            # Pages come in descending order. Otherwise the loop would follow a producer of sequential znodes forever.
+            last_name = names[-1] if names else ""
+            body = ReadChildrenRequest(self._full, last_name, omits_data=True).encode()
             answer = await self._session.call(Request(OpCode.READ_CHILDREN, body, self._full, is_repeatable=True))
             found = ChildrenData.decode(answer.frame, ANSWER_OFFSET)
             names += found.names
@@ -107,10 +119,9 @@ async def read_lease(session: Session, lease_id: int, before: int = 0, *, with_z
 
     `before`: `older_znodes` of the previous page, or 0 for the first page.
     """
-    request = Request(
-        OpCode.LEASE_INFO, LeaseInfoRequest(lease_id, before, not with_znodes).encode(), is_repeatable=True
-    )
-    return LeaseInfo.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
+    body = LeaseInfoRequest(lease_id, before, not with_znodes).encode()
+    answer = await session.call_extension(Request(OpCode.LEASE_INFO, body, is_repeatable=True))
+    return LeaseInfo.decode(answer.frame, ANSWER_OFFSET)
 
 
 async def add_older_znodes(session: Session, info: LeaseInfo) -> None:
@@ -119,8 +130,14 @@ async def add_older_znodes(session: Session, info: LeaseInfo) -> None:
     If the lease ends meanwhile, or the call is cancelled, `info` stays as it is.
     """
     pages = [info]
-    with suppress(NoLease):
+    try:
         while before := pages[-1].older_znodes:
-            pages.append(await read_lease(session, info.lease_id, before, with_znodes=True))
-        info.znodes = list(dict.fromkeys(path for page in reversed(pages) for path in page.znodes))
-        info.older_znodes, info.is_filtered = 0, any(page.is_filtered for page in pages)
+            page = await read_lease(session, info.lease_id, before, with_znodes=True)
+            pages.append(page)
+    except NoLease:
+        return
+
+    oldest_first = [path for page in reversed(pages) for path in page.znodes]
+    info.znodes = list(dict.fromkeys(oldest_first))
+    info.older_znodes = 0
+    info.is_filtered = any(page.is_filtered for page in pages)

@@ -28,17 +28,22 @@ async def commit_below(client: BaseClient, parent: Parent, operations: Sequence[
 
     An ephemeral znode is created in the session of this call or not at all, so that the recipe knows its owner.
     """
-    first, is_bound = ensuring(client, parent), has_ephemeral(operations)
+    first = ensuring(client, parent)
+    is_bound = has_ephemeral(operations)
     return await commit(client.session, client.default_acl, operations, first=first, is_bound=is_bound)
 
 
 def ensuring(client: BaseClient, parent: Parent) -> list[Extension]:
     """Return the operations with which coord's servers create `parent` and the client's chroot, if they are missing."""
-    needed = [Parent("/", mode=CreateMode.PERSISTENT), parent] if client.session.chroot.path else [parent]
-    return [_ensure(client, each) for each in needed]
+    operations = []
+    if client.session.chroot.path:
+        chroot = Parent("/", mode=CreateMode.PERSISTENT)
+        operations.append(_build_ensure_path(client, chroot))
+    operations.append(_build_ensure_path(client, parent))
+    return operations
 
 
-def _ensure(client: BaseClient, parent: Parent) -> Extension:
+def _build_ensure_path(client: BaseClient, parent: Parent) -> Extension:
     def record(path: str) -> EnsurePathRequest:
         return EnsurePathRequest(path, b"", client.default_acl, parent.mode, parent.ttl_ms)
 

@@ -26,16 +26,21 @@ async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy 
     """Return the policy that was set for `full`, or with `inherited` the policy that applies to `full`."""
     await require_policies(session, full)
     if not inherited:
-        return (await read_policy(session, full)).policy
-    found = None
+        stored = await read_policy(session, full)
+        return stored.policy
+
+    # Walk from the top down. The innermost policy applies, but a CRDT or chain policy covers its whole subtree.
+    innermost = None
     for subtree in subtrees_containing(full):
         policy, version = await read_policy(session, subtree)
         if version is None:
             break  # a policy znode that does not exist has no descendants
-        if policy is not None and (policy.type is not None or policy.is_chain):
+        if policy is None:
+            continue
+        if policy.type is not None or policy.is_chain:
             return policy
-        found = policy or found
-    return found
+        innermost = policy
+    return innermost
 
 
 async def crdt_type(client: BaseClient, path: str) -> DataType | None:
@@ -58,11 +63,12 @@ async def require_policies(session: Session, full: str) -> None:
 async def read_policy(session: Session, full: str) -> _Stored:
     """Read the policy znode of a subtree."""
     path = policy_path(full)
+    body = GetDataRequest(path, watch=False).encode()
     try:
-        answer = await session.call(
-            Request(OpCode.GET_DATA, GetDataRequest(path, False).encode(), path, is_repeatable=True)
-        )
+        answer = await session.call(Request(OpCode.GET_DATA, body, path, is_repeatable=True))
     except NoNode:
-        return _Stored(None, None)
+        return _Stored(policy=None, version=None)
+
     response = GetDataResponse.decode(answer.frame, ANSWER_OFFSET)
-    return _Stored(parse_policy(response.data.decode()) if response.data else None, response.stat.version)
+    policy = parse_policy(response.data.decode()) if response.data else None
+    return _Stored(policy, response.stat.version)

@@ -1,4 +1,4 @@
-"""Transactions: operations that are all applied, or none of them.
+"""Transactions: groups of operations that are applied atomically.
 
     await client.transaction(held.fence(), Set("/jobs/7", b"done"), Delete("/todo/7"))
 
@@ -56,7 +56,7 @@ def create_mode(*, ephemeral: bool, sequence: bool) -> CreateMode:
     return CreateMode.EPHEMERAL if ephemeral else CreateMode.PERSISTENT
 
 
-def creation(
+def build_create_request(
     path: str,
     data: bytes,
     acl: tuple[ACL, ...],
@@ -70,12 +70,14 @@ def creation(
     """Return the request of `Client.create`; `path` is the path on the server."""
     if container:
         return OpCode.CREATE_CONTAINER, CreateRequest(path, data, acl, CreateMode.CONTAINER)
+
     if ttl is not None:
         require_seconds(ttl=ttl)
         if not 0 < ttl < inf:
             raise ValueError(f"{path}: ttl must be a finite number of seconds above 0, not {ttl}")
         mode = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL if sequence else CreateMode.PERSISTENT_WITH_TTL
         return OpCode.CREATE_TTL, CreateTTLRequest(path, data, acl, mode, round(ttl * 1000))
+
     mode = create_mode(ephemeral=ephemeral, sequence=sequence)
     if lease is None:
         return OpCode.CREATE2, CreateRequest(path, data, acl, mode)
@@ -98,11 +100,24 @@ def lease_fence(key: LeaseKey) -> Check:
 def fencing(fence: Check | None) -> tuple[Check, ...]:
     """Return the operations that a recipe adds to the end of a transaction for its argument `fence`."""
     require_type("fence", fence, Check, optional=True)
-    return () if fence is None else (fence if isinstance(fence, Fence) else Fence(*fence),)
+    if fence is None:
+        return ()
+    if not isinstance(fence, Fence):
+        fence = Fence(*fence)  # so that its refusal raises `LockLost`
+    return (fence,)
 
 
 class Create(NamedTuple):
-    """Create the znode `path` with `data`. `ephemeral` and `sequence` are the same as in `Client.create`."""
+    """Creates a znode as part of a `Client.transaction`. The znode's parent must exist.
+
+    Arguments:
+
+    - `path`: path of the new znode.
+    - `data`: its content; empty by default.
+    - `ephemeral`: delete the znode when the session ends.
+    - `sequence`: append a unique, increasing number of ten digits to the name.
+    - `acl`: ACL of the znode. The default is the client's `default_acl`.
+    """
 
     path: str
     data: bytes = b""
@@ -120,9 +135,14 @@ class Create(NamedTuple):
 
 
 class Set(NamedTuple):
-    """Write `data` to `path`. Refuse the transaction if the znode has another `version`.
+    """Replaces the data of a znode as part of a `Client.transaction`.
 
-    A `version` of -1 accepts any version.
+    Arguments:
+
+    - `path`: path of the znode.
+    - `data`: its new content.
+    - `version`: the `Stat.version` that the znode must have, or the transaction is refused. The default, -1, accepts
+      any version.
     """
 
     path: str
@@ -135,9 +155,13 @@ class Set(NamedTuple):
 
 
 class Delete(NamedTuple):
-    """Delete `path`. Refuse the transaction if the znode has another `version`.
+    """Deletes a znode as part of a `Client.transaction`.
 
-    A `version` of -1 accepts any version.
+    Arguments:
+
+    - `path`: path of the znode.
+    - `version`: the `Stat.version` that the znode must have, or the transaction is refused. The default, -1, accepts
+      any version.
     """
 
     path: str
@@ -172,10 +196,10 @@ class Committed(NamedTuple):
     zxid: int
 
 
-def missing_parent(path: str, chroot: Chroot, remedy: str) -> NoNode:
+def missing_parent_error(path: str, chroot: Chroot, remedy: str) -> NoNode:
     """Return the error for a create whose parent does not exist.
 
-    >>> print(missing_parent("/a/b", Chroot(), "create it"))
+    >>> print(missing_parent_error("/a/b", Chroot(), "create it"))
     /a/b: its parent /a does not exist: create it
     """
     parent = parent_of(path)
@@ -193,7 +217,7 @@ def not_creatable(path: str, chroot: Chroot) -> NoAuth:
 
 def has_ephemeral(operations: Sequence[Op | Extension]) -> bool:
     """Return whether the operations create an ephemeral znode."""
-    return any(isinstance(each, Create) and each.ephemeral for each in operations)
+    return any(isinstance(operation, Create) and operation.ephemeral for operation in operations)
 
 
 async def commit(
@@ -208,14 +232,43 @@ async def commit(
     """Apply all `operations` or none. `acl` is the client's default ACL. Raises the error of the refused operation.
 
     `first`: operations that precede `operations`. They have no result, and their errors have no `op_index`.
-    `then`: reads to send directly behind the transaction; see `Session.call`.
-    `is_bound`: see `Request.is_bound`.
+    `then`: reads to pipeline behind the transaction; see `Session.call`.
+    `is_bound`: whether the transaction must not continue in the next session.
     """
-    chroot, requests = session.chroot, []
-    for operation in (*first, *operations):
+    chroot = session.chroot
+    all_operations = (*first, *operations)
+    request = Request(OpCode.MULTI, _encode_operations(all_operations, acl, chroot))
+    request.is_bound = is_bound
+    answer = await session.call(request, then=then)
+
+    responses = decode_multi_response(answer.frame, ANSWER_OFFSET)
+    failure = find_failure(responses)
+    if failure is None:
+        results = [_convert_result(record, chroot) for _, record in responses[len(first) :]]
+        return Committed(results, answer.zxid)
+
+    index, code = failure
+    refused = all_operations[index]
+    op_index = index - len(first) if index >= len(first) else None  # the caller's index; None within `first`
+    if code == Code.QUOTA_EXCEEDED:
+        error = quota_error(answer.frame, ANSWER_OFFSET + failure_size(len(responses)), refused.path)
+        error.op_index = op_index
+        raise error
+    if op_index is not None:
+        raise _build_error(operations, op_index, code, chroot)
+    if _is_refused_parent(refused, code):
+        raise not_creatable(refused.path, chroot)
+    raise error_for(code, refused.path)
+
+
+def _encode_operations(operations: Sequence[Op | Extension], default_acl: tuple[ACL, ...], chroot: Chroot) -> bytes:
+    """Return the body of a multi request."""
+    requests: list[Operation] = []
+    for operation in operations:
         if isinstance(operation, Create):
-            own_acl = acl if operation.acl is None else tuple(operation.acl)
-            requests.append(operation._request(chroot.to_server(operation.path, operation.sequence), own_acl))
+            acl = default_acl if operation.acl is None else tuple(operation.acl)
+            full = chroot.to_server(operation.path, operation.sequence)
+            requests.append(operation._request(full, acl))
         elif isinstance(operation, _LeaseFence):
             requests.append((OpCode.CHECK_LEASE, CheckLeaseRequest(operation.key.id, operation.key.secret)))
         elif isinstance(operation, Check | Set | Delete | Extension):
@@ -225,22 +278,7 @@ async def commit(
                 f"an operation must be a Check, Create, Set or Delete, not {type(operation).__name__}: pass each"
                 " operation as an argument of its own, and a list as *operations"
             )
-    request = Request(OpCode.MULTI, encode_multi_request(requests))
-    request.is_bound = is_bound
-    answer = await session.call(request, then=then)
-    results = decode_multi_response(answer.frame, ANSWER_OFFSET)
-    if (failure := find_failure(results)) is not None:
-        index, code = failure
-        if code == Code.QUOTA_EXCEEDED:
-            path = (*first, *operations)[index].path
-            error = quota_error(answer.frame, ANSWER_OFFSET + failure_size(len(results)), path)
-            error.op_index = index - len(first) if index >= len(first) else None
-            raise error
-        if index < len(first):
-            path = first[index].path
-            raise not_creatable(path, chroot) if _is_refused_parent(first[index], code) else error_for(code, path)
-        raise _error_of(operations, index - len(first), code, chroot)
-    return Committed([_result_of(record, chroot.to_client) for _, record in results[len(first) :]], answer.zxid)
+    return encode_multi_request(requests)
 
 
 def _is_refused_parent(operation: Op | Extension, code: int) -> bool:
@@ -248,30 +286,35 @@ def _is_refused_parent(operation: Op | Extension, code: int) -> bool:
     return code == Code.NO_AUTH and isinstance(operation, Extension) and operation.opcode == OpCode.ENSURE_PATH
 
 
-def _error_of(operations: Sequence[Op | Extension], index: int, code: int, chroot: Chroot) -> CoordError:
+def _build_error(operations: Sequence[Op | Extension], index: int, code: int, chroot: Chroot) -> CoordError:
     """Return the error for the refused operation of a transaction."""
-    operation, place = operations[index], f"operation {index + 1} of {len(operations)}"
+    operation = operations[index]
     if isinstance(operation, Fence) and code in (Code.NO_NODE, Code.BAD_VERSION, Code.NO_LEASE):
         return LockLost(f"{operation.path}: this fence has refused a write, because its grant has ended; stop the work")
+
+    place = f"operation {index + 1} of {len(operations)}"
     error: CoordError
     if code == Code.NO_NODE and isinstance(operation, Create):
-        error = missing_parent(operation.path, chroot, f"{place}; a transaction has no make_parents: use ensure_path")
+        error = missing_parent_error(
+            operation.path, chroot, f"{place}; a transaction has no make_parents: use ensure_path"
+        )
     elif code == Code.BAD_ARGUMENTS and isinstance(operation, Create) and operation.sequence:
         error = BadArguments(operation.path, f"{place}; {NO_SEQUENCE_NUMBER}")
     elif _is_refused_parent(operation, code):
         error = not_creatable(operation.path, chroot)
     else:
         error = error_for(code, operation.path, place)
+
     if isinstance(error, ApiError):
         error.op_index = index
     return error
 
 
-def _result_of(record: Record | None, to_client: Callable[[str], str]) -> OpResult:
-    """Return the caller's result of one operation. `to_client` converts the server's path to the client's."""
+def _convert_result(record: Record | None, chroot: Chroot) -> OpResult:
+    """Convert the server's response to one operation into the result that the caller gets."""
     match record:
         case CreateResponse() | Create2Response():
-            return to_client(record.path)
+            return chroot.to_client(record.path)
         case AddResponse():
             return record.previous
         case SetDataResponse():

@@ -33,20 +33,31 @@ def read_profile(name: str | None, warn: Callable[[str], None]) -> dict[str, Any
     Without a `name`, return the default profile, which need not exist. If `name` is the path of a file, return that
     file's default profile.
     """
-    file = Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "coord.toml")
     if name is not None and is_file_name(name):
-        file, name = Path(name), DEFAULT_PROFILE
+        file = Path(name)
+        name = DEFAULT_PROFILE
+    else:
+        config_directory = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+        file = Path(config_directory, "coord.toml")
+
     if name is None and not os.path.exists(file):
         return {}
     profiles = _read_file(file)
     if name is not None and name not in profiles:
         raise ValueError(f"{file}: no profile [{name}]; it has: {', '.join(profiles) or 'none'}")
+
     name = name or DEFAULT_PROFILE
-    values = {key: _parse(file, name, key, value) for key, value in profiles.get(name, {}).items()}
-    # Windows reports each file as readable and writable by all users, whatever its ACL is.
-    if values.get("auth") and os.name != "nt" and file.stat().st_mode & stat.S_IROTH:
+    profile = profiles.get(name, {})
+    values = {key: _parse_value(file, name, key, value) for key, value in profile.items()}
+    if values.get("auth") and _is_world_readable(file):
         warn(f"all users can read the credentials in {file}: restrict it with chmod 600")
     return values
+
+
+def _is_world_readable(file: Path) -> bool:
+    if os.name == "nt":  # Windows reports each file as readable and writable by all users, whatever its ACL is
+        return False
+    return bool(file.stat().st_mode & stat.S_IROTH)
 
 
 def _read_file(file: Path) -> dict[str, dict[str, object]]:
@@ -62,14 +73,18 @@ def _read_file(file: Path) -> dict[str, dict[str, object]]:
     return profiles
 
 
-def _parse(file: Path, name: str, key: str, value: Any) -> Any:
+def _parse_value(file: Path, name: str, key: str, value: Any) -> Any:
     """Parse one value of the profile `name`. A relative file name is resolved against the directory of `file`."""
     source = f"{file}: {name}.{key}"
     if key not in KEYS:
         raise ValueError(f"{source}: unknown key; expected one of {', '.join(KEYS)}")
-    texts = value if key in LIST_KEYS and isinstance(value, list) else [value]
-    if not all(isinstance(text, str) and text and "\0" not in text for text in texts):
-        raise ValueError(f"{source}: expected a quoted string")
+
+    is_list = key in LIST_KEYS and isinstance(value, list)
+    texts = value if is_list else [value]
+    for text in texts:
+        if not isinstance(text, str) or not text or "\0" in text:
+            raise ValueError(f"{source}: expected a quoted string")
+
     if key in FILE_KEYS:
         return file.parent / os.path.expanduser(value)
     return parse_option(key, texts, source)

@@ -48,48 +48,83 @@ def choose_settings(
     spell: Callable[[str], str] = str,
     has_tls: bool = False,
 ) -> ConnectSettings:
-    """Complete the `explicit` options, which are parsed values of `OPTIONS`. Raises `ValueError`.
+    """Fill in the options that the caller has not given, from the variables and the profile. Raises `ValueError`.
 
-    `warn` is called with the text of each warning. `spell` converts an option's key to its name in messages. `has_tls`:
-    the caller uses TLS even without TLS files.
+    `explicit`: the caller's options, as parsed values by their names in `OPTIONS`.
+    `warn`: called with the text of each warning.
+    `spell`: converts an option's key to its name in messages.
+    `has_tls`: whether the caller uses TLS even without TLS files.
     """
-    # With an explicit profile for staging, a forgotten COORD_SERVERS must not direct the client to production.
-    used = tuple(explicit) if "profile" in explicit else OPTIONS
-    given = {name: value for name in used if (value := explicit[name] if name in explicit else _read_variable(name))}
-    if is_file_name(given.get("profile", "")):  # the program, or a child process, may change its directory
-        given["profile"] = os.path.abspath(os.path.expanduser(given["profile"]))
+    given = _collect_given_options(explicit)
     profile = read_profile(given.get("profile"), warn)
     if "profile" not in given and _is_elsewhere(given.get("servers"), profile.get("servers")):
+        # The default profile describes other servers, so it does not apply.
         if not has_tls:
             _refuse_downgrade(given, profile, spell)
         profile = {}
     values: dict[str, Any] = {"servers": DEFAULT_SERVERS} | profile | given
-    stray = _stray_sources(values["servers"], explicit, given, profile)
-    source = "auth" if "auth" in given else "profile"
-    if source in stray and "auth" not in explicit and values.pop("auth", ()):
+    servers = values["servers"]
+
+    auth = values.get("auth", ())
+    auth_source = "auth" if "auth" in given else "profile"
+    stray_sources = _find_stray_sources(servers, explicit, given, profile)
+    if auth and "auth" not in explicit and auth_source in stray_sources:
+        auth = ()
         warn(
-            f"the credentials are meant for {stray[source]}, and are not sent to {values['servers']}; to send them"
+            f"the credentials are meant for {stray_sources[auth_source]}, and are not sent to {servers}; to send them"
             " there, set both COORD_SERVERS and COORD_AUTH, and pass no profile"
         )
-    ignored = [variable for name in OPTIONS if name not in used and (variable := _variable(name)) in os.environ]
-    passed_on = {
-        _variable(name): os.path.abspath(value) if name in FILE_KEYS else value
-        for name, value in values.items()
-        if name not in ("auth", "default_acl")  # an ACL entry with the scheme `auth` needs the credentials
-    }
-    # A child process gets our servers, so it must not inherit credentials that are meant for other servers.
-    withheld = [_variable(name) for name in stray]
-    files = values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key")
-    has_auth_of_profile = values.get("auth") and "auth" not in given
-    read_auth = partial(_read_auth, given.get("profile"), profile.get("servers"))
-    return ConnectSettings(
-        values["servers"],
-        values.get("auth", ()),
-        values.get("default_acl") or OPEN_ACL_UNSAFE,
-        read_tls_files(*files, spell=spell, warn=warn) if any(files) else None,
-        dict.fromkeys(ignored, "") | passed_on | dict.fromkeys(withheld, ""),
-        Renewable("the profile's credentials", read_auth, warn=warn) if has_auth_of_profile else None,
-    )
+
+    environment = _build_child_environment(values, explicit, stray_sources)
+
+    tls = None
+    if any(values.get(key) for key in FILE_KEYS):
+        tls = read_tls_files(
+            values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key"), spell=spell, warn=warn
+        )
+
+    renewable_auth = None
+    if auth and auth_source == "profile":
+        read_auth = partial(_read_auth, given.get("profile"), profile.get("servers"))
+        renewable_auth = Renewable("the profile's credentials", read_auth, warn=warn)
+
+    default_acl = values.get("default_acl") or OPEN_ACL_UNSAFE
+    return ConnectSettings(servers, auth, default_acl, tls, environment, renewable_auth)
+
+
+def _collect_given_options(explicit: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the non-empty options of the caller and of the environment variables."""
+    if "profile" in explicit:
+        # With an explicit profile for staging, a forgotten COORD_SERVERS must not direct the client to production.
+        options = dict(explicit)
+    else:
+        options = {name: explicit[name] if name in explicit else _read_variable(name) for name in OPTIONS}
+    given = {name: value for name, value in options.items() if value}
+
+    if is_file_name(given.get("profile", "")):  # the program, or a child process, may change its directory
+        given["profile"] = os.path.abspath(os.path.expanduser(given["profile"]))
+    return given
+
+
+def _build_child_environment(
+    values: Mapping[str, Any], explicit: Collection[str], stray_sources: Collection[str]
+) -> dict[str, str]:
+    """Return the variables that give a child process the chosen `values`. An empty value turns a variable off."""
+    environment = {}
+    if "profile" in explicit:  # the child must ignore the same variables as this process
+        for name in OPTIONS:
+            if name not in explicit and _variable_name(name) in os.environ:
+                environment[_variable_name(name)] = ""
+
+    for name, value in values.items():
+        if name in ("auth", "default_acl"):  # an ACL entry with the scheme `auth` needs the credentials
+            continue
+        environment[_variable_name(name)] = os.path.abspath(value) if name in FILE_KEYS else value
+
+    # The child gets our servers, so it must not inherit credentials that are meant for other servers.
+    for name in stray_sources:
+        environment[_variable_name(name)] = ""
+    return environment
 
 
 def _read_auth(name: str | None, servers: str | None) -> tuple[tuple[str, str], ...]:
@@ -102,11 +137,15 @@ def _read_auth(name: str | None, servers: str | None) -> tuple[tuple[str, str], 
 
 def _read_variable(name: str) -> Any:
     """Return the parsed value of an option's variable; None if the variable is empty or not set."""
-    text = os.environ.get(_variable(name))
-    return parse_option(name, text.split() if name in LIST_KEYS else [text], _variable(name)) if text else None
+    variable = _variable_name(name)
+    text = os.environ.get(variable)
+    if not text:
+        return None
+    texts = text.split() if name in LIST_KEYS else [text]
+    return parse_option(name, texts, variable)
 
 
-def _stray_sources(
+def _find_stray_sources(
     servers: str, explicit: Collection[str], given: Mapping[str, Any], profile: Mapping[str, Any]
 ) -> dict[str, str]:
     """Return the sources of credentials that must not be sent to `servers`, each with the servers that it is meant for.
@@ -115,7 +154,7 @@ def _stray_sources(
     particular servers ("") may be sent to any server.
     """
     # A profile that the caller names turns the variables off.
-    variable_servers = "" if "profile" in explicit else os.environ.get(_variable("servers"), "")
+    variable_servers = "" if "profile" in explicit else os.environ.get(_variable_name("servers"), "")
     profile_servers = profile.get("servers", "")
 
     meant_for = {"auth": variable_servers or profile_servers}
@@ -129,7 +168,7 @@ def _stray_sources(
     return {source: meant for source, meant in meant_for.items() if _is_elsewhere(servers, meant)}
 
 
-def _variable(name: str) -> str:
+def _variable_name(name: str) -> str:
     return f"COORD_{name.upper()}"
 
 
@@ -138,15 +177,22 @@ def _is_elsewhere(servers: str | None, meant: str | None) -> bool:
     if not servers or not meant:
         return False
     try:
-        return not set(parse_hosts(servers)[0]) <= set(parse_hosts(meant)[0])
+        addresses, _ = parse_hosts(servers)
+        meant_addresses, _ = parse_hosts(meant)
     except ValueError:  # COORD_SERVERS is invalid, and was not checked because the caller has given servers
         return True
+    return not set(addresses).issubset(meant_addresses)
 
 
 def _refuse_downgrade(given: Mapping[str, Any], profile: Mapping[str, Any], spell: Callable[[str], str]) -> None:
     """Raise an error if credentials would leave this machine as plain text because the profile is not used."""
-    loses_tls = profile.keys() & FILE_KEYS and not given.keys() & FILE_KEYS
-    if loses_tls and "auth" in given and any(host not in LOCAL_HOSTS for host, _ in parse_hosts(given["servers"])[0]):
+    profile_has_tls = any(key in profile for key in FILE_KEYS)
+    is_tls_given = any(key in given for key in FILE_KEYS)
+    if not profile_has_tls or is_tls_given or "auth" not in given:
+        return
+
+    addresses, _ = parse_hosts(given["servers"])
+    if any(address.host not in LOCAL_HOSTS for address in addresses):
         raise ValueError(
             f"{given['servers']} is not in the profile [default], and would get the credentials without TLS;"
             f" give {spell('tls_ca')}, or {spell('profile')} with the name of a profile for it"

@@ -17,7 +17,7 @@ KEYS: Final = ("servers", *LIST_KEYS, *FILE_KEYS)
 LETTERS: Final = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
 """Permission bit for each letter: create, delete, read, write, administer."""
 
-_is_hashed = re.compile(r"[^:]*:[A-Za-z0-9+/]{27}=").fullmatch
+_USER_AND_HASH: Final = re.compile(r"[^:]*:[A-Za-z0-9+/]{27}=")
 """Matches USER:HASH, where HASH is a SHA-1 hash in base64. An ACL with a plain password in place of the hash would lock
 out all clients."""
 
@@ -34,12 +34,16 @@ def parse_acl(text: str) -> ACL:
     if match is None:
         raise ValueError("expected SCHEME:ID:PERMISSIONS with permissions of cdrwa, like world:anyone:r")
     scheme, name, letters = match.groups()
-    if scheme == "digest" and not _is_hashed(name):
+    if scheme == "digest" and not _USER_AND_HASH.fullmatch(name):
         raise ValueError(
             "expected digest:USER:HASH:PERMISSIONS; use auth::PERMISSIONS with --auth"
             " digest:USER:PASSWORD, or make USER:HASH with `coord acl digest USER`"
         )
-    return ACL(sum(LETTERS[letter] for letter in set(letters)), scheme, name)
+
+    permissions = 0
+    for letter in letters:
+        permissions |= LETTERS[letter]
+    return ACL(permissions, scheme, name)
 
 
 def check_servers(text: str) -> str:
@@ -70,12 +74,13 @@ _PARSERS: Final[dict[str, Callable[[str], Any]]] = {
 
 
 def parse_option(key: str, texts: list[str], source: str) -> Any:
-    """Return the value of an option; a tuple for `LIST_KEYS`. Other options have one text.
+    """Parse the value of an option. An option in `LIST_KEYS` gives a tuple; any other option has exactly one text.
 
     Raises `ValueError`, whose message begins with `source`.
     """
+    parse = _PARSERS[key]
     try:
-        values = tuple(map(_PARSERS[key], texts))
+        values = tuple(parse(text) for text in texts)
     except ValueError as error:
         raise ValueError(f"{source}: {error}") from None
     return values if key in LIST_KEYS else values[0]
