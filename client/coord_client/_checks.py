@@ -1,4 +1,4 @@
-"""The operations of a transaction that change nothing: checks of znodes, and the fences of grants."""
+"""Transaction operations that change nothing: checks of znodes, and the fences of grants."""
 
 from typing import NamedTuple
 
@@ -7,9 +7,12 @@ from coord_protocol.requests import ANY_VERSION, CheckVersionRequest, OpCode
 
 
 class Check(NamedTuple):
-    """Refuse the transaction unless `path` exists and has `version`.
+    """A condition for a transaction: the transaction fails unless a znode exists, and has the expected version.
 
-    A `version` of -1 accepts any version.
+    Arguments:
+
+    - `path`: the znode that must exist.
+    - `version`: the version that it must have. The default, -1, accepts any version.
     """
 
     path: str
@@ -21,6 +24,6 @@ class Check(NamedTuple):
 
 
 class Fence(Check):
-    """A check whose refusal raises `LockLost`. A caller would take `NoNode` or `BadVersion` as a reason to retry."""
+    """A check that raises `LockLost` if it fails, because callers would retry after `NoNode` or `BadVersion`."""
 
     __slots__ = ()

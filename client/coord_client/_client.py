@@ -7,8 +7,7 @@
 Operations raise the errors listed in `coord_protocol.errors`. Any task may call them. The operations of one task are
 applied in the order of its calls; between tasks there is no order.
 
-The operations on znodes are in `coord_client._operations.base_client`. This module adds the features that are built on
-them.
+`BaseClient` has the operations on znodes. `Client` adds the features that are built on them: leases, CRDTs and recipes.
 """
 
 from __future__ import annotations
@@ -26,10 +25,10 @@ from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.contender import Layout
 from coord_client.recipes.config import ConfigCache, config, parser_for
 from coord_client.recipes.counter import Counter
-from coord_client.recipes.election import Election, Leadership, election_kind
+from coord_client.recipes.election import Election, Leadership, choose_election_format
 from coord_client.recipes.holding import Held
 from coord_client.recipes.lease import DEFAULT_TTL, Lease, LeaseKeeper, Leases
-from coord_client.recipes.lock import Lock, LockLayout, lock_all, lock_kind
+from coord_client.recipes.lock import Lock, LockLayout, choose_lock_format, lock_all
 from coord_client.recipes.once import once_per
 from coord_client.recipes.partitioner import Id, Partitioner
 from coord_client.recipes.queue._queue import DEFAULT_MAX_ATTEMPTS, Queue
@@ -44,10 +43,14 @@ V = TypeVar("V")
 
 @made_by("connect(hosts)")
 class Client(BaseClient):
-    """All operations of one session. `connect` creates a client, which is unusable after the end of that scope.
+    """A session with a coord cluster, and the entry point for znodes, watches, transactions, locks and other recipes.
 
-    Leases, CRDTs and all recipes except `config` need coord's servers. They raise `ExtensionUnavailable` if the server
-    is a ZooKeeper.
+        async with connect("127.0.0.1:2181") as client:
+            await client.put("/greeting", b"hello")
+
+    `connect` creates the client, which cannot be used after it is closed.
+
+    Leases, CRDTs and all recipes except `config` need coord's servers. On ZooKeeper, they raise `ExtensionUnavailable`.
     """
 
     def __init__(self, *, session: Session, default_acl: tuple[ACL, ...]) -> None:
@@ -61,14 +64,32 @@ class Client(BaseClient):
     def lease(
         self, ttl: float = DEFAULT_TTL, *, name: str | None = None, meta: bytes = b"", grace_period: float = 0.0
     ) -> AbstractAsyncContextManager[Lease]:
-        """Grant a lease: `async with client.lease(ttl=10, name="nightly") as lease: …`; see
-        `coord_client.recipes.lease`.
+        """Get a lease: a time limit for znodes, which the client renews in the background during a `with` block.
 
-        `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
-        list of leases. Raises `NoAuth` unless the client may create children of the root, a child of the root, or the
-        root of a subtree with a quota. `lock` explains `grace_period`.
+            async with client.lease(ttl=10, name="nightly") as lease:
+                await lease.create("/nightly-owner", b"db7")  # deleted when the lease ends
+
+        The end of the block revokes the lease. If the lease is lost earlier, the block is stopped like the block of a
+        `lock`. See `coord_client.recipes.lease` for the details.
+
+        Arguments:
+
+        - `ttl`: time to live in seconds, at least 1.
+        - `name`: shown in the list of leases. The default is the client's name.
+        - `meta`: any data to show in the list of leases.
+        - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
+
+        Returns a context manager that yields the `Lease`.
+
+        Raises:
+
+        - `NoAuth`: the client may create children neither of the root, nor of a child of the root, nor of the root of a
+          subtree with a quota.
+        - `LockLost`: the lease was lost during the block.
         """
-        return self._lease_keeper.grant(ttl, self.name if name is None else name, meta, grace_period)
+        if name is None:
+            name = self.name
+        return self._lease_keeper.grant(ttl, name, meta, grace_period)
 
     def lock(
         self,
@@ -83,36 +104,54 @@ class Client(BaseClient):
         grace_period: float | None = None,
         layout: LockLayout = "kazoo",
     ) -> Lock:
-        """Return a lock: `async with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
+        """Return a distributed lock, which lets one task or thread at a time run a block, across all machines.
+
+            async with client.lock("/locks/report", timeout=30) as held:
+                await client.transaction(held.fence(), Set("/report", b"done"))
+
+        This call sends no request: the `with` statement acquires the lock, and releases it at the end. The lock is fair
+        and not reentrant. See `coord_client.recipes.lock` for read/write locks and semaphores.
+
+        If the lock is lost, for example in a network partition, the block is stopped, and the `with` statement raises
+        `LockLost`. Async code is cancelled before another client can get the lock. A thread cannot be cancelled: it
+        stops at its next blocking call of the client, or at `held.check()`.
+
+        A `with` block has no grace period by default, so `stop_on_signals` interrupts it at once. To let it finish its
+        current step, set `grace_period` longer than the slowest step, and end the block when `held.should_stop()`
+        returns True.
+
+        Arguments:
 
         - `path`: the lock's znode. It is created if it does not exist.
-        - `shared`: hold the lock as a reader, together with other readers. By default, the holder excludes all others.
-        - `permits`: number of holders at a time, as in a semaphore. Clients with different numbers exclude each other.
-        - `name`: shown to other clients; by default the client's name.
-        - `timeout`: seconds to wait before `WaitTimeout` is raised; 0: take the lock only if it is free; None: no
-          limit.
+        - `shared`: hold the lock as a reader, together with other readers. By default, the lock is exclusive.
+        - `permits`: maximum number of simultaneous holders, as in a semaphore. Clients that pass different numbers
+          exclude each other.
+        - `name`: the holder's name, as other clients see it. The default is the client's name.
+        - `timeout`: seconds to wait for the lock; 0 for a try-lock. The default, None, waits without a limit.
         - `max_hold`: seconds after which the lock is lost and freed, even if its holder hangs. `Held.renew` restarts
-          this timer. None: no limit.
-        - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
-          The client reserves at least 5 % of the session timeout, or one second if that is less. A margin above a fifth
-          of the session timeout (with the default `drift`) raises `ValueError`: one silent server would end the lock.
-        - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
-          `Grant.should_stop` needs this time to end by itself. None means 20 s for a function passed to `run` or
-          `running`, and 0 s for a `with` block.
-        - `layout`: the names of the znodes; see below.
+          this timer. The default, None, sets no limit.
+        - `margin`: seconds before the lock's deadline at which the block is stopped, for work that takes time to stop.
+          The client reserves at least 5 % of the session timeout, or one second if that is less. The maximum is a fifth
+          of the session timeout (with the default `drift`), because otherwise one silent server would end the lock.
+        - `grace_period`: seconds that the work may continue after a graceful shutdown has begun. The default, None,
+          means 0 s for a `with` block, and 20 s for a function passed to `run` or `running`.
+        - `layout`: the naming of the znodes, which decides what other library can use the same lock: "kazoo" for
+          kazoo's `Lock`, `ReadLock` and `WriteLock`, "curator" for Curator's `InterProcessMutex`, or
+          "curator-read-write" for its `InterProcessReadWriteLock`. coord's clients exclude each other in all layouts.
 
-        coord's clients exclude each other in all layouts. The layout decides which other library can use the same path:
+        Returns a `Lock`. Its `with` statement yields a `Held`, which has the fencing token.
 
-        - "kazoo": kazoo's `Lock`, `ReadLock` and `WriteLock`.
-        - "curator": Curator's `InterProcessMutex`.
-        - "curator-read-write": Curator's `InterProcessReadWriteLock`.
+        Raises:
 
-        Raises `ValueError` for arguments that contradict each other, such as `shared` with several permits.
+        - `ValueError`: `margin` is too long, or arguments contradict each other, such as `shared` and several permits.
+        - `WaitTimeout`, from the `with` statement: another holder kept the lock until the timeout.
+        - `OperationTimeout`, from the `with` statement: no server answered until the timeout.
+        - `LockLost`, from the `with` statement: the lock was lost during the block.
         """
         return Lock(
             client=self,
             path=path,
-            kind=lock_kind(path, layout, shared=shared, permits=permits),
+            name_format=choose_lock_format(path, layout, shared=shared, permits=permits),
             make_held=Held,
             name=name,
             timeout=timeout,
@@ -131,16 +170,33 @@ class Client(BaseClient):
         grace_period: float = 0.0,
         layout: LockLayout = "kazoo",
     ) -> AbstractAsyncContextManager[list[Held]]:
-        """Hold several exclusive locks without a deadlock: `async with client.lock_all(a, b) as (held_a, held_b): …`.
+        """Hold several exclusive locks for one block, without the risk of a deadlock.
 
-        The locks are taken one by one, in the sorted order of their `paths`, and a repeated path is locked once. The
-        block gets one `Held` for each argument, in the order of the arguments. See `coord_client.recipes.lock`.
+            async with client.lock_all("/locks/alice", "/locks/bob") as (alice, bob):
+                print(alice.token, bob.token)
 
-        `timeout` limits the whole wait, in seconds. Each lock has its own `max_hold` timer, which starts with the
-        block. `lock` explains `name`, `margin`, `grace_period` and `layout`.
+        The locks are acquired one by one, in the sorted order of their paths. If the session expires during the wait,
+        the call acquires all locks again in the next session. After any error, all locks are released. See
+        `coord_client.recipes.lock` for fairness and loss.
 
-        Raises `WaitTimeout`, and `LockLost` if any lock is lost during the block. After any error, all locks are
-        released. If the session expires during the wait, the call takes all locks again in the next session.
+        The block has no grace period by default, so `stop_on_signals` interrupts it at once unless you set
+        `grace_period`.
+
+        Arguments:
+
+        - `paths`: the locks' znodes. A repeated path is locked once.
+        - `timeout`: seconds to wait for all locks together; 0 for a try-lock. The default, None, waits without a limit.
+        - `max_hold`: seconds after which a lock is lost and freed. Each lock has its own timer, which starts with the
+          block. The default, None, sets no limit.
+        - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
+        - `name`, `margin`, `layout`: the same as for `lock`.
+
+        Returns a context manager that yields one `Held` for each path, in the order of the arguments.
+
+        Raises:
+
+        - `WaitTimeout`: another holder kept one of the locks until the timeout.
+        - `LockLost`: any of the locks was lost during the block.
         """
         locks = [
             self.lock(path, name=name, max_hold=max_hold, margin=margin, grace_period=grace_period, layout=layout)
@@ -159,17 +215,34 @@ class Client(BaseClient):
         grace_period: float | None = None,
         layout: Layout = "kazoo",
     ) -> Election:
-        """Return an election: `async with client.election(path) as …`; see `coord_client.recipes.election`.
+        """Return a leader election, which makes one client of a group the leader, and replaces it when it fails.
 
-        `path` is the election's znode. `lock` explains `name`, `timeout`, `max_hold`, `margin` and `grace_period`.
+            async with client.election("/scheduler") as leadership:
+                print("leading with token", leadership.token)
 
-        With the `layout` "kazoo", kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can
-        take part.
+        The block begins when this client is the leader. If the leadership is lost, the block is stopped like the block
+        of a `lock`, and the `with` statement raises `LockLost`. To compete again after each loss, use the election's
+        `run` or `running`. See `coord_client.recipes.election` for the details.
+
+        A `with` block has no grace period by default, so `stop_on_signals` interrupts it at once unless you set
+        `grace_period`.
+
+        Arguments:
+
+        - `path`: the election's znode. It is created if it does not exist.
+        - `name`: the candidate's name, as other clients see it. The default is the client's name.
+        - `timeout`: seconds to wait for the leadership. The default, None, waits without a limit.
+        - `grace_period`: seconds that the leader's work may continue in a graceful shutdown. The default, None, means
+          0 s for a `with` block, and 20 s for a function passed to `run` or `running`.
+        - `max_hold`, `margin`: the same as for `lock`.
+        - `layout`: "kazoo" lets kazoo's `Election` take part, and "curator" lets Curator's `LeaderSelector` take part.
+
+        Returns an `Election`. Its `with` statement yields a `Leadership`.
         """
         return Election(
             client=self,
             path=path,
-            kind=election_kind(path, layout),
+            name_format=choose_election_format(path, layout),
             make_held=Leadership,
             name=name,
             timeout=timeout,
@@ -187,15 +260,30 @@ class Client(BaseClient):
         timeout: float | None = None,
         grace_period: float = DEFAULT_GRACE_PERIOD,
     ) -> AbstractAsyncContextManager[Held | None]:
-        """Run a job on one worker per `interval` seconds: `async with client.once_per(path, 60) as run: if run: …`.
+        """Run a periodic job on only one of several workers, like a distributed cron job.
 
-        All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other
-        workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
+            async with client.once_per("/jobs/report", 60) as run:
+                if run:
+                    print("writing the report")
 
-        With `wait`, raises `WaitTimeout` if this worker gets no period in `timeout` seconds. Raises `OperationTimeout`
-        if no server answers by then; a period is skipped if this worker was just claiming it.
+        See `coord_client.recipes.once` for the exact guarantee.
 
-        `grace_period`: seconds that a running job gets to finish in a planned stop.
+        Arguments:
+
+        - `path`: the znode under which the recipe keeps its state. All workers pass the same path.
+        - `interval`: length of a period in seconds. Each period has at most one run.
+        - `wait`: if another worker has the current period, wait for a later period instead of yielding None.
+        - `timeout`: seconds to wait. The default, None, waits without a limit.
+        - `grace_period`: seconds that a running job gets to finish in a graceful shutdown. The default is 20.
+
+        Returns a context manager that yields a `Held` on the chosen worker, and None on the other workers.
+
+        Raises:
+
+        - `WaitTimeout`: with `wait`, this worker got no period until the timeout.
+        - `OperationTimeout`: no server answered until the timeout. If this worker was just claiming a period, that
+          period is skipped.
+        - `LockLost`: the job's lock was lost during the block.
         """
         return once_per(self, path, interval, wait=wait, timeout=timeout, grace_period=grace_period)
 
@@ -235,19 +323,26 @@ class Client(BaseClient):
         retry_delay: float = 1.0,
         grace_period: float = DEFAULT_GRACE_PERIOD,
     ) -> Queue[Any]:
-        """Return a queue of jobs: `await client.queue(path, Job).put(job)`; see `coord_client.recipes.queue`.
+        """Return a job queue, which distributes items among workers and retries the items that fail.
 
-        `path` is the queue's znode. `kind` is the type of the items' values. `replicated` explains `kind` and
-        `converter`.
+            await client.queue("/mail", str).put("alice@example.com")
 
-        Three arguments apply to the items that this object takes:
+        See `coord_client.recipes.queue` for consumers and guarantees. `max_attempts`, `retry_delay` and `grace_period`
+        apply to the items that this object takes.
 
-        - `max_attempts`: number of attempts after which an item moves to `Queue.dead_letters`; None: no limit.
-        - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
-          are 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow in the same way, up to 30
-          times `retry_delay`.
-        - `grace_period`: seconds that a running job gets to finish in a planned stop. Then the job is cancelled, and
-          its item returns to the queue.
+        Arguments:
+
+        - `path`: the queue's znode.
+        - `kind`: the type of the items' values, as for `replicated`. The default is `bytes`.
+        - `converter`: a cattrs converter for classes that need hooks, as for `replicated`.
+        - `max_attempts`: number of attempts after which an item moves to `Queue.dead_letters`; None for no limit.
+        - `retry_delay`: seconds between the second and the third attempt; the second attempt has no delay. Later delays
+          use exponential backoff: 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow in
+          the same way, up to 30 times `retry_delay`.
+        - `grace_period`: seconds that a running job gets to finish in a graceful shutdown. Then the job is stopped, and
+          its item returns to the queue. The default is 20.
+
+        Returns a `Queue`.
         """
         codec = codec_for(path, kind, converter)
         return Queue(
@@ -268,11 +363,22 @@ class Client(BaseClient):
         margin: float = 0.0,
         grace_period: float = DEFAULT_GRACE_PERIOD,
     ) -> Partitioner[Id]:
-        """Return a worker that shares partitions: `await client.partitions(path, range(64)).run(work)`; see
-        `coord_client.recipes.partitioner`.
+        """Share partitions among a group of workers, so that each partition has at most one owner at a time.
 
-        All workers pass the same `path`, where the recipe keeps its znodes. `ids` are the partitions that this worker
-        can own: numbers, or names that are valid for znodes. `lock` explains `name`, `margin` and `grace_period`.
+            await client.partitions("/orders", range(64)).run(consume)
+
+        See `coord_client.recipes.partitioner` for how partitions are assigned and moved.
+
+        Arguments:
+
+        - `path`: the znode under which the recipe keeps its state. All workers pass the same path.
+        - `ids`: the partitions that this worker can own, as numbers or as valid znode names.
+        - `name`: the worker's name, as other clients see it. The default is the client's name.
+        - `margin`: the same as for `lock`.
+        - `grace_period`: seconds that the work on a partition may continue when the partition moves, or in a graceful
+          shutdown. The default is 20.
+
+        Returns a `Partitioner`. The worker joins the group when you call its `run` or `running`.
         """
         return Partitioner(client=self, path=path, ids=ids, name=name, margin=margin, grace_period=grace_period)
 
@@ -281,10 +387,19 @@ class Client(BaseClient):
     @overload
     def counter(self, path: str, *, default: float, ttl: float | None = ...) -> Counter[float]: ...
     def counter(self, path: str, *, default: float = 0, ttl: float | None = None) -> Counter[Any]:
-        """Return a counter: `await client.counter(path).add(1)`; see `coord_client.recipes.counter`.
+        """Return a shared counter that clients can change atomically.
 
-        `path` is the counter's znode. `default` is the initial value, and its type is the type of the number. `ttl`:
-        seconds without an addition after which the servers delete the znode; None: never.
+            await client.counter("/visits").add(1)
+
+        See `coord_client.recipes.counter` for the details.
+
+        Arguments:
+
+        - `path`: the counter's znode.
+        - `default`: the initial value. Its type, `int` or `float`, is the type of the counter.
+        - `ttl`: seconds without an addition after which the servers delete the znode. The default, None, keeps it.
+
+        Returns a `Counter`.
         """
         return Counter(client=self, path=path, default=default, ttl=ttl)
 
@@ -311,20 +426,33 @@ class Client(BaseClient):
         parse: Callable[[bytes], Any] | None = None,
         converter: Converter | None = None,
     ) -> AbstractAsyncContextManager[ConfigCache[Any]]:
-        """Keep the znode `path` in memory: `async with client.config("/mailer", Settings) as config: …`; see
-        `coord_client.recipes.config`.
+        """Keep a znode's value in a local cache that follows every change, for settings and feature flags.
 
-        `kind` is the type of the value; `replicated` explains `kind` and `converter`. For a format other than JSON,
-        pass `parse` instead: a function that converts the znode's data, and raises any exception for invalid data.
+            async with client.config("/mailer", Settings) as config:
+                print(config.value)
 
-        `default` is the value while the znode is missing, or has had no valid data yet. Without a default,
-        `async with` raises `NoNode` or the error of the conversion. It raises `NoAuth` if the client may not read the
-        znode.
+        The block begins when the value includes all earlier writes. See `coord_client.recipes.config` for the details.
 
-        The scope begins when the value includes all earlier writes.
+        If the client was opened with `wait=False` and there is a `default`, the block begins after at most 2 s. If no
+        server has answered by then, the value is the default, and `is_live` is False. Such a client waits for a
+        connection only in the first 2 s after `connect`.
 
-        With `wait=False` and a `default`, the scope begins after at most 2 s. If no server has answered, the value is
-        the default, and `is_live` is False. Such a client waits for a connection only in the first 2 s after `connect`.
+        Arguments:
+
+        - `path`: the znode to follow.
+        - `kind`: the type of the value, as for `replicated`. The default is `bytes`.
+        - `default`: the value while the znode is missing, or has not had valid data yet.
+        - `parse`: used instead of `kind` for a format other than JSON. This function converts the znode's data, and
+          raises any exception for invalid data.
+        - `converter`: a cattrs converter for classes that need hooks, as for `replicated`.
+
+        Returns a context manager that yields a `ConfigCache`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist, and there is no `default`.
+        - The error of the conversion: the data is invalid, and there is no `default`.
+        - `NoAuth`: the client may not read the znode.
         """
         return config(self, path, parser_for(path, kind, parse, converter), default)
 
@@ -341,13 +469,24 @@ class Client(BaseClient):
     def replicated(
         self, path: str, kind: object = bytes, *, converter: Converter | None = None
     ) -> AbstractAsyncContextManager[Replicated[Any]]:
-        """Open a replicated mapping: `async with client.replicated("/bank", Account) as accounts: …`; see
-        `coord_client.recipes.replicated`.
+        """Open a mapping that several clients share, with a replica in each client's memory.
 
-        The records are the children of `path`. The scope begins when the replica has all earlier writes.
+            async with client.replicated("/bank", Account) as accounts:
+                print(len(accounts))
 
-        `kind` is the type of the records: `bytes`, a dataclass, an attrs class, a pydantic model, or a type such as
-        `int` or `list[str]`. `bytes` are stored unchanged, and other types as JSON. `converter` replaces coord's own
-        converter of cattrs, for classes that need hooks. Raises `TypeError` for an unsupported type.
+        The block begins when the replica has all earlier writes. See `coord_client.recipes.replicated` for the details.
+
+        Arguments:
+
+        - `path`: the znode whose children are the records.
+        - `kind`: the type of the records: `bytes` (the default), a dataclass, an attrs class, a pydantic model, or a
+          type such as `int` or `list[str]`. `bytes` are stored unchanged, and other types as JSON.
+        - `converter`: a cattrs converter that replaces coord's own, for classes that need hooks.
+
+        Returns a context manager that yields the `Replicated` mapping.
+
+        Raises:
+
+        - `TypeError`: `kind` is not supported.
         """
         return replicated(self, path, kind, converter)

@@ -1,4 +1,4 @@
-"""`stop_on_signals`: turn SIGTERM and Ctrl-C into a planned stop. `coord_client.sync._signals` uses it for threads."""
+"""`stop_on_signals`: turn SIGTERM and Ctrl-C into a graceful shutdown. The client for threads builds on it."""
 
 import asyncio
 import os
@@ -14,7 +14,7 @@ import anyio
 from coord_client._checks import Check
 from coord_client._client import Client
 from coord_client._grants.grant import Grant
-from coord_client._grants.life_cycle import CLEAN_UP_TIME
+from coord_client._grants.life_cycle import CLEANUP_TIME
 from coord_client._runtime.event_loop import running_trio
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
@@ -22,37 +22,58 @@ from coord_client._runtime.misuse import scope_function
 
 @scope_function
 async def stop_on_signals(client: Client, *others: Client) -> AsyncIterator[None]:
-    """`async with connect(…) as client, stop_on_signals(client): …`: end the block at SIGTERM or Ctrl-C.
+    """Shut down gracefully on SIGTERM or Ctrl-C: let running work finish, and then end the `with` block.
 
-    The signal begins a planned stop of `client` and of the `others`. All their grants stop at the same time, and no
-    queue gives out a further item. When all work with a grace period has ended, or has used up that period, the block
-    is cancelled as by Ctrl-C. The `with` statement then ends without an error.
+        async with connect("127.0.0.1:2181") as client, stop_on_signals(client):
+            await client.election("/scheduler").run(schedule_jobs)
 
-    A block that still runs 5 s later is cancelled again. A second Ctrl-C ends all grants at once, and a second SIGTERM
-    does nothing.
+    At the signal, `should_stop` becomes true for all grants at the same time, and queues hand out no more items. When
+    all work with a grace period has ended, or has used up that period, the block is cancelled as by Ctrl-C. The `with`
+    statement then ends without an error.
 
-    The scope replaces the handlers of both signals, and restores them at its end. Do not use it under a server that
-    handles signals itself, such as uvicorn. Raises `RuntimeError` outside of the main thread.
+    The `with` block of a lock, an election or a lease has no grace period by default, so the shutdown does not wait for
+    it. Pass `grace_period` to the recipe if such a block must finish its current step.
+
+    A block that is still running 5 s after its cancellation is cancelled again. A second Ctrl-C ends all grants at
+    once, and a second SIGTERM does nothing.
+
+    This function replaces the handlers of both signals, and restores them at the end of the block. Do not use it under
+    a server that handles signals itself, such as uvicorn.
+
+    Arguments:
+
+    - `client`: the client to shut down.
+    - `others`: further clients to shut down at the same time.
+
+    Raises:
+
+    - `RuntimeError`: the caller is not in the main thread.
     """
-    for each in (client, *others):
-        if not isinstance(each, Client):
+    clients = [client, *others]
+    for argument in clients:
+        if not isinstance(argument, Client):
             raise TypeError("this stop_on_signals needs an async client; for threads, import it from coord_client.sync")
-    # The block is cancelled like the work of a grant.
+
+    # This grant holds nothing on the servers. It only lets the block be cancelled like the work of a real grant.
     block = Grant("stop_on_signals", 0, Check("/"), deadline=inf, margin=0, grace_period=0)
 
     def interrupt() -> None:
-        block._lose("the program is stopping") if block.should_stop() else block._stop()
+        was_interrupted = block.should_stop()
+        if was_interrupted:
+            block._lose("the program is stopping")  # unlike a stop, a loss cancels the block repeatedly
+        else:
+            block._stop()
 
-    shutdown = Shutdown([client, *others], interrupt)
-    with block._cancelling(), closing(shutdown), handling_signals(_in_task(shutdown.on_signal)):
+    shutdown = Shutdown(clients, interrupt)
+    with block._cancelling(), closing(shutdown), handling_signals(_wrap_for_signal_handler(shutdown.on_signal)):
         yield
 
 
 class Shutdown:
-    """The planned stop of some clients after a signal. It runs in their event loop.
+    """The graceful shutdown of some clients after a signal. It runs in their event loop.
 
-    It calls `interrupt` when their work has ended. The block may swallow that interruption, or hang in its clean-up. So
-    the end of the time for a clean-up, and each further Ctrl-C, call `interrupt` again.
+    It calls `interrupt` when their work has ended. Because the block may swallow that interruption, or hang in its
+    cleanup, `interrupt` is called again when the cleanup time is over, and at each further Ctrl-C.
     """
 
     def __init__(self, clients: Sequence[Client], interrupt: Callable[[], object]) -> None:
@@ -60,7 +81,7 @@ class Shutdown:
             client.session.require_own_loop()
         self._sessions = [client.session for client in clients]
         self._interrupt: Callable[[], object] | None = interrupt
-        self._is_begun = False
+        self._has_begun = False
         self._has_interrupted = False
 
     def close(self) -> None:
@@ -68,8 +89,9 @@ class Shutdown:
         self._interrupt = None
 
     def on_signal(self, number: signal.Signals) -> None:
-        if not self._is_begun:
-            self._is_begun = True
+        """Begin the shutdown at the first signal, and end all grants at once at a further Ctrl-C."""
+        if not self._has_begun:
+            self._has_begun = True
             log.info("%s: stopping", number.name)
             self._begin()
         elif number is signal.SIGINT:
@@ -83,21 +105,23 @@ class Shutdown:
         for session in self._sessions:
             session.grants.has_had_signal = True
             session.grants.stop()
+
         held = [grant for session in self._sessions for grant in session.grants.held]
-        stopping = [grant for grant in held if grant._grace_period and grant.should_stop()]
+        in_grace_period = [grant for grant in held if grant._grace_period and grant.should_stop()]
 
         async def interrupt_after_work() -> None:
             try:
-                for grant in stopping:
+                for grant in in_grace_period:
                     with anyio.CancelScope(deadline=grant._grace_ends_at):
                         await grant.wait_lost()
             finally:  # also if the client is closed meanwhile
                 self._interrupt_block()
-            await anyio.sleep(CLEAN_UP_TIME)
+            await anyio.sleep(CLEANUP_TIME)
             self._interrupt_block()
 
-        if waiter := next((session for session in self._sessions if not session.is_closed), None):
-            waiter.start_soon(interrupt_after_work)
+        open_sessions = [session for session in self._sessions if not session.is_closed]
+        if open_sessions:
+            open_sessions[0].start_soon(interrupt_after_work)
         else:
             self._interrupt_block()
 
@@ -112,10 +136,10 @@ def handling_signals(handle: Callable[[signal.Signals], object]) -> Iterator[Non
     """Within the `with` block, call `handle` for SIGTERM and SIGINT. It runs in the main thread, at any point."""
     if threading.current_thread() is not threading.main_thread():
         raise RuntimeError("only the main thread gets signals; use stop_on_signals in the main thread")
-    process = os.getpid()
+    own_pid = os.getpid()
 
     def on_signal(number: int, _: object) -> None:
-        if os.getpid() == process:
+        if os.getpid() == own_pid:
             handle(signal.Signals(number))
         else:  # a forked child has inherited this handler, and its parent must be able to terminate it
             restoring.close()
@@ -124,11 +148,13 @@ def handling_signals(handle: Callable[[signal.Signals], object]) -> Iterator[Non
     with ExitStack() as restoring:
         for number in (signal.SIGTERM, signal.SIGINT):
             previous = signal.signal(number, on_signal)
-            restoring.callback(signal.signal, number, signal.SIG_DFL if previous is None else previous)
+            if previous is None:  # the handler was not installed from Python
+                previous = signal.SIG_DFL
+            restoring.callback(signal.signal, number, previous)
         yield
 
 
-def _in_task(handle: Callable[[signal.Signals], None]) -> Callable[[signal.Signals], object]:
+def _wrap_for_signal_handler(handle: Callable[[signal.Signals], None]) -> Callable[[signal.Signals], object]:
     """Return a function that a signal handler may call. It runs `handle` in a task of the current event loop."""
     if trio := running_trio():
         return partial(trio.lowlevel.current_trio_token().run_sync_soon, handle)

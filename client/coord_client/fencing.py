@@ -1,11 +1,10 @@
 """Fencing tokens for resources outside of coord: files, SQL databases, HTTP services.
 
-A lock alone cannot protect a resource outside of the cluster. The lock's holder may be stopped for a minute between its
-check and its write (paused machine, long garbage collection, swapped process), continue, and write, although another
-client has held the lock for half a minute. Only the resource itself can refuse that write. To do so, the resource needs
-a number: each holder has a token (`held.token`), and the tokens of one lock only grow. The resource remembers the
-newest token that it saw and refuses writes with an older one. (The Chubby paper, section 2.4, calls such tokens
-sequencers.)
+A lock alone cannot protect a resource outside of the cluster. The holder may be paused for a minute between its check
+and its write (a suspended machine, a long garbage collection, swapping), and then write although another client has
+held the lock for half a minute. Only the resource itself can refuse that write. For this purpose, each holder has a
+fencing token (`held.token`), and the tokens of one lock only increase. The resource remembers the newest token that it
+has seen, and refuses writes with an older one. (The Chubby paper, section 2.4, calls such tokens sequencers.)
 
     with FileFence("/srv/report.fence").admit(held.token):     # files, and handlers of HTTP requests
         write_report()
@@ -47,10 +46,17 @@ _ADMIT: Final = (
 
 
 class FileFence:
-    """Stores the newest token that a resource has seen in a file, so that the token survives restarts.
+    """Protects files or another local resource from a former lock holder, by remembering the newest token in a file.
 
-    The fence works for all processes and threads of one machine. `path` is created if it does not exist. Do not use the
-    fence on network file systems whose flock is local. Windows has no flock.
+        with FileFence("/srv/report.fence").admit(held.token):
+            write_report()
+
+    The fence works for all processes and threads of one machine, and survives restarts. It relies on flock, so it does
+    not work on Windows, or on network file systems whose flock is local.
+
+    Arguments:
+
+    - `path`: the file that stores the token. It is created if it does not exist.
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
@@ -58,19 +64,29 @@ class FileFence:
 
     @contextmanager
     def admit(self, token: int) -> Iterator[None]:
-        """Run the body, unless a newer token than `token` was admitted before. Only one body runs at a time.
+        """Run a `with` block, unless a newer lock holder has already used the resource.
 
-        Raises `StaleToken`. Blocks while another body runs: in async code, use a worker thread.
+        Only one block runs at a time, and this call blocks while another one is running. In async code, call it in a
+        worker thread.
+
+        Arguments:
+
+        - `token`: the caller's fencing token, `held.token`.
+
+        Raises:
+
+        - `StaleToken`: a newer token was admitted before.
         """
         file = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o644)
         try:
             if not lock_file(file):
                 raise NotImplementedError("this system has no flock for FileFence: use admit_in_sql with SQLite")
+
             newest = int(os.read(file, _TOKEN_BYTES) or b"0")
             if token < newest:
                 raise StaleToken(self.path, token, newest)
             if token > newest:
-                # The token is stored before the body runs: if the holder crashes in the body, the previous holder must
+                # The token is stored before the block runs: if the holder crashes in it, the previous holder must
                 # still be refused. The number is padded, so that one write replaces the whole old number.
                 os.lseek(file, 0, os.SEEK_SET)
                 os.write(file, b"%0*d" % (_TOKEN_BYTES, token))
@@ -81,14 +97,26 @@ class FileFence:
 
 
 def admit_in_sql(cursor: Any, resource: str, token: int) -> None:
-    """Fence the current transaction: raise `StaleToken` if `resource` has seen a newer token than `token`.
+    """Fence the current SQL transaction, so that a former lock holder cannot write to the database.
 
-    `cursor` is a sqlite3, psycopg or Django cursor, or a SQLAlchemy `Connection`. The database must be SQLite or
-    PostgreSQL, and needs `FENCES_TABLE`.
+        admit_in_sql(cursor, "accounts", held.token)
+        cursor.execute("UPDATE accounts SET balance = 0")
 
     Call this function before the transaction's first read. The resource's row stays locked until the commit, so a newer
-    holder waits for the commit, and an older holder is refused after it. Raises `RuntimeError` outside a transaction,
-    because autocommit would unlock the row at once.
+    holder waits for the commit, and an older holder is refused after it. The database must be SQLite or PostgreSQL, and
+    needs the table that `FENCES_TABLE` creates.
+
+    Arguments:
+
+    - `cursor`: a sqlite3, psycopg or Django cursor, or a SQLAlchemy `Connection`.
+    - `resource`: a name for the data that the lock protects. Use one name per lock.
+    - `token`: the caller's fencing token, `held.token`.
+
+    Raises:
+
+    - `StaleToken`: the resource has seen a newer token.
+    - `RuntimeError`: no transaction is open. With autocommit, the row would be unlocked at once.
+    - `TypeError`: the cursor is async, or from an unsupported library.
     """
     require_type("token", token, int)
 
@@ -110,10 +138,25 @@ def admit_in_sql(cursor: Any, resource: str, token: int) -> None:
 
 
 async def open_fenced_cursor(connection: Any, resource: str, token: int) -> Any:
-    """Fence the current transaction of `connection`, a psycopg `AsyncConnection`, and return a cursor.
+    """Fence the current transaction of an async psycopg connection, as `admit_in_sql` does for blocking drivers.
 
-    `resource`, `token` and the errors are the same as for `admit_in_sql`. Run the transaction's statements on the
-    returned cursor, so that a forgotten `await` fails instead of skipping the check.
+        async with connection.transaction():
+            cursor = await open_fenced_cursor(connection, "accounts", held.token)
+            await cursor.execute("UPDATE accounts SET balance = 0")
+
+    Arguments:
+
+    - `connection`: a psycopg `AsyncConnection`.
+    - `resource`: a name for the data that the lock protects. Use one name per lock.
+    - `token`: the caller's fencing token, `held.token`.
+
+    Returns a cursor. Run the transaction's statements on it, so that a forgotten `await` fails instead of skipping the
+    check.
+
+    Raises:
+
+    - `StaleToken`: the resource has seen a newer token.
+    - `RuntimeError`: no transaction is open.
     """
     require_type("token", token, int)
     if not hasattr(connection, "pgconn") or not hasattr(connection, "__aenter__"):
@@ -176,14 +219,21 @@ class Headers(Protocol):
 
 
 def token_of(headers: Headers) -> int:
-    """Return the token in the `headers` of an HTTP request. Raises `ValueError` if it is missing or invalid.
-
-    Answer that error with status 400, and `StaleToken` with status 409.
+    """Read the fencing token that a lock holder has sent in the `Fencing-Token` header of an HTTP request.
 
     >>> token_of({"fencing-token": "4711"})
     4711
+
+    Arguments:
+
+    - `headers`: the request's headers, from any framework.
+
+    Raises:
+
+    - `ValueError`: the header is missing or invalid. Answer this error with status 400, and `StaleToken` with 409.
     """
-    found = [value for name, value in headers.items() if name.lower() == HEADER.lower()]
-    if len(found) != 1 or not (found[0].isascii() and found[0].isdecimal()):
-        raise ValueError(f"expected one header {HEADER}: NUMBER, the token of the lock's holder; got {found}")
-    return int(found[0])
+    values = [value for name, value in headers.items() if name.lower() == HEADER.lower()]
+    is_one_number = len(values) == 1 and values[0].isascii() and values[0].isdecimal()
+    if not is_one_number:
+        raise ValueError(f"expected one header {HEADER}: NUMBER, the token of the lock's holder; got {values}")
+    return int(values[0])

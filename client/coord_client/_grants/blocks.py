@@ -6,15 +6,15 @@ each write through a client from that block raises, also in tasks and threads th
 variables. Then the `with` statement raises `LockLost`.
 
 Cancellation alone would not be enough: code can shield or swallow a cancellation, and asyncio does not cancel the tasks
-and threads that a block has started. So a context variable lists the blocks around the running code, and `Session.call`
-reads that variable for each write. The blocks are checked once more whenever the write leaves a connection's
-queue. A write that has left that queue is stopped only by a fence. A background task that writes for a caller follows
-the rule through `on_behalf_of`.
+and threads that a block has started. A context variable therefore lists the blocks around the running code, and
+`Session.call` reads it for each write. The blocks are checked again whenever the write leaves a connection's queue.
+After that, only a fence can stop the write. A background task that writes for a caller follows the rule through
+`on_behalf_of`.
 
-A call that begins after the end of the block is not refused. Copies of a context also reach unrelated work: asyncio
-passes the context of one request on to the later requests of its connection.
+A call that begins after the end of the block is not refused, because copies of a context also reach unrelated work:
+asyncio passes the context of one request on to the later requests of its connection.
 
-In a planned stop, the grant is still valid, so the block may write.
+In a graceful shutdown, the grant is still valid, so the block may write.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ from coord_client._runtime.event_loop import current_task, is_cancelled_by_async
 from coord_client._runtime.platform import call_in_forked_children
 from coord_protocol.errors import LockLost
 
-MAX_CLEAN_UP: Final = 1.0  # seconds that a caller waits for a clean-up; then it continues in the background
-MIN_CLEAN_UP: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
+MAX_CLEANUP_WAIT: Final = 1.0  # seconds that a caller waits for a cleanup; then it continues in the background
+MIN_CLEANUP_WAIT: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
 
 _blocks: ContextVar[tuple[Grant, ...]] = ContextVar("coord_client._grants.blocks", default=())
 """The grants of the blocks in which the running code has begun, the outermost first. Some blocks may have ended."""
@@ -56,7 +56,7 @@ def leave_block(grant: Grant, entry: object) -> None:
     if entry in grant._entries:
         grant._lost_in_block = grant.lost
         grant._entries.discard(entry)
-    _blocks.set(tuple(each for each in _blocks.get() if each is not grant))
+    _blocks.set(tuple(other for other in _blocks.get() if other is not grant))
 
 
 @asynccontextmanager
@@ -95,13 +95,16 @@ async def block_of(grant: Grant) -> AsyncIterator[None]:
 def current_blocks() -> tuple[Grant, ...]:
     """Return the grants of the open blocks around the running code, the outermost first."""
     grants = _blocks.get()
-    return grants and tuple([grant for grant in grants if grant._entries])
+    if not grants:
+        return ()
+    return tuple([grant for grant in grants if grant._entries])
 
 
 def ended_among(blocks: Sequence[Grant]) -> Grant | None:
-    """Return a grant that has ended inside of its block, among an earlier result of `current_blocks`; or None."""
+    """Return a grant that has ended inside of its block, or None. `blocks` is an earlier result of `current_blocks`."""
     for grant in blocks:
-        if (grant.lost if grant._entries else grant._lost_in_block) is not None:
+        reason = grant.lost if grant._entries else grant._lost_in_block  # `_entries` is empty after the block
+        if reason is not None:
             return grant
     return None
 
@@ -138,13 +141,14 @@ def refusal_by(grant: Grant) -> LockLost:
 
 @contextmanager
 def outside_of_blocks() -> Iterator[None]:
-    """Exempt the client's own work from the rule: its clean-up, and the background tasks that it starts."""
-    blocks, thread = _blocks.set(()), _thread.set(None)
+    """Exempt the client's own work from the rule: its cleanup, and the background tasks that it starts."""
+    blocks_token = _blocks.set(())
+    thread_token = _thread.set(None)
     try:
         yield
     finally:
-        _blocks.reset(blocks)
-        _thread.reset(thread)
+        _blocks.reset(blocks_token)
+        _thread.reset(thread_token)
 
 
 async def on_behalf_of(blocks: tuple[Grant, ...], work: Callable[[], Awaitable[T]]) -> T:
@@ -156,14 +160,15 @@ async def on_behalf_of(blocks: tuple[Grant, ...], work: Callable[[], Awaitable[T
 
 @contextmanager
 def cleaning_up() -> Iterator[None]:
-    """Run a clean-up, also if the caller is cancelled or has lost a grant. Give up when the caller's time is over.
+    """Run a cleanup, even if the caller is cancelled or has lost a grant. Give up when the caller's time is over.
 
-    The caller must continue an unfinished clean-up in the background. It does so in a `finally` clause, because no
+    The caller must continue an unfinished cleanup in the background. It does so in a `finally` clause, because no
     shield stops a cancellation by asyncio.
     """
     now = anyio.current_time()
-    end = now if is_cancelled_by_asyncio() else anyio.current_effective_deadline()
-    deadline = min(max(end, now + MIN_CLEAN_UP), now + MAX_CLEAN_UP)
+    caller_deadline = now if is_cancelled_by_asyncio() else anyio.current_effective_deadline()
+    deadline = max(caller_deadline, now + MIN_CLEANUP_WAIT)
+    deadline = min(deadline, now + MAX_CLEANUP_WAIT)
     with outside_of_blocks(), anyio.CancelScope(deadline=deadline, shield=True):
         yield
 
@@ -175,7 +180,7 @@ def act_for_thread(thread: object, blocks: tuple[Grant, ...]) -> None:
 
 
 def act_inside_of(blocks: tuple[Grant, ...]) -> None:
-    """Let the current task be inside of `blocks`, as a holder of its own."""
+    """Put the current task inside of `blocks`. It holds grants in its own name, not for a thread."""
     act_for_thread(None, blocks)
 
 
@@ -210,7 +215,7 @@ def entry_to_leave(entries: Sequence[E], holder: object, subject: str) -> E:
 
 
 def _after_fork_in_child() -> None:
-    """The grants belong to the parent process. A child process would never see that they are renewed."""
+    """Forget the parent's blocks: their grants belong to the parent, and the child would never see them renewed."""
     _blocks.set(())
 
 

@@ -1,6 +1,6 @@
 """The class `Grant`: the life cycle of a grant on an event loop, with its timers and the cancellation of its work.
 
-The members with an underscore are hidden from applications. The client's own modules use them.
+Members whose names begin with an underscore are hidden from applications, but other modules of the client use them.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import LockLost
 
 DEFAULT_GRACE_PERIOD: Final = 20.0
-"""Default grace period of a job, and of a function passed to `run` or `running`, in seconds. With the clean-up and the
-close, a stop fits Kubernetes' 30 s."""
+"""Default grace period of a job, and of a function passed to `run` or `running`, in seconds. Together with the
+cleanup and the client's close, a graceful shutdown fits into the 30 s that Kubernetes allows."""
 
 CLEAN_UP_AFTER_LOSS: Final = 1.0
 """Seconds after a loss until the work is cancelled again, unless the margin is longer or the deadline is earlier."""
 
 MARGIN_SHARE: Final = 0.05
-"""Share of a session timeout or ttl that is reserved for the clean-up. The client cannot use it to find a server."""
+"""Share of a session timeout or ttl that is reserved for cleanup, and so is not available for finding a server."""
 
 
 def least_margin(timeout: float) -> float:
-    """Return the shortest margin of a grant with this session timeout or ttl.
+    """Return the minimum margin of a grant with this session timeout or ttl.
 
     >>> least_margin(10), least_margin(60)
     (0.5, 1.0)
@@ -44,7 +44,7 @@ def least_margin(timeout: float) -> float:
 
 
 def max_margin_share(drift: float) -> float:
-    """Return the longest margin with which a grant survives a silent server, as a share of the session timeout.
+    """Return the maximum margin with which a grant survives a silent server, as a share of the session timeout.
 
     The client leaves a silent server after two thirds of the timeout. Work must not be stopped before three quarters
     of the timeout, so that another server has time to answer.
@@ -56,17 +56,17 @@ def max_margin_share(drift: float) -> float:
 
 
 def require_grace_period(seconds: float) -> None:
-    """Raise `TypeError` or `ValueError` for an invalid argument `grace_period`."""
+    """Raise `TypeError` or `ValueError` if `seconds` is not a valid `grace_period`."""
     require_seconds(grace_period=seconds)
     if not 0 <= seconds < inf:
         raise ValueError(f"grace_period must be a finite, non-negative number of seconds, not {seconds}")
 
 
 class ScopeEnded(BaseException):
-    """The cancellation of a thread: the grant of a `with` around this call is lost, or its grace period is over.
+    """Stops a thread inside a `with` block whose grant is lost, or whose grace period is over.
 
-    Do not catch it: the `with` replaces it by `LockLost`, or swallows it after a planned stop. Like other
-    cancellations, it is not an `Exception`, so that a loop that catches errors and continues does not run forever.
+    Do not catch it: the `with` statement replaces it with `LockLost`, or swallows it after a graceful shutdown. Like
+    the cancellations of async code, it is not an `Exception`, so a loop that catches errors does not run forever.
     """
 
     grant: Grant
@@ -74,20 +74,28 @@ class ScopeEnded(BaseException):
 
 
 class Grant:
-    """Something that this client holds: a lock, a permit, a leadership, a partition, a lease or an item.
+    """Something that this client holds: a lock, a permit, a leadership, a partition, a lease or a queue item.
 
-    A loss cancels the work under the grant at once. A *planned stop* sets the flag `should_stop`, and cancels the work
-    after the `grace_period` of its recipe. The grant then stays valid for the work's clean-up, for up to 5 s. If the
-    work holds further grants, such as the item of a running job, the cancellation also waits for their grace periods.
+    Work under a grant uses this object to find out when it must stop:
+
+        while not held.should_stop():
+            ...  # do one step
+
+    A *loss* stops the work at once. Async code is cancelled. A thread cannot be cancelled, and stops at its next
+    blocking call of the client, or when it calls `check`.
+
+    A *graceful shutdown* first makes `should_stop` return True, and stops the work only after the recipe's
+    `grace_period`. The grant then stays valid for up to 5 s, for the work's cleanup. If the work holds further grants,
+    such as the item of a running job, it also gets their grace periods.
 
     Any thread may call `check`, `should_stop`, `remaining` and `fence`.
     """
 
     _is_job: ClassVar[bool] = False
-    """Whether the grant is the item of a queue. During a planned stop, only a job may begin another job."""
+    """Whether the grant is a queue item. During a graceful shutdown, only a job may begin another job."""
 
     _is_lease: ClassVar[bool] = False
-    """Whether keep-alives extend the grant, and not the pings of the session."""
+    """Whether keep-alives extend the grant, rather than the session's pings."""
 
     def __init__(
         self, subject: str, token: int, fence: Check, *, deadline: float, margin: float, grace_period: float
@@ -99,61 +107,73 @@ class Grant:
         self._fence = fence
         self._margin = margin
         self._grace_period = grace_period
-        unconfirmed = f"the {'lease' if self._is_lease else 'session'} could not be confirmed in time"
-        self._life = LifeCycle(deadline - margin, unconfirmed)
+        depends_on = "lease" if self._is_lease else "session"
+        self._life = LifeCycle(deadline - margin, f"the {depends_on} could not be confirmed in time")
         self._now = current_clock()
-        self._inner: list[Grant] = []
-        """Open grants with a grace period that the work has taken before the stop. The cancellation waits for them."""
+
+        # The graceful shutdown.
+        self._inner_grants: list[Grant] = []
+        """Grants with a grace period that the work took before the stop. The work's cancellation waits for them."""
         self._must_finish = self._is_job
         """Whether work that returns counts as finished, as a job or a run of `once_per` does."""
         self._cancels_work = False
         """Whether the stop cancels the work. If False, the stop only sets the flag `should_stop`."""
         self._has_missed_cancellation = False
         """Whether the work is a thread that has returned without a call that could deliver its cancellation."""
-        self._has_woken = False
-        """Whether the stop has ended a `sleep`."""
-        self._is_reported = False
+        self._has_interrupted_sleep = False
+        """Whether the stop has already ended one call of `sleep` early."""
+
+        # The running work.
+        self._has_reported_overdue = False
         self._observers: list[Callable[[], object]] = []
         self._scope: anyio.CancelScope | AsyncioScope | None = None
         """Scope of the work; None while no work runs inside of `_cancelling`."""
         self._entries: set[object] = set()
         """One element for each task or thread that is inside of the grant's block (`coord_client._grants.blocks`)."""
         self._lost_in_block: str | None = None
-        """Reason for the end of the grant, if that end has come before the end of its block."""
+        """Reason why the grant ended, if it ended while its block was still open."""
 
     def fence(self) -> Check:
-        """Return an operation for a transaction, which then raises `LockLost` if we no longer hold the grant.
+        """Return an operation that makes a transaction fail with `LockLost` if this client no longer holds the grant.
 
-        The writes of recipes accept it as their argument `fence`.
+            await client.transaction(held.fence(), Set("/report", b"done"))
+
+        The write methods of recipes accept it as their `fence` argument.
         """
         return self._fence
 
     def release(self) -> None:
         """Give up the grant, without waiting.
 
-        This is a planned stop of the grant's `with` block, which then ends without an error. The end of that block
-        frees the grant. After `acquire`, and for an `Item`, the grant ends at once.
+        This begins a graceful shutdown of the grant's `with` block, which then ends without an error and frees the
+        grant. After `acquire`, and for an `Item`, the grant ends at once.
         """
         self._stop()
 
     def should_stop(self) -> bool:
-        """Return whether the work should end, because a planned stop has begun, or because the grant has ended.
+        """Return whether the work should end, because a graceful shutdown has begun or the grant has ended.
 
-        In a planned stop, the work has its recipe's `grace_period` to finish a step and save its state.
+        In a graceful shutdown, the work has its recipe's `grace_period` to finish a step and save its state.
         """
         return self._phase is not Phase.HELD
 
     def check(self) -> None:
-        """Raise `LockLost` if the grant is lost or released. During a planned stop, we still hold the grant.
+        """Make sure that this client still holds the grant, for example before a step that must not run twice.
 
-        With the client for threads, this call also raises the `ScopeEnded` that ends a grace period.
+        A grant is still held during a graceful shutdown.
+
+        Raises:
+
+        - `LockLost`: the grant is lost or released.
+        - `ScopeEnded`: only in a thread, when the grace period is over.
         """
-        if (reason := self.lost) is not None:
+        reason = self.lost
+        if reason is not None:
             raise self._error(reason)
 
     @property
     def lost(self) -> str | None:
-        """Reason why the grant is lost or released; None while we hold the grant, also during a planned stop."""
+        """Reason why the grant is lost or released; None while it is held, even during a graceful shutdown."""
         return self._life.reason(self._now())
 
     @property
@@ -165,34 +185,67 @@ class Grant:
         return min(self._life.confirmed_until, self._life.hold_ends_at) + self._margin
 
     def remaining(self) -> float:
-        """Return the seconds until the deadline, or until the end of a clean-up; 0 if the grant has ended."""
-        return min(self.deadline, self._life.clean_up_ends_at) - self._now() if self.lost is None else 0.0
+        """Return the seconds until the deadline, or until the end of a cleanup; 0 if the grant has ended."""
+        if self.lost is not None:
+            return 0.0
+        ends_at = min(self.deadline, self._life.clean_up_ends_at)
+        return ends_at - self._now()
 
     async def sleep(self, seconds: float) -> None:
-        """Sleep for `seconds`. Use this in place of `time.sleep` and `asyncio.sleep`.
+        """Sleep, but wake up when the work should stop. Use this instead of `time.sleep` or `asyncio.sleep`.
 
-        A planned stop ends one call early. Later calls take their full time, so that a loop that ignores the stop does
-        not spin. Raises `LockLost` if the grant is lost or released.
+        A graceful shutdown ends only one call early. Later calls take their full time, so that a loop that ignores the
+        shutdown does not spin.
+
+        Arguments:
+
+        - `seconds`: how long to sleep.
+
+        Raises:
+
+        - `LockLost`: the grant is lost or released.
         """
         require_seconds(seconds=seconds)
-        has_woken = self._has_woken
         with anyio.move_on_after(seconds):
-            await self._wait_until(lambda: self.lost if has_woken else self.should_stop())
-        self._has_woken = self.should_stop()
+            if self._has_interrupted_sleep:
+                await self._wait_until(lambda: self.lost)
+            else:
+                await self._wait_until(self.should_stop)
+        self._has_interrupted_sleep = self.should_stop()
+
         await anyio.lowlevel.checkpoint()
         self.check()
 
     async def wait_for_stop(self, timeout: float | None = None) -> None:
-        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
+        """Wait until `should_stop` returns True.
+
+        Arguments:
+
+        - `timeout`: seconds to wait. The default, None, waits without a limit.
+
+        Raises:
+
+        - `WaitTimeout`: the timeout has passed first.
+        """
         with waiting(timeout, f"{self._subject}: no stop"):
             await self._wait_until(self.should_stop)
-        await anyio.lowlevel.checkpoint()  # without a grace period, the cancellation comes here, and not in a clean-up
+        # Without a grace period, the cancellation is raised here rather than in the caller's cleanup.
+        await anyio.lowlevel.checkpoint()
 
     async def wait_lost(self, timeout: float | None = None) -> str:
-        """Wait until the grant is lost or released, and return the reason.
+        """Wait until the grant is lost or released.
 
-        Use this after `acquire`, and in tasks that are not cancelled with the grant's block. Raises `WaitTimeout` if
-        the grant is still held after `timeout` seconds.
+        Use this after `acquire`, and in tasks and threads that are not stopped together with the grant's block.
+
+        Arguments:
+
+        - `timeout`: seconds to wait. The default, None, waits without a limit.
+
+        Returns the reason, as in `lost`.
+
+        Raises:
+
+        - `WaitTimeout`: the grant is still held after the timeout.
         """
         with waiting(timeout, f"{self._subject}: not lost"):
             await self._wait_until(lambda: self.lost)
@@ -215,14 +268,19 @@ class Grant:
 
     @property
     def _grace_ends_at(self) -> float:
-        """Time from which a planned stop may cancel the work; inf without a planned stop."""
-        return max([self._life.grace_ends_at, *(inner._life.grace_ends_at for inner in self._inner)])
+        """Time from which a graceful shutdown may cancel the work; inf if none has begun."""
+        ends_at = self._life.grace_ends_at
+        for inner in self._inner_grants:
+            ends_at = max(ends_at, inner._life.grace_ends_at)
+        return ends_at
 
     @property
     def _due_at(self) -> float:
         """Time of the next transition, unless the grant is extended."""
-        is_waiting = self._cancels_work and not self._life.is_cancelled
-        return min(self._life.lost_at, self._grace_ends_at) if is_waiting else self._life.lost_at
+        is_cancellation_pending = self._cancels_work and not self._life.is_cancelled
+        if is_cancellation_pending:
+            return min(self._life.lost_at, self._grace_ends_at)
+        return self._life.lost_at
 
     async def _wait_until(self, condition: Callable[[], object]) -> None:
         """Wait for a condition that changes only with a transition, and that is true once the grant has ended."""
@@ -230,7 +288,7 @@ class Grant:
             await self._wait_for_transition(self._life.lost_at)
 
     async def _wait_for_transition(self, deadline: float) -> bool:
-        """Wait for the next transition. Return False if there is none until `deadline`."""
+        """Wait for the next transition. Return False if none happens before `deadline`."""
         changed = new_event()
         with self._observing(changed.set), anyio.CancelScope(deadline=deadline) as timer:
             await changed.wait()
@@ -238,7 +296,7 @@ class Grant:
 
     @contextmanager
     def _observing(self, callback: Callable[[], object]) -> Iterator[None]:
-        """Within the `with` block, call `callback` after each transition, also if that has changed nothing."""
+        """Within the `with` block, call `callback` after each transition, even one that has changed nothing."""
         self._observers.append(callback)
         try:
             yield
@@ -256,10 +314,11 @@ class Grant:
             self._set_timer()
 
     def _stop(self, *, cancels_work: bool = True) -> None:
-        """Begin a planned stop. Later calls do not lengthen the grace period."""
+        """Begin a graceful shutdown. Later calls do not lengthen the grace period."""
         self._life.stop(self._now() + self._grace_period)
-        self._cancels_work |= cancels_work
-        for inner in self._inner:
+        if cancels_work:
+            self._cancels_work = True
+        for inner in self._inner_grants:
             inner._stop(cancels_work=False)
         self._on_transition()
 
@@ -269,7 +328,7 @@ class Grant:
         self._on_transition()
 
     def _abort(self) -> None:
-        """End the grant after a second Ctrl-C, without a grace period or time for a clean-up."""
+        """End the grant after a second Ctrl-C, without a grace period or time for a cleanup."""
         self._life.abort(self._now())
         self._on_transition()
 
@@ -279,73 +338,90 @@ class Grant:
         self._on_transition()
 
     def _on_transition(self, at_least: float = -inf) -> None:
-        """Act on the present phase. A timer passes its time as `at_least`, as asyncio may run it a little early."""
-        life, scope, now = self._life, self._scope, max(self._now(), at_least)
+        """Act on the current phase: cancel the work if that is due, and notify the observers.
+
+        A timer passes its own time as `at_least`, because asyncio may run it a little early.
+        """
+        life = self._life
+        now = max(self._now(), at_least)
         life.advance(now)
-        if self._cancels_work and not life.is_cancelled and (self.lost is not None or now >= self._grace_ends_at):
+
+        is_cancellation_pending = self._cancels_work and not life.is_cancelled
+        if is_cancellation_pending and (self.lost is not None or now >= self._grace_ends_at):
             life.cancel(now)
+
+        scope = self._scope
         if scope is not None:
             self._set_timer()
             if self.lost is not None:
                 scope.cancel()
             elif life.is_cancelled:
-                scope.cancel_once() if isinstance(scope, AsyncioScope) else scope.cancel()
+                _cancel_after_grace_period(scope)
+
         for callback in self._observers.copy():
             callback()
 
     def _set_timer(self) -> None:
+        """Schedule the next transition of the running work, if there is any such work."""
         if isinstance(self._scope, AsyncioScope):
             self._scope.call_at(self._due_at, self._on_transition)
         elif self._scope is not None:
-            # `_watch` handles `hold_ends_at`, which another thread can postpone without touching this scope.
+            # `_run_trio_timer` handles `hold_ends_at`, which another thread can postpone without touching this scope.
             self._scope.deadline = min(self._life.confirmed_until, self._life.clean_up_ends_at)
 
     # The work.
 
     @contextmanager
     def _cancelling(self, is_inside: IsInside = lambda _: False) -> Iterator[None]:
-        """Cancel the `with` block as the grant demands, and swallow that cancellation. Log a block that goes on."""
+        """Cancel the `with` block when the grant requires it, and swallow that cancellation. Log an overdue block."""
         assert self._scope is None, "a grant has one block"
-        trio, watching = running_trio(), None
+        trio = running_trio()
+        timer_scope = None
         if trio:  # trio has no timers without a task, and the block may outlive the client's tasks
-            self._scope, watching = anyio.CancelScope(), anyio.CancelScope()
-            trio.lowlevel.spawn_system_task(self._watch, watching, context=copy_context())
+            self._scope = anyio.CancelScope()
+            timer_scope = anyio.CancelScope()
+            trio.lowlevel.spawn_system_task(self._run_trio_timer, timer_scope, context=copy_context())
         else:
-            self._scope = AsyncioScope(is_inside, self._end_of_clean_up, self._report_overdue)
+            self._scope = AsyncioScope(is_inside, self._compute_cleanup_deadline, self._report_overdue)
+
         try:
             with self._scope:
                 self._set_timer()
                 yield
         finally:
             self._scope = None
-            if watching is not None:
-                watching.cancel()
+            if timer_scope is not None:
+                timer_scope.cancel()
             if self._now() > self.deadline + OVERDUE_AFTER:  # no timer runs while the event loop is blocked
                 self._report_overdue()
 
-    async def _watch(self, watching: anyio.CancelScope) -> None:
+    async def _run_trio_timer(self, timer_scope: anyio.CancelScope) -> None:
         """Act as the timer of a block on trio."""
-        with watching:
+        with timer_scope:
             while self.lost is None:
-                if not await self._wait_for_transition(self._due_at):
+                has_changed = await self._wait_for_transition(self._due_at)
+                if not has_changed:  # the next transition is due
                     self._on_transition()
             self._on_transition()
-            await anyio.sleep_until(self._end_of_clean_up() + OVERDUE_AFTER)
+
+            await anyio.sleep_until(self._compute_cleanup_deadline() + OVERDUE_AFTER)
             self._report_overdue()
 
     async def _wait_for_cancelled_tasks(self) -> None:
-        """At the end of the work, wait for its tasks that still clean up. On trio, no task outlives its parent."""
+        """At the end of the work, wait for its tasks that are still cleaning up. Only asyncio has such tasks."""
         if isinstance(self._scope, AsyncioScope):
             await self._scope.wait_for_cancelled_tasks()
 
-    def _end_of_clean_up(self) -> float:
-        """Return the time at which a clean-up after the end of the grant must end, if it begins now.
+    def _compute_cleanup_deadline(self) -> float:
+        """Return the time at which a cleanup after the end of the grant must end, if it begins now.
 
-        If the deadline has passed during a pause of this process, the clean-up still gets its time.
+        If the deadline has passed during a pause of this process, the cleanup still gets its time.
         """
         now = self._now()
         end = now + max(self._margin, CLEAN_UP_AFTER_LOSS)
-        return min(end, self.deadline) if now < self.deadline else end
+        if now < self.deadline:
+            return min(end, self.deadline)
+        return end
 
     # Errors.
 
@@ -356,7 +432,8 @@ class Grant:
 
     def _cancellation(self) -> ScopeEnded:
         """Return the exception that cancels a thread."""
-        error = ScopeEnded(f"{self._subject}: {self.lost or 'it is stopping'}, while its `with` block still runs")
+        reason = self.lost or "it is stopping"
+        error = ScopeEnded(f"{self._subject}: {reason}, while its `with` block still runs")
         error.grant = self
         return error
 
@@ -368,11 +445,19 @@ class Grant:
 
     def _report_overdue(self) -> None:
         """Log that the block has not ended in time. Later calls do nothing."""
-        if not self._is_reported:
-            self._is_reported = True
+        if not self._has_reported_overdue:
+            self._has_reported_overdue = True
             log.error(
                 "%s: its block has not ended in time after the loss (%s); unless this process was suspended, do not "
                 "block the event loop, let cancellations pass, call check() in threads, and fence the block's writes",
                 self._subject,
                 self.lost,
             )
+
+
+def _cancel_after_grace_period(scope: anyio.CancelScope | AsyncioScope) -> None:
+    """Cancel work whose grant is still valid. On asyncio, it is cancelled only once, so that it can clean up."""
+    if isinstance(scope, AsyncioScope):
+        scope.cancel_once()
+    else:
+        scope.cancel()

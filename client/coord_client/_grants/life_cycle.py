@@ -4,25 +4,24 @@
       │         │
       └─────────┴───────► LOST          another client may get the grant, so the work must stop at once
 
-A *planned stop*, as in a deployment, leads to STOPPING. The grant stays valid there: during the grace period, in which
-the work can finish a step and save its state, and during the clean-up after the work's cancellation.
+A *graceful shutdown*, as in a deployment, leads to STOPPING. The grant stays valid in that phase: during the grace
+period, in which the work can finish a step and save its state, and during the cleanup after the work's cancellation.
 Kafka's consumers distinguish revoked from lost partitions in the same way (KIP-429).
 
-A grant that is released without a planned stop skips STOPPING.
+A grant that is released without a graceful shutdown skips STOPPING.
 """
 
 from dataclasses import dataclass
 from enum import Enum, auto
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
-_WAS_RELEASED: Final = "it was released"
-CLEAN_UP_TIME: Final = 5.0
-"""Seconds for which a grant stays valid after a planned stop has cancelled its work. Then it counts as lost, and the
-work is cancelled again."""
+CLEANUP_TIME: Final = 5.0
+"""Seconds for which a grant stays valid after a graceful shutdown has cancelled its work. Then it counts as lost,
+and the work is cancelled again."""
 
-_CLEAN_UP_IS_OVER: Final = (
-    f"the work has not ended within {CLEAN_UP_TIME:g} s after its cancellation, and may be repeated; "
+_CLEANUP_IS_OVER: Final = (
+    f"the work has not ended within {CLEANUP_TIME:g} s after its cancellation, and may be repeated; "
     "let cancellations pass, or end the work when should_stop() is true, and give it a longer grace_period"
 )
 _HELD_TOO_LONG: Final = "it was held for longer than max_hold; call renew() after each step, or raise max_hold"
@@ -37,6 +36,16 @@ class Phase(Enum):
     LOST = auto()
 
 
+class _End(NamedTuple):
+    """How a grant has ended."""
+
+    phase: Phase
+    reason: str
+
+
+_RELEASED: Final = _End(Phase.RELEASED, "it was released")
+
+
 @dataclass(slots=True)
 class LifeCycle:
     """Decides the phase of one grant. A time that has passed counts as a loss, even if no timer has reported it.
@@ -49,16 +58,16 @@ class LifeCycle:
     """
 
     confirmed_until: float
-    """Time at which the grant is lost, unless a server confirms it before."""
+    """Time at which the grant is lost, unless a server confirms it first."""
     unconfirmed: str
     """Reason for that loss."""
     grace_ends_at: float = inf
-    """Time from which a planned stop may cancel the work; inf without a planned stop."""
+    """Time from which a graceful shutdown may cancel the work; inf if none has begun."""
     clean_up_ends_at: float = inf
-    """Time at which a planned stop becomes a loss; inf until that stop has cancelled the work."""
+    """Time at which a graceful shutdown becomes a loss; inf until the shutdown has cancelled the work."""
     hold_ends_at: float = inf
-    """Time at which the grant is lost, unless its holder renews it before; inf without `max_hold`."""
-    _end: tuple[Phase, str] | None = None
+    """Time at which the grant is lost, unless its holder renews it first; inf without `max_hold`."""
+    _end: _End | None = None
     """Final phase and its reason, if they are recorded."""
 
     @property
@@ -68,63 +77,69 @@ class LifeCycle:
 
     @property
     def is_cancelled(self) -> bool:
-        """Whether a planned stop has cancelled the work."""
+        """Whether a graceful shutdown has cancelled the work."""
         return self.clean_up_ends_at != inf
 
     def phase(self, now: float) -> Phase:
-        if end := self._end_at(now):
-            return end[0]
+        end = self._find_end(now)
+        if end is not None:
+            return end.phase
         return Phase.HELD if self.grace_ends_at == inf else Phase.STOPPING
 
     def reason(self, now: float) -> str | None:
         """Return why the grant has ended; None while it is valid."""
-        end = self._end_at(now)
-        return end[1] if end else None
+        end = self._find_end(now)
+        return None if end is None else end.reason
 
     def confirm(self, until: float, now: float) -> None:
         """Extend the grant. A late confirmation does not undo a loss, as the work may have been cancelled by then."""
-        self._end = self._end_at(now)
+        self._end = self._find_end(now)
         if self._end is None:
             self.confirmed_until = until
 
     def limit_hold(self, until: float, now: float) -> None:
         """Set `hold_ends_at`. A late call does not undo a loss."""
-        if self._end_at(now) is None:
+        if self._find_end(now) is None:
             self.hold_ends_at = until
 
     def stop(self, grace_ends_at: float) -> None:
-        """Begin a planned stop. A further call can only shorten the grace period."""
+        """Begin a graceful shutdown. A further call can only shorten the grace period."""
         self.grace_ends_at = min(self.grace_ends_at, grace_ends_at)
 
     def cancel(self, now: float) -> None:
-        """Record that a planned stop cancels the work, whose clean-up begins."""
-        self.clean_up_ends_at = now + CLEAN_UP_TIME
+        """Record that a graceful shutdown cancels the work, which begins the cleanup time."""
+        self.clean_up_ends_at = now + CLEANUP_TIME
 
     def abort(self, now: float) -> None:
-        """Record a second Ctrl-C: the grant is lost, and its grace period and clean-up are over."""
-        self.lose("a second Ctrl-C has ended its planned stop", now)
+        """Record a second Ctrl-C: the grant is lost, and its grace period and cleanup are over."""
+        self.lose("a second Ctrl-C has ended its graceful shutdown", now)
         self.stop(now)
         self.clean_up_ends_at = now
 
     def release(self, now: float) -> None:
-        self._end = self._end_at(now) or (Phase.RELEASED, _WAS_RELEASED)
+        self._end = self._find_end(now) or _RELEASED
 
     def lose(self, reason: str, now: float) -> None:
         """Record a loss. A time that has passed counts as an earlier reason, and the first reason is kept.
 
         After a pause of this process, the consequences of an expiry, such as a deleted znode, may be reported first.
         """
-        self._end = self._end_at(now) or (Phase.LOST, reason)
+        self._end = self._find_end(now) or _End(Phase.LOST, reason)
 
     def advance(self, now: float) -> None:
         """Record a loss whose time has come."""
-        self._end = self._end_at(now)
+        self._end = self._find_end(now)
 
-    def _end_at(self, now: float) -> tuple[Phase, str] | None:
-        if self._end is not None or now < (lost_at := self.lost_at):
+    def _find_end(self, now: float) -> _End | None:
+        """Return the recorded end, or else the loss that is due at `now`; None while the grant is valid."""
+        if self._end is not None:
             return self._end
+
+        lost_at = self.lost_at
+        if now < lost_at:
+            return None
         if lost_at == self.confirmed_until:
-            return Phase.LOST, self.unconfirmed
+            return _End(Phase.LOST, self.unconfirmed)
         if lost_at == self.clean_up_ends_at:
-            return Phase.LOST, _CLEAN_UP_IS_OVER
-        return Phase.LOST, _HELD_TOO_LONG
+            return _End(Phase.LOST, _CLEANUP_IS_OVER)
+        return _End(Phase.LOST, _HELD_TOO_LONG)

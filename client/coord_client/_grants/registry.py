@@ -1,16 +1,16 @@
-"""All grants and runners of one client, and the planned stop of that client: after a signal, and before it is closed.
+"""All grants and runners of one client, and that client's graceful shutdown: after a signal, and before it is closed.
 
-The stop begins for all work at the same time, so that the grace periods overlap:
+The shutdown begins for all work at the same time, so that the grace periods overlap:
 
     work                                  rule
-    the function of `run` or `running`    It gets the flag, and is cancelled after its grace period.
-    a `with` block, or `acquire`          It gets the flag. `stop_on_signals` cancels the blocks in its own block. After
-                                          a signal, the client's close waits for the other blocks.
+    the function of `run` or `running`    `should_stop` becomes true, and it is cancelled after its grace period.
+    a `with` block, or `acquire`          `should_stop` becomes true. `stop_on_signals` cancels the blocks inside its
+                                          own block. After a signal, the client's close waits for the other blocks.
     work inside of work with a grace      It is not stopped, because the outer work may need it to finish.
     period
     a wait for a job                      It gets no job, unless the caller is itself a job.
 
-The stop cancels no `with` block by itself, because the code after that block would take its work for finished.
+The shutdown cancels no `with` block by itself, because the code after that block would assume that it had finished.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ import anyio
 
 from coord_client._grants.blocks import current_blocks
 from coord_client._grants.grant import Grant
-from coord_client._grants.life_cycle import CLEAN_UP_TIME, Phase
+from coord_client._grants.life_cycle import CLEANUP_TIME, Phase
 from coord_client._grants.slow_stops import SlowStops, StartSoon
 from coord_client._runtime.event_loop import Event
 
 SESSION_EXPIRED: Final = "the session has expired"
 
 RELEASE_TIME: Final = 2.0
-"""Seconds after a clean-up for the release of its grant."""
+"""Seconds after a cleanup for the release of its grant."""
 
 
 def is_second_ctrl_c(error: BaseException) -> bool:
@@ -60,9 +60,9 @@ class Grants:
         self.runners: dict[Stoppable, None] = {}
         """Runners whose loops have begun and not ended."""
         self.holders: dict[tuple[str, object], dict[str, Grant]] = {}
-        """The locks by their path and the task or thread that has taken them, and then by their znode."""
-        self.starting_release: Event | None = None
-        """Event of the latest release in the background, until that release has queued its request."""
+        """The held locks: (lock path, task or thread that has acquired it) -> znode -> grant."""
+        self.pending_release: Event | None = None
+        """Set when the latest background release has queued its request; None if no release is waiting to do so."""
         self.has_had_signal = False
         """Whether `stop_on_signals` has begun the stop. Other tasks and threads then get time to leave their blocks."""
         self.is_finished = False
@@ -71,14 +71,18 @@ class Grants:
         """The client's top-level task; None on trio."""
         self._is_stopping = False
         self._is_dismissing = False
-        self._waits: dict[anyio.CancelScope, tuple[Grant, ...]] = {}
+        self._waits_for_work: dict[anyio.CancelScope, tuple[Grant, ...]] = {}
 
     def add(self, grant: Grant) -> None:
-        """Follow a grant that the current task has just got."""
-        blocks = self.held[grant] = current_blocks()
-        for outer in blocks if grant._grace_period else ():
-            if not outer.should_stop():
-                outer._inner.append(grant)
+        """Register a grant that the current task has just acquired."""
+        blocks = current_blocks()
+        self.held[grant] = blocks
+
+        if grant._grace_period:
+            for outer in blocks:
+                if not outer.should_stop():
+                    outer._inner_grants.append(grant)
+
         if self.reaches(blocks):
             grant._stop(cancels_work=False)
 
@@ -89,10 +93,10 @@ class Grants:
         del self.held[grant]
 
     def detach(self, grant: Grant) -> None:
-        """Exclude a grant from the planned stops of the blocks around it: they neither set its flag nor wait for it."""
+        """Exclude a grant from the shutdowns of the blocks around it: they neither stop it nor wait for it."""
         for outer in self.held[grant]:
-            if grant in outer._inner:
-                outer._inner.remove(grant)
+            if grant in outer._inner_grants:
+                outer._inner_grants.remove(grant)
                 outer._on_transition()
 
     # The session.
@@ -118,12 +122,13 @@ class Grants:
         """Return the time at which each grant is lost, unless a server confirms it."""
         return [grant._life.confirmed_until for grant in self.held]
 
-    # The planned stop.
+    # The graceful shutdown.
 
     @property
     def longest_stop(self) -> float:
-        """Seconds that a stop may take from now on: the longest grace period, the clean-up, and the release."""
-        return max((grant._grace_period for grant in self.held), default=0) + CLEAN_UP_TIME + RELEASE_TIME
+        """Seconds that a stop may take from now on: the longest grace period, the cleanup, and the release."""
+        max_grace_period = max((grant._grace_period for grant in self.held), default=0)
+        return max_grace_period + CLEANUP_TIME + RELEASE_TIME
 
     @property
     def are_all_tasks_cancelled(self) -> bool:
@@ -132,16 +137,19 @@ class Grants:
 
     def reaches(self, blocks: Sequence[Grant]) -> bool:
         """Return whether the stop has begun, and applies to code inside of `blocks`."""
-        return self._is_stopping and not any(each._grace_period and each.lost is None for each in blocks)
+        if not self._is_stopping:
+            return False
+        is_inside_grace_period = any(grant._grace_period and grant.lost is None for grant in blocks)
+        return not is_inside_grace_period
 
     def admits_job(self, blocks: Sequence[Grant]) -> bool:
         """Return whether code inside of `blocks` may begin a job. During a stop, only another job may do that."""
-        if any(each._is_job and each.lost is None for each in blocks):
+        if any(grant._is_job and grant.lost is None for grant in blocks):
             return True
-        return not self._is_stopping and not any(each._phase is Phase.STOPPING for each in blocks)
+        return not self._is_stopping and not any(grant._phase is Phase.STOPPING for grant in blocks)
 
     def stop(self) -> None:
-        """Begin the stop."""
+        """Begin the graceful shutdown of the client."""
         self._is_stopping = True
         for runner in self.runners:
             if self.reaches(runner.outer):
@@ -167,32 +175,46 @@ class Grants:
         return [runner for runner in self.runners if runner.grant in blocks]
 
     async def finish(self, blocks: Sequence[Grant] = ()) -> None:
-        """Call `stop`, and wait for the work. Code inside of `blocks` waits for this call, and so is not waited for."""
-        callers = self.runners_around(blocks)
+        """Call `stop`, and wait for the work to end.
+
+        `blocks` are the blocks around the caller. Their work is waiting for this call, so it is not waited for.
+        """
+        calling_runners = self.runners_around(blocks)
         self.stop()
 
-        def is_awaited(runner: Stoppable) -> bool:
-            # The runner of a partitioner has no grant. It waits for the runners of its partitions, and so for a caller.
-            return not callers or (runner.grant is not None and runner not in callers)
-
-        def is_other_block(grant: Grant) -> bool:
-            return bool(grant._entries) and grant.lost is None and grant not in blocks
-
         with anyio.move_on_after(self.longest_stop):
-            while runner := next(filter(is_awaited, self.runners), None):
-                if self.reaches(runner.outer):  # it may be younger than the stop
+            while runner := self._find_runner_to_await(calling_runners):
+                if self.reaches(runner.outer):  # it may have started after the stop began
                     runner.stop()
                 await runner.ended.wait()
-            while self.has_had_signal and (other := next(filter(is_other_block, self.held), None)):
-                await other.wait_lost()
+            while self.has_had_signal and (grant := self._find_other_open_block(blocks)):
+                await grant.wait_lost()
+
         self.is_finished = True
         for runner in self.runners:
             runner.stop()
 
+    def _find_runner_to_await(self, calling_runners: Sequence[Stoppable]) -> Stoppable | None:
+        """Return a runner that can end while the functions of `calling_runners` are waiting, or None."""
+        for runner in self.runners:
+            if not calling_runners:
+                return runner
+            # A partitioner's runner has no grant. It waits for the runners of its partitions, and so for the caller.
+            if runner.grant is not None and runner not in calling_runners:
+                return runner
+        return None
+
+    def _find_other_open_block(self, own_blocks: Sequence[Grant]) -> Grant | None:
+        """Return a valid grant whose block is open and not among `own_blocks`, or None."""
+        for grant in self.held:
+            if grant._entries and grant.lost is None and grant not in own_blocks:
+                return grant
+        return None
+
     def dismiss_threads(self) -> None:
-        """End the present and later waits of `waiting_for_work`, so that the program can join their threads."""
+        """End the current and future waits of `waiting_for_work`, so that the program can join their threads."""
         self._is_dismissing = True
-        for scope, blocks in self._waits.items():
+        for scope, blocks in self._waits_for_work.items():
             if not self.admits_job(blocks):
                 scope.cancel()
 
@@ -202,10 +224,10 @@ class Grants:
         if self._is_dismissing and not self.admits_job(current_blocks()):
             raise SystemExit
         with anyio.CancelScope() as scope:
-            self._waits[scope] = current_blocks()
+            self._waits_for_work[scope] = current_blocks()
             try:
                 yield
             finally:
-                del self._waits[scope]
+                del self._waits_for_work[scope]
         if scope.cancelled_caught:
             raise SystemExit

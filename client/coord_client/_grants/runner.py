@@ -1,7 +1,7 @@
-"""Functions of the application that the client runs under a grant: it starts, restarts and stops them.
+"""Start, restart and stop the application's functions that run under a grant.
 
-Each call of `run` or `running` has a `Runner`, with a task of its own. No cancellation of the caller reaches that task.
-The runner turns the cancellation into a planned stop of its grant, and the caller waits.
+Each call of `run` or `running` has a `Runner`, with its own task. No cancellation of the caller reaches that task.
+The runner turns the cancellation into a graceful shutdown of its grant, and the caller waits.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 FIRST_PAUSE: Final = 1.0
 MAX_PAUSE: Final = 30.0
-"""Seconds before a failed function is called again. The pause doubles as long as the function fails soon."""
+"""Seconds before a failed function is called again. Repeated quick failures cause exponential backoff."""
 
 _METHODS_WITH_WORK: Final[set[object]] = set()
 
@@ -38,8 +38,10 @@ current_runner: Final[ContextVar[Runner]] = ContextVar("coord_client.runner")
 
 
 def takes_work(method: F) -> F:
-    """Mark a method whose only argument, `work`, is called with a grant. `coord_client.sync` runs that function in a
-    thread."""
+    """Mark a method whose only argument, `work`, is called with a grant.
+
+    `coord_client.sync` runs that function in a thread.
+    """
     _METHODS_WITH_WORK.add(method)
     return method
 
@@ -76,7 +78,7 @@ class Result(NamedTuple, Generic[T]):
 class Runner:
     """One call of `run` or `running` of the recipe at `path`. Create it in the caller's task.
 
-    The recipe provides a *loop*: a function that gets the runner, and uses `call` for one grant after the other.
+    The recipe provides a *loop*: a function that gets the runner, and uses `call` for one grant after another.
     """
 
     def __init__(self, path: str, grants: Grants) -> None:
@@ -94,13 +96,13 @@ class Runner:
         """Scope of the loop. A stop cancels it only while no function runs."""
 
     def stop(self) -> None:
-        """Begin a planned stop. The loop ends when its function has ended."""
+        """Begin a graceful shutdown. The loop ends when its function has ended."""
         self.is_stopping = True
         if self.grant is None:
             self._scope.cancel()
             return
         for outer in self.outer:
-            if outer._life.is_cancelled:  # a further grace period would use up the outer work's clean-up time
+            if outer._life.is_cancelled:  # a further grace period would use up the outer work's cleanup time
                 self.grant._life.stop(outer._life.grace_ends_at)
         self.grant._stop()
         self._lose_with_outer_grant()
@@ -124,7 +126,10 @@ class Runner:
 
     def _lose_with_outer_grant(self) -> None:
         """During a stop, end the grant at once if a grant around the caller has ended."""
-        if self.is_stopping and self.grant is not None and not self.grant.lost and (outer := ended_among(self.outer)):
+        if not self.is_stopping or self.grant is None or self.grant.lost:
+            return
+        outer = ended_among(self.outer)
+        if outer is not None:
             self.grant._lose(f"the grant around it has ended: {outer!r}: {outer.lost}")
 
     async def run(self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
@@ -178,6 +183,7 @@ class Runner:
         if self.is_stopping:
             await anyio.sleep_forever()  # the loop is cancelled
         withdraw_cancellation_by_asyncio()  # before Python 3.13, a failed `TaskGroup` of earlier work leaves one behind
+
         result = None
         try:
             async with new_block() as grant:
@@ -189,10 +195,14 @@ class Runner:
                     self._grants.detach(grant)
                 with self._grants.slow_stops.watching(grant):
                     value = await work(grant)
-                result = None if value is None and grant._cancels_work else Result(value)
+
+                was_stopped = value is None and grant._cancels_work
+                if not was_stopped:
+                    result = Result(value)
         finally:
             self.grant = None
-            if self.is_stopping or (result is None and self._grants.reaches(self.outer)):
+            was_stopped_by_client = result is None and self._grants.reaches(self.outer)
+            if self.is_stopping or was_stopped_by_client:
                 self.stop()
         return result
 
@@ -201,13 +211,22 @@ class Runner:
 
         Returns False in the block of a lost grant, where each further write would be refused.
         """
-        kinds = (*TEMPORARY, LockLost)
-        is_loss = error.split(kinds)[1] is None if isinstance(error, ExceptionGroup) else isinstance(error, kinds)
-        if not is_loss or ended_block() is not None:
+        if not _is_only_loss(error) or ended_block() is not None:
             return False
-        log.warning("%s: %s after %r", self.path, "stopped" if self.is_stopping else "starting again", error)
+
+        outcome = "stopped" if self.is_stopping else "starting again"
+        log.warning("%s: %s after %r", self.path, outcome, error)
         await anyio.sleep(RETRY_PAUSE)
         return True
+
+
+def _is_only_loss(error: BaseException) -> bool:
+    """Return whether an error, or every error of a group, reports the loss of a connection, a session or a grant."""
+    loss_errors = (*TEMPORARY, LockLost)
+    if isinstance(error, ExceptionGroup):
+        _, other_errors = error.split(loss_errors)
+        return other_errors is None
+    return isinstance(error, loss_errors)
 
 
 async def keep_running(
@@ -216,10 +235,13 @@ async def keep_running(
     is_stopping: Callable[[], bool],
     sleep: Callable[[float], Awaitable[None]] = anyio.sleep,
 ) -> None:
-    """Call `function` until it returns, or its grant ends. Log each error, and `sleep`, unless it `is_stopping`."""
+    """Call `function` until it returns, its grant ends, or `is_stopping` returns True.
+
+    Each error is logged, and followed by a `sleep` with exponential backoff.
+    """
     pause = FIRST_PAUSE
     while True:
-        began = anyio.current_time()
+        started_at = anyio.current_time()
         try:
             await function()
             return
@@ -232,9 +254,11 @@ async def keep_running(
                 if not isinstance(error, ClientClosed):
                     log.exception("%s: the work has failed during its stop", path)
                 return
-            if anyio.current_time() - began > MAX_PAUSE:
+
+            if anyio.current_time() - started_at > MAX_PAUSE:
                 pause = FIRST_PAUSE
             log.exception("%s: the work has failed; trying again in %g s", path, pause)
+
         await sleep(pause)
         if is_stopping():
             return

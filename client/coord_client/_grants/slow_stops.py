@@ -10,7 +10,7 @@ from coord_client._grants.grant import Grant
 from coord_client._grants.life_cycle import Phase
 from coord_client._runtime.logs import log
 
-WARN_AFTER: Final = 2.0  # seconds from the start of a planned stop
+WARN_AFTER: Final = 2.0  # seconds from the start of a graceful shutdown
 BATCH_WINDOW: Final = 0.5  # stops that begin within this many seconds share one warning, as a worker's partitions do
 MAX_LISTED: Final = 5  # grants that one warning names
 
@@ -18,7 +18,7 @@ StartSoon = Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
 
 
 class SlowStops:
-    """Logs each function of a client once, if it is still running `WARN_AFTER` seconds into its planned stop."""
+    """Logs each function of a client once, if it is still running `WARN_AFTER` seconds into its graceful shutdown."""
 
     def __init__(self, start_soon: StartSoon) -> None:
         self._start_soon = start_soon

@@ -1,5 +1,5 @@
 """Recipes: coordination primitives built from znodes, one per module or package.
 
-This package is internal. Each recipe is a method of `Client`, and `coord_client` exports the types of the results. The
-docstrings of the modules explain the recipes.
+This package is internal. Applications reach each recipe through a method of `Client`, and import the result types from
+`coord_client`. Each module's docstring explains its recipe.
 """

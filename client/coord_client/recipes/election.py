@@ -10,14 +10,14 @@
             if leader is None:
                 break
 
-Fairness: candidates wait in a queue, as for a `Lock` (`coord_protocol.locks`). kazoo's `Election` uses
-the same layout, so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector`
-can take part.
+Fairness: candidates wait in a queue, as for a `Lock` (`coord_protocol.locks`). kazoo's `Election` uses the same layout,
+so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector` can take part.
 
-If the session is lost, the body is cancelled before another candidate can lead, and `LockLost` is raised after it
+Loss: if the session is lost, the block is cancelled before another candidate can lead, and the `with` statement raises
+`LockLost`. A thread cannot be cancelled, and stops at its next blocking call of the client
 (`coord_client.recipes.holding`).
 
-`hand_over` has a cost for the candidates that are skipped: they lose their places and join the end of the queue again,
+`hand_over` has a cost for the candidates that it skips: they lose their positions and rejoin at the end of the queue,
 with one or two round trips each. kazoo and Curator do the same.
 """
 
@@ -35,11 +35,11 @@ from coord_client._runtime.streams import Stream
 from coord_client.recipes._common.contender import (
     EXCLUSIVE,
     Contender,
-    Kind,
     Layout,
-    contenders_of,
-    first_contender,
-    leave_to,
+    NameFormat,
+    hand_over_lock,
+    read_contenders,
+    read_first_contender,
 )
 from coord_client.recipes._common.recovery import read_or_watch
 from coord_client.recipes.holding import Held, Lockable
@@ -48,56 +48,73 @@ from coord_protocol.locks import Mark
 
 
 class Leadership(Held):
-    """The leadership of an election: a `Held` that the leader can end with `release` or `hand_over`.
+    """This client's term as the leader of an election: a `Held` that the leader can end with `release` or `hand_over`.
 
-    The token is higher than the token of every earlier leader. Refuse requests that carry an older token.
+    Its token is higher than the token of every earlier leader, so other services can refuse requests that carry an
+    older token.
     """
 
     async def hand_over(self, name: str) -> None:
-        """Hand the leadership to the candidate `name`: the body stops, and then that candidate leads.
+        """Step down, and make a particular candidate the next leader.
 
-        It ends like `release`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
-        the successor has left the queue when the body ends, the next candidate leads.
+        The leader's block ends as after `release`, and then the successor leads. If the successor has left the queue by
+        then, the next candidate leads.
+
+        Arguments:
+
+        - `name`: the successor's name, as `Election.candidates` shows it.
+
+        Raises:
+
+        - `NoCandidate`: no other candidate has this name. This client stays the leader.
+        - `LockLost`: the leadership has already ended.
         """
         self.check()
-        others = [each for each in await contenders_of(self._client, self.path) if each.znode != self.znode]
-        successor = next((each for each in others if each.name == name), None)
-        if successor is None:
-            listed = ", ".join(repr(each.name) for each in others) or "none"
-            raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {listed}")
-        self._delete = partial(leave_to, self._client, self.path, successor=successor.znode)
+        candidates = await read_contenders(self._client, self.path)
+        others = [candidate for candidate in candidates if candidate.znode != self.znode]
+        matching = [candidate for candidate in others if candidate.name == name]
+        if not matching:
+            other_names = ", ".join(repr(candidate.name) for candidate in others) or "none"
+            raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {other_names}")
+
+        successor = matching[0]
+        self._custom_deletion = partial(hand_over_lock, self._client, self.path, successor=successor.znode)
         self.release()
-        await anyio.lowlevel.checkpoint()  # raises the cancellation here if the body has no grace period
+        await anyio.lowlevel.checkpoint()  # raises the cancellation here if the block has no grace period
 
 
 @made_by("client.election(path)")
 class Election(Lockable[Leadership]):
-    """A candidate in a leader election, or an observer of it. `Client.election` returns it.
+    """A leader election, in which this client can be a candidate or an observer. `Client.election` returns it.
 
-    `async with` and `acquire` return when we are the leader.
+    A `with` block begins, and `acquire` returns, when this client has become the leader.
     """
 
     async def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""
-        return await first_contender(self._client, self.path)
+        return await read_first_contender(self._client, self.path)
 
     async def candidates(self) -> list[Contender]:
-        """All candidates, the leader first."""
-        return await contenders_of(self._client, self.path)
+        """Return all candidates in queue order, with the leader first."""
+        return await read_contenders(self._client, self.path)
 
     @scope_function
     async def watch_leader(self) -> AsyncIterator[Stream[Contender | None]]:
-        """`async with election.watch_leader() as leaders: async for leader in leaders: …`
+        """Follow who leads the election, without becoming a candidate.
 
-        Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
-        a short time may be skipped. Continues through connection loss and session expiry.
+            async with election.watch_leader() as leaders:
+                async for leader in leaders:
+                    print(leader)
+
+        The stream yields the current leader and then each new leader, or None while there is no leader. It may skip a
+        leader that leads only briefly. It continues through connection loss and session expiry.
         """
         with closing(_Leaders(self._client, self.path)) as leaders:
             yield leaders
 
 
-def election_kind(path: str, layout: Layout) -> Kind:
-    """Return the form of the candidates' names. Raises `ValueError` for an unknown layout."""
+def choose_election_format(path: str, layout: Layout) -> NameFormat:
+    """Return the format of the candidates' names. Raises `ValueError` for an unknown layout."""
     if layout not in EXCLUSIVE:
         raise ValueError(f"{path}: layout must be one of {tuple(EXCLUSIVE)}, not {layout!r}")
     return EXCLUSIVE[layout]._replace(mark=Mark.ELECTION)
@@ -111,7 +128,7 @@ class _Leaders(Stream[Contender | None]):
         self._client = client
         self._path = path
         self._latest: Contender | EllipsisType | None = ...
-        """Result of the previous step; `...` before the first step."""
+        """The value that was yielded last, which may be None; `...` before the first value."""
 
     def close(self) -> None:
         self._is_left = True
@@ -120,7 +137,7 @@ class _Leaders(Stream[Contender | None]):
         while not self._is_left:
             if self._latest is not ...:
                 await retry_forever(partial(self._wait_for_change, self._latest))
-            leader = await retry_forever(partial(first_contender, self._client, self._path))
+            leader = await retry_forever(partial(read_first_contender, self._client, self._path))
             if leader != self._latest:
                 self._latest = leader
                 return leader
@@ -138,8 +155,10 @@ class _Leaders(Stream[Contender | None]):
                 _, watch = await self._client.get_and_watch(leader.znode)
         except NoNode:
             return
+
         try:
-            if leader is not None or await first_contender(self._client, self._path) is None:
+            # Without a leader, check again: a candidate may have joined before the watch was set.
+            if leader is not None or await read_first_contender(self._client, self._path) is None:
                 await watch.wait()
         finally:
             watch.cancel()

@@ -1,25 +1,26 @@
-"""Leases with their own time to live, kept alive by a scope whose body is cancelled before the lease ends.
+"""Leases with their own time to live, kept alive during a `with` block that is stopped before the lease ends.
 
     async with client.lease(ttl=10, name="nightly") as lease:
         await lease.create("/nightly/owner", b"db7")      # deleted at the end of the lease
         ...                                               # cancelled before the lease can end
 
-A lease belongs to every process that knows its key. The lease survives the connection, the session and even the process
-that asked for it, as long as some process keeps it alive. `detach` leaves the scope without ending the lease, and
-`client.leases.resume(key)` takes the lease over, in the same process or another one. Otherwise the lease is revoked at
-the end of the scope, and its znodes are deleted at once.
+A lease belongs to every process that knows its key. It survives the connection, the session and even the process that
+asked for it, as long as some process keeps it alive. After `detach`, the block ends without ending the lease, and
+`client.leases.resume(key)` takes the lease over, in the same process or another one. Otherwise the end of the block
+revokes the lease, and its znodes are deleted at once.
 
-If the lease ends while the body runs, the body is stopped (`coord_client._grants.blocks`), and `LockLost` is raised:
+If the lease is lost, the block is stopped like the block of a lock, and the `with` statement raises `LockLost`. This
+happens in two cases:
 
-- before the lease can have ended on the server: the client relies on it until ttl·(1 - drift) after it *sent* the
+- The lease may be about to expire on the server. The client relies on a lease until ttl·(1 - drift) after it *sent* the
   latest keep-alive that was confirmed. Keep-alives are sent every third of the ttl. They continue after reconnects and
-  in new sessions, without any effect on the body;
-- when the server reports that the lease has ended, because another client or an operator revoked it. The client learns
-  this with its next keep-alive, so the body may run without its znodes for up to a third of the ttl.
+  in new sessions, without any effect on the block.
+- The server reports that the lease has ended, because another client or an operator revoked it. The client learns this
+  with its next keep-alive, so the block may run without its znodes for up to a third of the ttl.
 
 If a server does not answer a keep-alive within a third of the shortest ttl, the client connects to another server, as
-it does for pings of the session. So the first third of the ttl passes before the keep-alive is due, the second while
-the client waits for the answer, and in the last third it asks the next server. A client with one address also
+it does for the session's pings. The first third of the ttl thus passes before the keep-alive is due, the second while
+the client waits for the answer, and in the last third it asks the next server. A client with only one address also
 reconnects, because that address may be a load balancer.
 
 Fencing: code that blocks the event loop cannot be cancelled, and neither can a stopped process. Later writes of such
@@ -32,7 +33,7 @@ in coord use `lease.fence()`.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from typing import Final, Literal, overload
 
@@ -77,7 +78,10 @@ REFUSED_PAUSE: Final = 0.2  # seconds to wait after a server has refused a keep-
 
 
 class Lease(Grant):
-    """A lease that this client keeps alive. Its token is its id."""
+    """A time limit for znodes, which `Client.lease` provides.
+
+    The client renews the lease in the background. If it expires, the servers delete its znodes. Its `token` is its id.
+    """
 
     _is_lease = True
 
@@ -93,7 +97,7 @@ class Lease(Grant):
             grace_period=grace_period,
         )
         self.key = key
-        """Key to take over the lease with `Leases.resume`."""
+        """Key with which `Leases.resume` takes over the lease."""
         self.id: int = key.id
         """Id of the lease, as in `LeaseInfo.lease_id`."""
         self.name = name
@@ -106,14 +110,16 @@ class Lease(Grant):
         self._is_detached = False
 
     def release(self) -> None:
-        """Begin a planned stop of the lease's `with` block, without waiting. The block's end revokes the lease."""
+        """Begin a graceful shutdown of the lease's `with` block, without waiting. The block's end revokes the lease."""
         self._client.session.require_own_loop()
         self._stop()
 
     def detach(self) -> LeaseKey:
-        """Keep the lease at the end of the scope, and return its key.
+        """Let the lease outlive its `with` block, so that another process can take it over.
 
-        The lease then ends after its ttl, unless a process takes it over with the key.
+        The lease then expires after its ttl, unless a process passes the key to `Leases.resume`.
+
+        Returns the lease's key.
         """
         self._is_detached = True
         return self.key
@@ -152,10 +158,20 @@ class Lease(Grant):
         make_parents: bool = False,
         include_stat: bool = False,
     ) -> str | tuple[str, Stat]:
-        """Create the znode `path` with `data`. The znode is deleted at the end of the lease.
+        """Create a znode that is deleted when the lease ends.
 
-        `Client.create` explains `sequence`, `acl`, `make_parents`, `include_stat` and the errors. This method also
-        raises `NoLease`.
+        Arguments:
+
+        - `path`: the znode to create.
+        - `data`: its data, empty by default.
+        - `sequence`, `acl`, `make_parents`, `include_stat`: the same as for `Client.create`.
+
+        Returns the path of the new znode, or with `include_stat` its path and `Stat`.
+
+        Raises:
+
+        - `NoLease`: the lease has ended.
+        - The errors of `Client.create`.
         """
         created, stat = await self._client.create(
             path, data, sequence=sequence, acl=acl, make_parents=make_parents, lease=self.key, include_stat=True
@@ -164,7 +180,7 @@ class Lease(Grant):
 
     # For `LeaseKeeper`.
 
-    def _keep_alive_at(self) -> float:
+    def _keep_alive_due_at(self) -> float:
         """Return the time at which this lease needs its next keep-alive."""
         return self._confirmed_at + self.ttl / KEEP_ALIVES_PER_TTL
 
@@ -178,7 +194,8 @@ class Lease(Grant):
             self._lose("it has ended on the server: revoked, or not kept alive in time")
             return
         self._confirmed_at = sent_at
-        self._extend(sent_at + remaining_ms / 1000 * (1 - self._client.session.options.drift))
+        drift = self._client.session.options.drift
+        self._extend(sent_at + remaining_ms / 1000 * (1 - drift))
 
 
 async def revoke(session: Session, key: LeaseKey) -> None:
@@ -202,46 +219,55 @@ class LeaseKeeper:
         """Return a scope with a new lease."""
         require_seconds(ttl=ttl)
         require_grace_period(grace_period)
-        return checked_scope("lease", self._hold(partial(self._granted, ttl, name, meta, grace_period)))
+        obtain_lease = partial(self._request_lease, ttl, name, meta, grace_period)
+        return checked_scope("lease", self._hold(obtain_lease))
 
     def resume(self, key: LeaseKey, grace_period: float) -> AbstractAsyncContextManager[Lease]:
         """Return a scope with a lease that was granted before."""
         require_grace_period(grace_period)
-        return checked_scope("leases.resume", self._hold(partial(self._resumed, key, grace_period)))
+        obtain_lease = partial(self._take_over, key, grace_period)
+        return checked_scope("leases.resume", self._hold(obtain_lease))
 
     @asynccontextmanager
-    async def _hold(self, take: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
-        lease = await take()
-        lost = None
+    async def _hold(self, obtain_lease: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
+        """Keep a lease alive during a block, and then revoke it unless it is detached."""
+        lease = await obtain_lease()
+        loss = None
         self._session.grants.add(lease)
         try:
-            self._held.append(lease)
-            self._lease_added.set()
-            if not self._is_running:
-                self._is_running = True
-                self._client.session.start_soon(self._keep_all_alive)
+            self._start_renewing(lease)
             async with block_of(lease):
                 yield lease
-            lost = lease._loss
+            loss = lease._loss
         finally:
             self._session.grants.remove(lease)
             if lease in self._held:
                 self._held.remove(lease)
             if not lease._is_detached:
-                ends_at = lease._confirmed_at + lease.ttl  # after that, the lease has ended by itself
-                await clean_up(self._client, partial(revoke, self._session, lease.key), until=ends_at)
-        if lost is not None:
-            raise lease._error(lost)
+                expires_at = lease._confirmed_at + lease.ttl  # after that, there is nothing to revoke
+                await clean_up(self._client, partial(revoke, self._session, lease.key), until=expires_at)
+
+        if loss is not None:
+            raise lease._error(loss)
+
+    def _start_renewing(self, lease: Lease) -> None:
+        self._held.append(lease)
+        self._lease_added.set()
+        if not self._is_running:
+            self._is_running = True
+            self._session.start_soon(self._keep_all_alive)
 
     # Grant and take over.
 
-    async def _granted(self, ttl: float, name: str, meta: bytes, grace_period: float) -> Lease:
+    async def _request_lease(self, ttl: float, name: str, meta: bytes, grace_period: float) -> Lease:
         if not 0 < ttl < float("inf"):
             raise ValueError(f"a lease's ttl must be a number of seconds, not {ttl}")
         body = LeaseGrantRequest(round(ttl * 1000), name, meta).encode()
+
         while True:
             await self._session.wait_connected()
-            sent_at, connections = anyio.current_time(), self._session.connections
+            sent_at = anyio.current_time()
+            connections_before = self._session.connections
             try:
                 answer = await self._session.call_extension(Request(OpCode.LEASE_GRANT, body))
             except NoAuth:
@@ -249,12 +275,15 @@ class LeaseKeeper:
                 raise NoAuth(detail=needed, summary="this client gets no lease") from None
             granted = LeaseGrantResponse.decode(answer.frame, ANSWER_OFFSET)
             key = LeaseKey(granted.lease_id, granted.secret or b"")
-            if self._session.connections == connections:
-                return Lease(self._client, key, name, granted.ttl_ms / 1000, sent_at, grace_period)
-            with suppress(NoLease):  # the reconnect has used a part of the ttl, or all of it
-                return Lease(self._client, key, name, granted.ttl_ms / 1000, await self._renew(key), grace_period)
 
-    async def _resumed(self, key: LeaseKey, grace_period: float) -> Lease:
+            if self._session.connections != connections_before:  # a reconnect has used up some of the ttl
+                try:
+                    sent_at = await self._renew(key)
+                except NoLease:
+                    continue  # the lease has already expired: ask for a new one
+            return Lease(self._client, key, name, granted.ttl_ms / 1000, sent_at, grace_period)
+
+    async def _take_over(self, key: LeaseKey, grace_period: float) -> Lease:
         sent_at = await self._renew(key)
         info = await read_lease(self._session, key.id, with_znodes=False)
         return Lease(self._client, key, info.name, info.ttl_ms / 1000, sent_at, grace_period)
@@ -272,7 +301,8 @@ class LeaseKeeper:
                 if error.definite:
                     raise
             else:
-                if LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms[0] < 0:
+                response = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET)
+                if response.remaining_ms[0] < 0:
                     raise NoLease(detail=f"{key.id:#x} has ended, or the secret is wrong")
                 return sent_at
 
@@ -282,7 +312,7 @@ class LeaseKeeper:
         """Send keep-alives while there are leases. When the client is closed, report all leases as lost."""
         try:
             while self._held and not self._session.is_closed:
-                due_at = min(lease._keep_alive_at() for lease in self._held)
+                due_at = min(lease._keep_alive_due_at() for lease in self._held)
                 if anyio.current_time() < due_at:
                     self._lease_added = new_event()
                     with anyio.CancelScope(deadline=due_at):
@@ -290,20 +320,22 @@ class LeaseKeeper:
                 elif self._session.transport is None:
                     await self._session.states.wait_changed()
                 else:
-                    await self._keep_alive()
+                    await self._send_keep_alive()
         finally:
             self._is_running = False
             for lease in self._held:
                 lease._lose("the client was closed")
 
-    async def _keep_alive(self) -> None:
+    async def _send_keep_alive(self) -> None:
         """Send one request for all leases that are due now or soon, so that leases are renewed together."""
-        # Lost leases need no keep-alive; their bodies are being cancelled.
+        # Lost leases need no keep-alive; their blocks are being cancelled.
         self._held = [lease for lease in self._held if lease._loss is None]
         sent_at = anyio.current_time()
-        due = [lease for lease in self._held if sent_at >= lease._batchable_at()][:MAX_LEASES_PER_REQUEST]
+        due = [lease for lease in self._held if sent_at >= lease._batchable_at()]
+        due = due[:MAX_LEASES_PER_REQUEST]
         if not due:
             return
+
         body = LeaseKeepAliveRequest([LeaseAndSecret(lease.id, lease.key.secret) for lease in due]).encode()
         # Leases that are not due count too, because their next keep-alive waits for this answer.
         timeout = min(lease.ttl for lease in self._held) / KEEP_ALIVES_PER_TTL
@@ -319,52 +351,89 @@ class LeaseKeeper:
             return
         except TimeoutError:
             # If a new connection would come too late, only a late answer on this connection can save the leases.
-            left = min(lease.remaining() - least_margin(lease.ttl) for lease in [*due, *self._held])
-            if left <= 0 or self._session.connector.may_connect_within(left):
+            time_left = min(lease.remaining() - least_margin(lease.ttl) for lease in [*due, *self._held])
+            if time_left <= 0 or self._session.connector.may_connect_within(time_left):
                 reason = f"no answer to a keep-alive of leases for {timeout:g} s"
                 await self._session.leave_if_unanswered(request, reason)
             return
-        for lease, each_remaining_ms in zip(due, remaining_ms, strict=True):
-            lease._on_keep_alive(sent_at, each_remaining_ms)
+
+        for lease, lease_remaining_ms in zip(due, remaining_ms, strict=True):
+            lease._on_keep_alive(sent_at, lease_remaining_ms)
 
 
 class Leases:
-    """The leases and sessions of the cluster. `Client.leases` is this object. `Client.lease` adds a lease."""
+    """Lists, takes over and revokes the cluster's existing leases and sessions. It is available as `Client.leases`.
+
+    To get a new lease, use `Client.lease`.
+    """
 
     def __init__(self, keeper: LeaseKeeper, session: Session) -> None:
         self._keeper = keeper
         self._session = session
 
     def resume(self, key: LeaseKey, *, grace_period: float = 0.0) -> AbstractAsyncContextManager[Lease]:
-        """Take over a lease: `async with client.leases.resume(LeaseKey.parse(text)) as lease: …`.
+        """Take over a lease that was detached, or whose holder has died, and keep it alive during a `with` block.
 
-        `key` is the `Lease.key` of a lease that was detached, or whose holder has died. Raises `NoLease` if the lease
-        has ended. `Client.lock` explains `grace_period`.
+            async with client.leases.resume(LeaseKey.parse(text)) as lease:
+                print(lease.name)
+
+        Arguments:
+
+        - `key`: the lease's `Lease.key`.
+        - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
+
+        Returns a context manager that yields the `Lease`.
+
+        Raises:
+
+        - `NoLease`: the lease has ended.
         """
         return self._keeper.resume(key, grace_period)
 
     async def revoke(self, key: LeaseKey) -> None:
         """End the lease with this `key` now, and delete its znodes.
 
-        Raises `NoLease` if the lease has ended already. An operator needs no key: see `coord.admin`.
+        An operator can revoke a lease without its key: see `coord.admin`.
+
+        Raises:
+
+        - `NoLease`: the lease has already ended.
         """
         await revoke(self._session, key)
 
     async def get(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
-        """Return the lease or session `lease_id`. `with_znodes` is the same as in `list`. Raises `NoLease`."""
+        """Look up one lease or session.
+
+        Arguments:
+
+        - `lease_id`: the id of the lease or session.
+        - `with_znodes`: whether to list the paths of its znodes. If False, the znodes are only counted.
+
+        Returns its `LeaseInfo`.
+
+        Raises:
+
+        - `NoLease`: there is no such lease or session.
+        """
         info = await read_lease(self._session, lease_id, with_znodes=with_znodes)
         await add_older_znodes(self._session, info)
         return info
 
     async def list(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
-        """List the leases and sessions, or only those of one `kind`, with their names, znodes and remaining times.
+        """List the leases and sessions, with their names, znodes and remaining times.
 
-        The list is read in pages. `LeaseInfo.znodes` has paths on the server, which include the chroot, because some
-        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`. Without `with_znodes`, the
-        znodes are only counted.
+        The list is read in pages. `LeaseInfo.znodes` has the paths on the server, including the chroot, because some
+        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`.
+
+        Arguments:
+
+        - `kind`: "lease" or "session" to list only that kind. By default, both are listed.
+        - `with_znodes`: whether to list the paths of the znodes. If False, the znodes are only counted.
+
+        Returns a `LeaseInfo` for each lease or session.
         """
-        found: list[LeaseInfo] = []
-        await read_leases(self._session, kind, found, with_znodes=with_znodes)
-        for info in found:
+        infos: list[LeaseInfo] = []
+        await read_leases(self._session, kind, infos, with_znodes=with_znodes)
+        for info in infos:
             await add_older_znodes(self._session, info)
-        return found
+        return infos

@@ -14,18 +14,31 @@
 
 `acquire()` and `release()` hold the lock without a block, across tasks and threads.
 
-Fairness: all clients wait in one queue, in the order in which they asked (`coord_protocol.locks`). A
-*reader*, which has `shared=True`, waits for the writers before it. Each other client is a *writer*, and waits for all
-clients before it. Readers that arrive after a waiting writer wait for that writer, so writers do not starve. A writer's
-token is higher than the tokens of all earlier holders.
+Fairness: all clients wait in one queue, in the order in which they asked (`coord_protocol.locks`). A *reader*, which
+has `shared=True`, waits for the writers ahead of it. Every other client is a *writer*, and waits for all clients ahead
+of it. Readers that arrive after a waiting writer wait for that writer, so writers do not starve. A writer's token is
+higher than the tokens of all earlier holders.
 
-If the session is lost, the body is cancelled before another client can get the lock, and `LockLost` is raised after it
-(`coord_client.recipes.holding`). A client that stops waiting deletes its znode. If the client has no connection at that
-time, it deletes the znode in the background after the reconnect (`coord_client.recipes._common.contender`).
+Loss: if the session is lost, the block is cancelled before another client can get the lock, and the `with` statement
+raises `LockLost`. A thread cannot be cancelled, and stops at its next blocking call of the client
+(`coord_client.recipes.holding`).
 
-Permits: the first clients in the queue hold the permits. A client waits for all earlier clients that have another
-number of permits. So the number can change while the lock is in use, and the lock never has too many holders.
+Giving up: a client that stops waiting deletes its znode. If it has no connection at that time, it deletes the znode in
+the background after reconnecting.
+
+Permits: the first clients in the queue hold the permits. A client waits for all earlier clients that use a different
+number of permits, so the number can change while the lock is in use, and the lock never has too many holders.
 """
+
+# Reading map. `Lock` inherits its main methods from `Lockable`, which it shares with elections and partitions.
+#
+#   acquire   `Lockable._acquire` (holding.py) waits in two queues, and returns a `Held`.
+#   wait      First behind the other tasks and threads that use this object: `LocalQueue` (_common/local_queue.py).
+#             Then behind the other contenders on the servers: `OwnContender.wait_until_granted` (_common/contender.py).
+#   hold      `Held._enter_block` (holding.py) runs the `with` block in a cancel scope (_grants/blocks.py).
+#   loss      The deadline passes, the session expires, or `Held._on_znode_changed` is called. In each case,
+#             `Grant._on_transition` (_grants/grant.py) cancels the block, and `Held._exit_block` raises `LockLost`.
+#   release   `Held._leave` admits the next local caller, and `OwnContender.leave` deletes the znode.
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack
@@ -38,14 +51,13 @@ from coord_client.recipes._common.contender import (
     EXCLUSIVE,
     READER,
     Contender,
-    Kind,
+    NameFormat,
     OwnContender,
-    contenders_of,
-    holders_of,
+    read_contenders,
+    read_holders,
 )
-from coord_client.recipes.holding import Held, Lockable, describe_holder, require_margin
+from coord_client.recipes.holding import Held, Lockable, build_wait_timeout, describe_holder, require_margin
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import WaitTimeout
 from coord_protocol.locks import MAX_PERMITS, UNLIMITED
 
 LockLayout = Literal["kazoo", "curator", "curator-read-write"]
@@ -53,48 +65,55 @@ LockLayout = Literal["kazoo", "curator", "curator-read-write"]
 _WRITERS: Final = {
     "kazoo": EXCLUSIVE["kazoo"],
     "curator": EXCLUSIVE["curator"],
-    "curator-read-write": Kind("curator", "__WRIT__"),
+    "curator-read-write": NameFormat("curator", "__WRIT__"),
 }
-_READERS: Final = {"kazoo": READER, "curator-read-write": Kind("curator", "__READ__", permits=UNLIMITED)}
+_READERS: Final = {"kazoo": READER, "curator-read-write": NameFormat("curator", "__READ__", permits=UNLIMITED)}
 
 
 @made_by("client.lock(path)")
 class Lock(Lockable[Held]):
-    """A fair lock, which `Client.lock` returns.
+    """A fair distributed lock, read/write lock or semaphore. `Client.lock` returns it.
 
-    The lock is not re-entrant, not even for a reader, because a writer may wait between the reader's two requests. A
-    reader cannot become a writer. With several permits, each task or thread gets its own permit.
+        lock = client.lock("/locks/report", timeout=30)
+        async with lock as held:
+            print(held.token)
+
+    The lock is safe to share between tasks and threads. With several permits, each task or thread gets its own permit.
+
+    The lock is not reentrant, not even for a reader, because a writer may be waiting between the reader's two requests.
+    A reader cannot upgrade to a writer.
     """
 
     async def holders(self) -> list[Contender]:
-        """Return the holders, the oldest first: one writer, several readers, or the owners of permits.
+        """Return the current holders, oldest first: one writer, several readers, or the holders of permits.
 
         The list is empty if the lock is free.
         """
-        return await holders_of(self._client, self.path)
+        return await read_holders(self._client, self.path)
 
     async def contenders(self) -> list[Contender]:
-        """Return the holders, and then the waiting clients in the order of the queue."""
-        return await contenders_of(self._client, self.path)
+        """Return the holders, followed by the waiters in queue order."""
+        return await read_contenders(self._client, self.path)
 
 
 @scope_function
 async def lock_all(locks: Sequence[Lock], timeout: float | None) -> AsyncIterator[list[Held]]:
     """Hold all `locks` for one block: see `Client.lock_all`."""
-    by_path = {lock.path: lock for lock in locks}
-    ordered = [by_path[path] for path in sorted(by_path)]
-    contenders = await _win_in_order(ordered, timeout)
+    locks_by_path = {lock.path: lock for lock in locks}
+    sorted_locks = [locks_by_path[path] for path in sorted(locks_by_path)]
+    contenders = await _acquire_in_order(sorted_locks, timeout)
 
     async with AsyncExitStack() as releases:
         grants: dict[str, Held] = {}
-        for lock, contender in zip(ordered, contenders, strict=True):
-            grants[lock.path] = Held(lock._client, lock.path, contender, lock.margin, lock.grace_period or 0.0)
-            releases.push_async_callback(grants[lock.path]._leave)
+        for lock, contender in zip(sorted_locks, contenders, strict=True):
+            held = Held(lock._client, lock.path, contender, lock.margin, lock.grace_period or 0.0)
+            grants[lock.path] = held
+            releases.push_async_callback(held._leave)
 
         # All blocks end before the first release, so that a loss during that round trip cancels nothing.
         async with AsyncExitStack() as blocks:
             for path, held in grants.items():
-                held._limit_hold(by_path[path].max_hold)
+                held._limit_hold(locks_by_path[path].max_hold)
                 held._block = block_of(held)
                 await blocks.enter_async_context(held._block)
             yield [grants[lock.path] for lock in locks]
@@ -103,20 +122,20 @@ async def lock_all(locks: Sequence[Lock], timeout: float | None) -> AsyncIterato
             held.check()
 
 
-async def _win_in_order(locks: Sequence[Lock], timeout: float | None) -> list[OwnContender]:
+async def _acquire_in_order(locks: Sequence[Lock], timeout: float | None) -> list[OwnContender]:
     """Return a holding contender for each lock. After an error, no contender remains.
 
     The locks are taken one by one. Joining all queues at once would deadlock with correctly ordered nested locks.
     """
-    with request_deadline(timeout, ", ".join(lock.path for lock in locks)) as until:
+    paths = ", ".join(lock.path for lock in locks)
+    with request_deadline(timeout, paths) as until:
         while True:
             contenders = [await lock._prepare_contender() for lock in locks]
             async with AsyncExitStack() as undo:
                 for lock, contender in zip(locks, contenders, strict=True):
                     undo.push_async_callback(contender.leave)
                     if not await contender.wait_until_granted(until=until):
-                        reason = describe_holder(contender.holder_name)
-                        raise WaitTimeout(f"{lock.path}: not acquired within {timeout:g} s: {reason}")
+                        raise build_wait_timeout(lock.path, timeout, describe_holder(contender.holder_name))
                     require_margin(lock._client, lock.margin)  # `Held` checks this too, but after `undo`
 
                 # If an earlier lock was lost during the wait, start again, so that the order is kept.
@@ -125,20 +144,25 @@ async def _win_in_order(locks: Sequence[Lock], timeout: float | None) -> list[Ow
                     return contenders
 
 
-def lock_kind(path: str, layout: LockLayout, *, shared: bool, permits: int) -> Kind:
-    """Return the form of the contenders' names. Raises `ValueError` for arguments that contradict each other."""
+def choose_lock_format(path: str, layout: LockLayout, *, shared: bool, permits: int) -> NameFormat:
+    """Return the format of the contenders' names. Raises `ValueError` for arguments that contradict each other."""
     require_type("shared", shared, bool)
     require_type("permits", permits, int)
     if layout not in _WRITERS:
         raise ValueError(f"{path}: layout must be one of {tuple(_WRITERS)}, not {layout!r}")
     if not 1 <= permits <= MAX_PERMITS:
         raise ValueError(f"{path}: permits must be at least 1 and at most {MAX_PERMITS}, not {permits}")
+
     if permits > 1:
         if shared:
             raise ValueError(f"{path}: a semaphore has no readers; leave out `shared`")
         if layout != "kazoo":
             raise ValueError(f"{path}: Curator's locks have no permits; leave out `permits` or `layout`")
-        return Kind("kazoo", f"-permits={permits}__lock__", permits=permits)
-    if shared and layout not in _READERS:
-        raise ValueError(f"{path}: Curator's mutex has no readers; give all clients layout='curator-read-write'")
-    return (_READERS if shared else _WRITERS)[layout]
+        return NameFormat("kazoo", f"-permits={permits}__lock__", permits=permits)
+
+    if shared:
+        if layout not in _READERS:
+            raise ValueError(f"{path}: Curator's mutex has no readers; give all clients layout='curator-read-write'")
+        return _READERS[layout]
+
+    return _WRITERS[layout]

@@ -11,7 +11,7 @@ A lock is not enough: a job of 0.3 s has already released the lock when a machin
 it. So a worker also claims a period of `interval` seconds. Only the cluster's time is used (`Stat.mtime`).
 
 1. Each run has its own period, in which it was claimed. Periods do not overlap.
-2. Runs do not overlap: the body holds a lock, and `run` is its `Held` (`coord_client.recipes.holding`).
+2. Runs do not overlap: the block holds a lock, and `run` is its `Held` (`coord_client.recipes.holding`).
 3. A call gets a run if the last period has ended and no other worker holds the lock.
 
 A period begins at the end of the previous period, but at most half an interval before its claim. So two claims are at
@@ -22,12 +22,16 @@ begin at each full minute could not promise this: the calls of one tick would ar
 
 Failures: a period is used up by its claim. If the job raises, or its worker dies or loses its session, the next run is
 in the next period. The lock of a dead worker stays until its session expires. Missed periods are skipped.
+
 Long jobs: calls during a run get None. With `wait`, the next run starts when the long run has ended.
+
 Delays: the time of a claim is the time at which the worker reads the cluster's clock. If a failover or a pause delays
 the worker after that, its run begins later, and so closer to the next run.
+
 The cluster's time: a jump forward shortens one period. After a jump back, the current period ends at most one
-interval after the next call. The time follows the leader's clock, on coord a large difference only after ten minutes.
-So if the servers' clocks differ by d seconds, two runs can be d seconds closer than stated above. They do not overlap.
+interval after the next call. The cluster's time follows the leader's clock, although coord adopts a large difference
+only after ten minutes. If the servers' clocks differ by d seconds, two runs can therefore be d seconds closer than
+stated above. They still do not overlap.
 
 Znodes: the data of `path` is the last claim, as JSON: `last_run` is the time of that claim, and `period_start_ms` is
 the start of its period. Workers write `path/clock` to get the time, and lock `path/lock`.
@@ -66,7 +70,7 @@ MAX_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time again; 
 CLOCK_DATA: Final = b"once_per"
 """Data of the znode `clock`, by which `coord.admin` recognizes a periodic job."""
 
-_KIND: Final = EXCLUSIVE["kazoo"]._replace(mark=Mark.JOB)
+_NAME_FORMAT: Final = EXCLUSIVE["kazoo"]._replace(mark=Mark.JOB)
 
 
 @scope_function
@@ -86,25 +90,30 @@ async def once_per(
         )
     require_grace_period(grace_period)
     require_free_permit(client, join(path, "lock"))
-    worker, run = _Worker(client, path, round(interval * 1000), waits=wait), None
+
+    worker = _Worker(client, path, round(interval * 1000), waits=wait)
+    run = None
     try:
         with request_deadline(timeout, path, definite=False) as until:
-            if await worker.win(until):
-                run = Held(client, path, worker.contender, 0.0, grace_period)
+            if await worker.win_period(until):
+                run = Held(client, path, worker.contender, margin=0.0, grace_period=grace_period)
     finally:
         if run is None:
             await worker.contender.leave()
+
     if run is None:
         if wait:
             raise WaitTimeout(f"{path}: no run in {timeout:g} s")
         yield None
         return
+
     run._must_finish = True
     await run._enter_block()
     try:
         yield run
     except BaseException as error:
-        if not await run._exit_block(error):
+        is_swallowed = await run._exit_block(error)
+        if not is_swallowed:
             raise
     else:
         await run._exit_block(None)
@@ -128,51 +137,64 @@ class _Worker:
         self._path = path
         self._interval_ms = interval_ms
         self._tolerance_ms = interval_ms // 2
+        """Maximum time by which a period may begin before its claim."""
         self._waits = waits
-        self.contender = OwnContender(client, join(path, "lock"), _KIND, client.name)
+        self.contender = OwnContender(client, join(path, "lock"), _NAME_FORMAT, client.name)
 
     @property
     def _is_stopping(self) -> bool:
-        """Whether a planned stop has begun. The period is then left to a worker that can finish its run."""
+        """Whether a graceful shutdown has begun. The period is then left to a worker that can finish its run."""
         return not self._client.session.grants.admits_job(current_blocks())
 
-    async def win(self, until: float) -> bool:
+    async def win_period(self, until: float) -> bool:
         """Acquire the lock and claim a period. Return False if this call gets no run before the time `until`."""
         if self._waits:
             with self._client.session.grants.waiting_for_work():
                 return await retry_forever(partial(self._wait_for_period, until))
+
         lifetime = self._client.session.lifetime
         while True:
-            expiries = lifetime.expiries
+            expiries_before = lifetime.expiries
             try:
+                if await self._try_now():
+                    return True
                 # If the session has expired meanwhile, a failed claim does not prove that another worker has won.
-                if (is_won := await self._try_now()) or lifetime.expiries == expiries:
-                    return is_won
+                if lifetime.expiries == expiries_before:
+                    return False
             except SessionExpired as error:
                 if not error.definite or isinstance(error, ClusterReset):
                     raise
             await self.contender.try_leave()
 
     async def _try_now(self) -> bool:
-        schedule = await self._read()
+        """Claim the current period if it is due and the lock is free. Return whether that has succeeded."""
+        schedule = await self._read_schedule()
         if schedule.now_ms < schedule.due_ms:
             return False
+        if not await self.contender.wait_until_granted(until=-inf):  # a try-lock
+            return False
         # The schedule is not read again, which would take a write: the claim fails if the job's znode has changed.
-        return await self.contender.wait_until_granted(until=-inf) and await self._claim(schedule)
+        return await self._claim(schedule)
 
     async def _wait_for_period(self, until: float) -> bool:
+        """Sleep until a period is due, and compete for it, until a claim succeeds or the time `until` has passed."""
         while True:
             is_last_try = anyio.current_time() >= until
             await self.contender.try_leave()
-            now_ms, due_ms, _ = await self._read()
-            pause = MAX_SLEEP if self._is_stopping else min((due_ms - now_ms) / 1000, MAX_SLEEP)
+
+            schedule = await self._read_schedule()
+            seconds_until_due = (schedule.due_ms - schedule.now_ms) / 1000
+            pause = MAX_SLEEP if self._is_stopping else min(seconds_until_due, MAX_SLEEP)
             if pause > 0:
                 with self._client.session.states.until_closed():
                     await anyio.sleep_until(min(anyio.current_time() + pause, until))
-            elif not await self.contender.wait_until_granted(until=until):
-                return False
-            elif await self._claim(await self._read()):
-                return True
+            else:
+                if not await self.contender.wait_until_granted(until=until):
+                    return False
+                schedule = await self._read_schedule()  # the previous holder may have claimed the period
+                if await self._claim(schedule):
+                    return True
+
             if is_last_try:
                 return False
 
@@ -181,45 +203,52 @@ class _Worker:
         now_ms, due_ms, version = schedule
         if now_ms < due_ms or self._is_stopping:
             return False
+
         start_ms = max(due_ms, now_ms - self._tolerance_ms)
         if self._waits and start_ms > due_ms:
-            start_ms = now_ms
-        run = {"last_run": printable_time(now_ms).isoformat(timespec="milliseconds"), "worker": self._client.name}
-        return await self._write(run, start_ms, version, Check(self.contender.path))
+            start_ms = now_ms  # the first period, or the first after an outage
 
-    async def _write(self, run: dict[str, Any], start_ms: int, version: int, *checks: Check) -> bool:
-        """Store the last run with the start of its period. Return False if another client has interfered."""
-        data = json.dumps(run | {"period_start_ms": start_ms}).encode()
+        last_run = printable_time(now_ms).isoformat(timespec="milliseconds")
+        claim = {"last_run": last_run, "worker": self._client.name}
+        return await self._write_claim(claim, start_ms, version, Check(self.contender.path))
+
+    async def _write_claim(self, claim: dict[str, Any], start_ms: int, version: int, *checks: Check) -> bool:
+        """Store a claim with the start of its period. Return False if another client has interfered."""
+        data = json.dumps(claim | {"period_start_ms": start_ms}).encode()
         try:
             await self._client.transaction(*checks, Set(self._path, data, version))
         except (BadVersion, NoNode):
             return False
         return True
 
-    async def _read(self) -> _Schedule:
+    async def _read_schedule(self) -> _Schedule:
+        """Read the last claim and the cluster's time. If the claim is in the future, move it to the present."""
         client = self._client
         await client.session.require_extensions(f"{self._path}: this recipe needs coord's servers")
         while True:
-            # The claim is read before the time. So the claim is in the future only if the clock was set back.
+            # The claim is read before the time, so it is in the future only if the clock was set back.
             try:
                 data, stat = await client.get(self._path)
-                run = self._run_in(data) if data else None
-                now_ms = (await client.put(join(self._path, "clock"), CLOCK_DATA)).mtime
+                claim = self._parse_claim(data) if data else None
+                clock_stat = await client.put(join(self._path, "clock"), CLOCK_DATA)
             except NoNode:
                 await client.ensure_path(self._path)
                 continue
-            if run is None:
-                return _Schedule(now_ms, 0, stat.version)
-            # The claim may have been delayed on its way.
-            start_ms = max(run["period_start_ms"], stat.mtime - self._tolerance_ms)
-            if start_ms <= now_ms:
-                return _Schedule(now_ms, start_ms + self._interval_ms, stat.version)
-            log.warning("%s: the last run is in the future; check the clocks of the servers", self._path)
-            await self._write(run, now_ms, stat.version)
+            now_ms = clock_stat.mtime
+            if claim is None:
+                return _Schedule(now_ms, due_ms=0, version=stat.version)
 
-    def _run_in(self, data: bytes) -> dict[str, Any]:
+            # The claim may have been delayed on its way to the servers.
+            start_ms = max(claim["period_start_ms"], stat.mtime - self._tolerance_ms)
+            if start_ms <= now_ms:
+                return _Schedule(now_ms, due_ms=start_ms + self._interval_ms, version=stat.version)
+
+            log.warning("%s: the last run is in the future; check the clocks of the servers", self._path)
+            await self._write_claim(claim, now_ms, stat.version)
+
+    def _parse_claim(self, data: bytes) -> dict[str, Any]:
         with suppress(ValueError, RecursionError):
             match json.loads(data):
-                case {"period_start_ms": int()} as run:
-                    return dict(run)
+                case {"period_start_ms": int()} as claim:
+                    return dict(claim)
         raise InvalidRecord(self._path, "its data was not written by once_per; give the job its own path")

@@ -21,11 +21,13 @@ The recipe has these znodes below its path:
     owners/<partition>/…    a lock for each partition
 
 Only the locks exclude a second owner. A worker releases a partition when the assignment has moved it, and the next
-owner waits for that release. So a stale or wrong assignment can delay a partition, but cannot give it two owners.
+owner waits for that release, so a stale or wrong assignment can delay a partition, but cannot give it two owners.
 
-If the session is lost, all functions are cancelled before other workers can get their partitions. The worker then joins
-again. A worker that stops leaves the group at once. So the next owners already wait at the locks, and each partition
-moves as soon as its own function has ended.
+If the session is lost, all functions are cancelled before other workers can get their partitions, and the worker then
+joins again. A thread cannot be cancelled, and stops at its next blocking call of the client.
+
+In a graceful shutdown, a worker leaves the group at once. The next owners are then already waiting at the locks, and
+each partition moves as soon as its own function has ended.
 
 kazoo's `SetPartitioner` has another layout, and cannot share a path with this recipe.
 """
@@ -33,9 +35,9 @@ kazoo's `SetPartitioner` has another layout, and cannot share a path with this r
 import json
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from functools import partial
-from typing import Any, Final, Generic, NoReturn, TypeVar
+from typing import Any, Final, Generic, NamedTuple, NoReturn, TypeVar
 
 import anyio
 from anyio.abc import TaskGroup
@@ -62,17 +64,17 @@ from coord_protocol.paths import is_valid_path, join, validate_path
 
 Id = TypeVar("Id", int, str)
 
-_KIND: Final = EXCLUSIVE["kazoo"]._replace(mark=Mark.PARTITION)
+_NAME_FORMAT: Final = EXCLUSIVE["kazoo"]._replace(mark=Mark.PARTITION)
 
-_parse_list_name = re.compile(rf"([0-9a-f]{{32}}){READER.marker}([0-9]+)").fullmatch
+_match_list_name = re.compile(rf"([0-9a-f]{{32}}){READER.marker}([0-9]+)").fullmatch
 """A list's znode is a reader of a lock without writers, so it never waits. Its name begins with the worker's id."""
 
 
 class Partition(Held, Generic[Id]):
-    """A partition that this worker owns. Its token is higher than the token of each earlier owner of the partition."""
+    """A partition that this worker owns. Its token is higher than the token of every earlier owner of the partition."""
 
-    def __init__(self, partition: Id, *arguments: Any) -> None:
-        super().__init__(*arguments)
+    def __init__(self, partition: Id, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
         self.id: Id = partition
         """The partition, as it was passed to `Client.partitions`."""
 
@@ -91,35 +93,46 @@ class Partitioner(Generic[Id]):
         """Path of the group."""
         self.name = client.name if name is None else name
         """Name of this worker, as other clients see it."""
-        self._partitions: dict[str, Id] = _checked(path, ids)
+        self._partitions: dict[str, Id] = _index_partitions(path, ids)
         self._client = client
         self._margin = margin
-        self._workers = join(path, "workers")
         self._grace_period = grace_period
-        self._lists = join(path, "lists")
-        self._assignment = join(path, "assignment")
+        self._workers_path = join(path, "workers")
+        self._lists_path = join(path, "lists")
+        self._assignment_path = join(path, "assignment")
 
     @takes_work
     async def run(self, work: Callable[[Partition[Id]], Awaitable[object]]) -> NoReturn:
-        """Join the group, and call `work` for each partition that this worker gets, until this call is cancelled.
+        """Join the group, and call a function for each partition that this worker gets, until this call is interrupted.
 
-        The calls of `work` run at the same time. If a partition moves, or this call is cancelled, `work` gets a planned
-        stop, in which it still owns the partition: see `Grant`. A loss stops it like the block of a lock.
+        The calls run concurrently. If a partition moves, or if this call is cancelled (in a thread: Ctrl-C), `work`
+        gets a graceful shutdown, during which it still owns the partition: see `Grant`. A loss stops it like the block
+        of a lock. This call continues through connection loss and session expiry.
 
-        If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged, and `work` is
-        called again after a pause. So one bad partition does not stop the other partitions.
+        If `work` returns, the worker keeps the partition. If it raises an error, the error is logged, and `work` is
+        called again after a pause, so one bad partition does not stop the others.
 
-        Continues through connection loss and session expiry. Raises `ClientClosed`, `NoAuth`, and `RequestTooLarge` if
-        the list of partitions does not fit into a request.
+        Arguments:
+
+        - `work`: the function to call. Its only argument is the `Partition`.
+
+        Raises:
+
+        - `ClientClosed`: the client was closed.
+        - `NoAuth`: the client may not use the group's znodes.
+        - `RequestTooLarge`: the list of partitions does not fit into a request.
         """
         require_async(self.path, work)
         await in_foreground(self._client, self.path, partial(self._take_part, work))
 
     @takes_work
     def running(self, work: Callable[[Partition[Id]], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
-        """`async with partitioner.running(work): …`: call `run` with `work` in the background, and log its errors.
+        """Take part in the group in the background: call `run` with `work` during a `with` block, and log its errors.
 
-        The end of the scope is a planned stop: it leaves the group, and waits for all calls of `work`.
+            async with client.partitions("/orders", range(64)).running(consume):
+                ...  # the rest of the program
+
+        The end of the block is a graceful shutdown: the worker leaves the group, and waits for all calls of `work`.
         """
         require_async(self.path, work)
         return in_background(self._client, self.path, partial(self._take_part, work))
@@ -130,30 +143,37 @@ class Partitioner(Generic[Id]):
         require_margin(self._client, self._margin)  # before this worker takes partitions from the other workers
         try:
             async with anyio.create_task_group() as tasks:
-                self._join(tasks, _Share(tasks, partial(self._own, work)))
+                share = _Share(tasks, partial(self._own_partition, work))
+                self._join(tasks, share)
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
         raise AssertionError("the tasks do not return")
 
     def _join(self, tasks: TaskGroup, share: "_Share[Id]") -> None:
         """Start the tasks of a member of the group. If they are cancelled, they leave without waiting for `share`."""
-        place = OwnContender(self._client, self._workers, _KIND, self.name)
-        worker = place.unique  # stays the same in later sessions
-        listed = OwnContender(self._client, self._lists, READER, _encode(list(self._partitions)), worker)
-        tasks.start_soon(_forever_with, listed, partial(_publish, listed))
-        tasks.start_soon(_forever_with, place, partial(self._assign_when_first, place, {}))
-        tasks.start_soon(_forever, partial(self._follow, worker, share))
+        membership = OwnContender(self._client, self._workers_path, _NAME_FORMAT, self.name)
+        worker_id = membership.unique_id  # stays the same in later sessions
+        own_list = _encode(list(self._partitions))
+        list_znode = OwnContender(self._client, self._lists_path, READER, own_list, worker_id)
+        list_cache: dict[str, bytes] = {}
 
-    async def _follow(self, worker: str, share: "_Share[Id]") -> None:
+        tasks.start_soon(_repeat_then_leave, list_znode, partial(_publish_list, list_znode))
+        tasks.start_soon(_repeat_then_leave, membership, partial(self._assign_when_first, membership, list_cache))
+        tasks.start_soon(_repeat_forever, partial(self._follow_assignment, worker_id, share))
+
+    async def _follow_assignment(self, worker_id: str, share: "_Share[Id]") -> None:
         """Adjust the running partitions to the assignment, and wait until the assignment changes."""
         assignment, _, watch = await self._read_assignment()
         try:
-            share.update([self._partitions[name] for name in assignment.get(worker, []) if name in self._partitions])
+            assigned_names = assignment.get(worker_id, [])
+            share.update([self._partitions[name] for name in assigned_names if name in self._partitions])
             await watch.wait()
         finally:
             watch.cancel()
 
-    async def _own(self, work: Callable[[Partition[Id]], Awaitable[object]], partition: Id) -> None:
+    async def _own_partition(self, work: Callable[[Partition[Id]], Awaitable[object]], partition: Id) -> None:
+        """Run `work` under the partition's lock, until this call is cancelled."""
+
         async def work_and_keep(owned: Partition[Id]) -> None:
             await keep_running(owned.path, partial(work, owned), owned.should_stop, owned.sleep)
             if not owned.should_stop():
@@ -163,7 +183,7 @@ class Partitioner(Generic[Id]):
         lock = Lockable(
             client=self._client,
             path=join(self.path, f"owners/{partition}"),
-            kind=_KIND,
+            name_format=_NAME_FORMAT,
             make_held=partial(Partition, partition),
             name=self.name,
             timeout=None,
@@ -174,100 +194,132 @@ class Partitioner(Generic[Id]):
 
     async def _read_assignment(self) -> tuple[dict[str, list[str]], int | None, Watch]:
         """Return the assignment, the version of its znode or None, and a watch."""
-        znode, watch = await read_or_watch(self._client, self._client.get_and_watch, self._assignment)
+        znode, watch = await read_or_watch(self._client, self._client.get_and_watch, self._assignment_path)
         if znode is None:
             return {}, None, watch
         return _decode_assignment(znode.data), znode.stat.version, watch
 
     # The first worker.
 
-    async def _assign_when_first(self, place: OwnContender, known_lists: dict[str, bytes]) -> None:
-        """Wait until this worker is the first. Then correct the assignment, and wait until it may be wrong again."""
-        await place.wait_until_granted()
-        old, version, rewritten = await self._read_assignment()
-        try:
-            znodes, joined_or_left = await read_or_watch(self._client, self._client.get_children_and_watch, self._lists)
-            try:
-                lists = await self._read_lists(znodes or [], known_lists)
-                if lists and (new := assign(lists, old)) != old:
-                    try:
-                        await self._write(place, new, version)
-                        return
-                    except RequestTooLarge as error:  # if this worker left, the next worker would fail in the same way
-                        log.error("%s: the workers list too many partitions, so none moves: %s", self.path, error)
-                with anyio.CancelScope() as waiting:
-                    rewritten.add_callback(lambda _: waiting.cancel())
-                    place.changed.add_callback(lambda _: waiting.cancel())
-                    await joined_or_left.wait()
-            finally:
-                joined_or_left.cancel()
-        finally:
-            rewritten.cancel()
+    async def _assign_when_first(self, membership: OwnContender, list_cache: dict[str, bytes]) -> None:
+        """Wait until this worker is the first. Then correct the assignment, or wait until it may need a correction."""
+        await membership.wait_until_granted()
 
-    async def _read_lists(self, znodes: Sequence[str], known: dict[str, bytes]) -> dict[str, list[str]]:
-        """Return the list of each worker, the oldest first. `known` caches the data of the `znodes` between calls."""
+        with ExitStack() as watches:
+            old_assignment, version, assignment_changed = await self._read_assignment()
+            watches.callback(assignment_changed.cancel)
+            znodes, workers_changed = await read_or_watch(
+                self._client, self._client.get_children_and_watch, self._lists_path
+            )
+            watches.callback(workers_changed.cancel)
+            lists = await self._read_lists(znodes or [], list_cache)
 
-        async def read(znode: str) -> None:
+            new_assignment = assign(lists, old_assignment) if lists else old_assignment
+            if new_assignment != old_assignment:
+                try:
+                    await self._write_assignment(membership, new_assignment, version)
+                    return
+                except RequestTooLarge as error:  # if this worker left, the next worker would fail in the same way
+                    log.error("%s: the workers list too many partitions, so none moves: %s", self.path, error)
+
+            # Wait for the first of the three watches.
+            with anyio.CancelScope() as waiting:
+                assignment_changed.add_callback(lambda _: waiting.cancel())
+                membership.changed.add_callback(lambda _: waiting.cancel())
+                await workers_changed.wait()
+
+    async def _read_lists(self, znodes: Sequence[str], cache: dict[str, bytes]) -> dict[str, list[str]]:
+        """Return each worker's list, oldest first. `cache` keeps the data of the `znodes` between calls."""
+
+        async def read_into_cache(znode: str) -> None:
             with suppress(NoNode):
-                known[znode] = (await self._client.get(join(self._lists, znode))).data
+                data, _ = await self._client.get(join(self._lists_path, znode))
+                cache[znode] = data
 
-        found = sorted((int(match[2]), match[1], match[0]) for match in map(_parse_list_name, znodes) if match)
-        for znode in known.keys() - znodes:
-            del known[znode]
-        await for_each([znode for _, _, znode in found if znode not in known], read)
-        decoded = {data: _decode_list(data) for data in set(known.values())}  # most workers have the same list
-        return {worker: decoded[known[znode]] for _, worker, znode in found if znode in known}
+        entries = _parse_list_names(znodes)
+        for deleted_znode in cache.keys() - znodes:
+            del cache[deleted_znode]
+        await for_each([entry.znode for entry in entries if entry.znode not in cache], read_into_cache)
 
-    async def _write(self, place: OwnContender, assignment: Mapping[str, list[str]], version: int | None) -> None:
+        lists_by_data = {data: _decode_list(data) for data in set(cache.values())}  # most workers have the same list
+        return {entry.worker_id: lists_by_data[cache[entry.znode]] for entry in entries if entry.znode in cache}
+
+    async def _write_assignment(
+        self, membership: OwnContender, assignment: Mapping[str, list[str]], version: int | None
+    ) -> None:
         data = _encode(assignment).encode()
-        write: Op = Create(self._assignment, data) if version is None else Set(self._assignment, data, version)
+        write: Op = (
+            Create(self._assignment_path, data) if version is None else Set(self._assignment_path, data, version)
+        )
         with suppress(NoNode, NodeExists, BadVersion):  # the caller reads everything again
-            await self._client.transaction(Check(place.path), write)
+            await self._client.transaction(Check(membership.path), write)
 
 
 class _Share(Generic[Id]):
     """The tasks of the partitions that are assigned to this worker."""
 
-    def __init__(self, tasks: TaskGroup, own: Callable[[Id], Awaitable[None]]) -> None:
+    def __init__(self, tasks: TaskGroup, own_partition: Callable[[Id], Awaitable[None]]) -> None:
         self._tasks = tasks
-        self._own: Callable[[Id], Awaitable[None]] = own
+        self._own_partition: Callable[[Id], Awaitable[None]] = own_partition
         self._scopes: dict[Id, anyio.CancelScope] = {}
 
     def update(self, partitions: Sequence[Id]) -> None:
-        """Stop the tasks of all other partitions, and start the missing tasks."""
-        wanted = set(partitions)
-        for partition in [each for each in self._scopes if each not in wanted]:
+        """Start and stop tasks, so that exactly these `partitions` have one."""
+        assigned = set(partitions)
+        moved_away = [partition for partition in self._scopes if partition not in assigned]
+        for partition in moved_away:
             self._scopes.pop(partition).cancel()
+
         for partition in partitions:
             if partition not in self._scopes:
-                self._scopes[partition] = anyio.CancelScope()
-                self._tasks.start_soon(self._run, partition, self._scopes[partition])
+                scope = anyio.CancelScope()
+                self._scopes[partition] = scope
+                self._tasks.start_soon(self._run, partition, scope)
 
     async def _run(self, partition: Id, scope: anyio.CancelScope) -> None:
         with scope:
-            await self._own(partition)
+            await self._own_partition(partition)
 
 
-async def _publish(listed: OwnContender) -> None:
+class _ListName(NamedTuple):
+    """The parsed name of the znode with a worker's list."""
+
+    sequence_number: int
+    worker_id: str
+    znode: str
+
+
+def _parse_list_names(znodes: Iterable[str]) -> list[_ListName]:
+    """Parse the names of the lists' znodes, and return them oldest first. Other znodes are skipped."""
+    entries = []
+    for znode in znodes:
+        match = _match_list_name(znode)
+        if match is not None:
+            worker_id, sequence_number = match.groups()
+            entries.append(_ListName(int(sequence_number), worker_id, znode))
+    return sorted(entries)
+
+
+async def _publish_list(list_znode: OwnContender) -> None:
     """Create the znode with a worker's list, and delete it when another client has changed it.
 
-    The next call then creates a znode with another number. So the first worker needs to read each znode only once.
+    The next call then creates a znode with another number, so the first worker needs to read each znode only once.
     """
-    await listed.wait_until_granted()
-    if listed.version == 0:
-        await listed.changed.wait()
-    await listed.try_leave()
+    await list_znode.wait_until_granted()
+    if list_znode.version == 0:
+        await list_znode.changed.wait()
+    await list_znode.try_leave()
 
 
-async def _forever(step: Callable[[], Awaitable[None]]) -> None:
+async def _repeat_forever(step: Callable[[], Awaitable[None]]) -> None:
     while True:
         await retry_forever(step)
 
 
-async def _forever_with(znode: OwnContender, step: Callable[[], Awaitable[None]]) -> None:
-    """Like `_forever`, and delete `znode` at the end."""
+async def _repeat_then_leave(znode: OwnContender, step: Callable[[], Awaitable[None]]) -> None:
+    """Like `_repeat_forever`, and delete `znode` at the end."""
     try:
-        await _forever(step)
+        await _repeat_forever(step)
     finally:
         await znode.leave()
 
@@ -279,7 +331,8 @@ def _encode(value: object) -> str:
 def _decode_list(data: bytes) -> list[str]:
     """Return a worker's list. Invalid data counts as an empty list, which that worker replaces."""
     with suppress(ValueError, RecursionError):
-        if _are_names(names := json.loads(data)):
+        names = json.loads(data)
+        if _is_list_of_names(names):
             return list(names)
     return []
 
@@ -288,12 +341,12 @@ def _decode_assignment(data: bytes) -> dict[str, list[str]]:
     """Return an assignment. Invalid data counts as an empty assignment, which the first worker replaces."""
     with suppress(ValueError, AttributeError, RecursionError):
         assignment = json.loads(data)
-        if all(map(_are_names, assignment.values())):
+        if all(map(_is_list_of_names, assignment.values())):
             return dict(assignment)
     return {}
 
 
-def _are_names(value: object) -> bool:
+def _is_list_of_names(value: object) -> bool:
     return type(value) is list and all(type(name) is str for name in value)
 
 
@@ -301,8 +354,8 @@ def _is_partition(value: object) -> bool:
     return type(value) in (int, str) and "/" not in str(value) and is_valid_path(f"/owners/{value}")
 
 
-def _checked(path: str, partitions: Iterable[Id]) -> dict[str, Id]:
-    """Return the partitions by the names of their locks. So 1 and "1" are the same partition."""
+def _index_partitions(path: str, partitions: Iterable[Id]) -> dict[str, Id]:
+    """Return the partitions by the names of their locks, after validating them. 1 and "1" are the same partition."""
     if isinstance(partitions, str | bytes) or not isinstance(partitions, Iterable):
         raise wrong_type("ids", partitions, "numbers or names, such as range(64)")
     by_name: dict[str, Id] = {}

@@ -170,7 +170,7 @@ def test_command_that_ignores_sigterm_is_killed_with_children(shell: Shell, tmp_
 
         _, errors = holder.process.communicate(timeout=TEST_TIMEOUT)
         assert holder.process.returncode == 75
-        assert b"another client changed its znode" in errors
+        assert b"the lock's znode was deleted" in errors
         assert not is_alive(holder.worker)
 
 

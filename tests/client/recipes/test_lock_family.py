@@ -283,7 +283,7 @@ async def test_body_is_cancelled_when_znode_is_deleted(server: InlineServer, cas
                 await other.delete(held.znode)
                 await anyio.sleep(600)
 
-        with pytest.raises(LockLost, match="DELETED"):
+        with pytest.raises(LockLost, match="znode was deleted"):
             await hold_until_lost()
 
 
@@ -370,9 +370,9 @@ async def test_loss_after_acquire_interrupts_nothing(server: InlineServer, case:
         await client.create("/unfenced")
         with pytest.raises(LockLost):
             await client.transaction(held.fence(), Create("/fenced"))
-        with pytest.raises(LockLost, match="DELETED"):
+        with pytest.raises(LockLost, match="znode was deleted"):
             held.check()
-        with pytest.raises(LockLost, match="DELETED"):
+        with pytest.raises(LockLost, match="znode was deleted"):
             await lock.release()
 
 
@@ -530,7 +530,7 @@ async def test_holder_cannot_wait_for_itself(server: InlineServer, case: Case) -
     async def assert_refused() -> None:
         for second in (first, case.lock(client), case.other(client)):
             for take in (second.acquire, second.__aenter__):
-                with pytest.raises(RuntimeError, match="holds it already, and it is not re-entrant"):
+                with pytest.raises(RuntimeError, match="holds it already, and it is not reentrant"):
                     await take()
 
     async with client_of(server) as client:
@@ -549,14 +549,14 @@ async def test_task_can_hold_all_permits_but_not_more() -> None:
     async with client_of(InlineServer()) as client:
         semaphore = client.lock(PATH, permits=2)
         async with semaphore, semaphore:
-            with pytest.raises(RuntimeError, match="not re-entrant"):
+            with pytest.raises(RuntimeError, match="not reentrant"):
                 await semaphore.acquire()
 
 
 @pytest.mark.parametrize("options", [{}, {"shared": True}, {"permits": 3}])
 async def test_task_cannot_wait_for_a_permit_behind_its_own_lock_of_another_kind(options: dict[str, Any]) -> None:
     async with client_of(InlineServer()) as client, client.lock(PATH, **options):
-        with pytest.raises(RuntimeError, match="not re-entrant"):
+        with pytest.raises(RuntimeError, match="not reentrant"):
             await client.lock(PATH, permits=2, timeout=0).acquire()
 
 

@@ -91,7 +91,7 @@ async def test_holder_notices_delete_after_reconnect() -> None:
             await other.delete(held.znode)
             server.is_reachable = True
 
-        with pytest.raises(LockLost, match="DELETED"):
+        with pytest.raises(LockLost, match="znode was deleted"):
             await hold_until_lost(client, lose)
 
 

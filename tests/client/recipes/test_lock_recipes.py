@@ -76,10 +76,10 @@ async def test_lock_is_lost_when_another_client_deletes_its_znode(world: ClientW
         async def hold_until_lost() -> None:
             async with client.lock(PATH) as held:
                 tasks.start_soon(other.delete, held.znode)
-                assert "DELETED" in await held.wait_lost()
+                assert "znode was deleted" in await held.wait_lost()
                 held.check()
 
-        with pytest.raises(LockLost, match="DELETED"):
+        with pytest.raises(LockLost, match="znode was deleted"):
             await hold_until_lost()
 
 

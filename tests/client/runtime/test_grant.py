@@ -52,6 +52,6 @@ async def test_deadline_is_the_reason_after_a_pause() -> None:
     grant = grant_for(2.0)
     with grant._cancelling():
         block(3.0)
-        grant._lose("another client changed its znode: DELETED")
+        grant._lose("the lock's znode was deleted")
 
     assert grant.lost == "the session could not be confirmed in time"

@@ -259,7 +259,7 @@ def test_lock_is_not_reentrant_in_threads(client: Client) -> None:
     lock = client.lock("/lock", timeout=WAIT_TIMEOUT)
     with lock:
         for take in (lock.__enter__, lock.acquire, client.lock("/lock", timeout=WAIT_TIMEOUT).__enter__):
-            with pytest.raises(RuntimeError, match="not re-entrant"):
+            with pytest.raises(RuntimeError, match="not reentrant"):
                 take()
         with ThreadPoolExecutor(1) as threads, pytest.raises(WaitTimeout, match="held by 'one'"):
             threads.submit(copy_context().run, lock.acquire, timeout=0).result(WAIT_TIMEOUT)

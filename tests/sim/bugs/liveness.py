@@ -5,7 +5,7 @@ import pytest
 from coord_client._session import session
 from coord_client._session.connection import Connection
 from coord_client.recipes import holding
-from coord_client.recipes._common.contender import OwnContender, _Status, first_contender
+from coord_client.recipes._common.contender import OwnContender, _Status, read_first_contender
 from coord_client.recipes.holding import Held
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
@@ -14,16 +14,16 @@ from tests.sim.checks.liveness import FREE_LOCK_IS_GRANTED, HOLDER_KEEPS_ITS_LOC
 
 def _give_up_in_several_steps(patch: pytest.MonkeyPatch) -> None:
     """Make a caller that gives up read the holder's name, and only then delete its znode."""
-    ask = OwnContender._ask
+    ask = OwnContender._ask_server
 
-    async def ask_and_stay(self: OwnContender, *, gives_up: bool) -> _Status:
-        status = await ask(self, gives_up=False)
-        if gives_up and status is _Status.WAITING:
-            await first_contender(self._client, self.lock)
+    async def ask_and_stay(self: OwnContender, *, is_last_try: bool) -> _Status:
+        status = await ask(self, is_last_try=False)
+        if is_last_try and status is _Status.WAITING:
+            await read_first_contender(self._client, self.lock_path)
             return _Status.GAVE_UP
         return status
 
-    patch.setattr(OwnContender, "_ask", ask_and_stay)
+    patch.setattr(OwnContender, "_ask_server", ask_and_stay)
 
 
 @bug(scenarios.OVERLOADED_LOCK, FREE_LOCK_IS_GRANTED, is_slow=True)

@@ -1,1 +1,1 @@
-"""Parts from which the recipes are built."""
+"""Building blocks that the recipes share."""

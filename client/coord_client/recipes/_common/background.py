@@ -1,4 +1,4 @@
-"""Functions that run in other tasks than their callers: the tasks of recipes, and the loops of `run` and `running`."""
+"""Run code outside of the caller's task: the background tasks of recipes, and the loops of `run` and `running`."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -44,10 +44,13 @@ async def running(client: BaseClient, work: Callable[[], Awaitable[None]]) -> As
 
 
 async def in_foreground(client: BaseClient, path: str, loop: Callable[[Runner], Awaitable[T]]) -> T:
-    """Carry out a recipe's method `run`. If the whole client stops, raise `ClientClosed` once it is closed."""
+    """Implement a recipe's `run` method. If the whole client shuts down, raise `ClientClosed` once it is closed."""
     client.session.require_own_loop()
-    if (result := await Runner(path, client.session.grants).supervise(loop)) is not None:
+    runner = Runner(path, client.session.grants)
+    result = await runner.supervise(loop)
+    if result is not None:
         return result.value
+
     with client.session.states.until_closed(), client.session.grants.waiting_for_work():
         await anyio.sleep_forever()
     raise AssertionError("only an exception ends the wait")
@@ -56,7 +59,7 @@ async def in_foreground(client: BaseClient, path: str, loop: Callable[[Runner], 
 def in_background(
     client: BaseClient, path: str, loop: Callable[[Runner], Awaitable[object]]
 ) -> AbstractAsyncContextManager[None]:
-    """Return the scope of a recipe's method `running`. It calls `loop` again after each error."""
+    """Implement a recipe's `running` method: return a scope that calls `loop` again after each error."""
 
     async def repeat(runner: Runner) -> None:
         await keep_running(path, partial(loop, runner), lambda: runner.is_stopping)

@@ -1,12 +1,19 @@
-"""The ephemeral znode by which this client holds a lock or waits for it, and the queue of such znodes.
+"""A lock's queue on the servers: `OwnContender` joins and leaves it, and the `read_…` functions inspect it.
 
-The server decides whose turn it is (`coord_protocol.locks`). The client creates its znode and asks for its turn in one
-request. If the client must wait, it gets one event, with its grant. That watch ends with its connection, so the
-client asks again after a reconnect. At its timeout, the client makes a last try, which atomically either gets the lock
-or leaves the queue.
+Each holder and each waiter has an ephemeral znode in the queue, its *contender*. The server decides which contenders
+hold the lock (`coord_protocol.locks`):
 
-The caller may be cancelled before the reply to that request arrives. So the znode's name begins with a unique prefix,
-by which the server finds the znode.
+    client                            server
+    CONTEND                  ──►      creates the znode
+                             ◄──      "holding" (an uncontended lock takes this one round trip), or "waiting"
+                             ◄──      the event LOCK_GRANTED, when a waiter becomes a holder
+    DELETE                   ──►      deletes the znode, and grants the lock to the next waiter
+
+The watch for the grant ends with its connection, so after a reconnect the client asks again, with LOCK_STATUS. At its
+timeout, the client makes a last try, which atomically either gets the lock or leaves the queue.
+
+The caller may be cancelled before the reply to CONTEND arrives, and then does not know the znode's sequence number. The
+znode's name therefore begins with a unique prefix, by which the server can find it.
 """
 
 import uuid
@@ -60,27 +67,34 @@ Deletion = Callable[[str], Awaitable[None]]
 """Function that deletes the znode at a path."""
 
 
-class Kind(NamedTuple):
-    """The form of a contender's name: the library whose names it follows, and the marker before its number."""
+class NameFormat(NamedTuple):
+    """The format of a contender's znode name: a unique part, a marker, and the sequence number."""
 
     layout: Layout
+    """The library whose naming convention the znode follows."""
+
     marker: str
+    """Text before the sequence number, such as `__lock__`."""
 
     mark: str = ""
     """The `Mark` with which the unique part of the name begins; "" for a plain lock."""
 
     permits: int = 1
-    """Number of holders at a time, as the marker states it; `UNLIMITED` for readers."""
+    """Maximum number of simultaneous holders, as encoded in the marker; `UNLIMITED` for readers."""
 
 
-EXCLUSIVE: Final[dict[Layout, Kind]] = {"kazoo": Kind("kazoo", "__lock__"), "curator": Kind("curator", "lock-")}
-READER: Final = Kind("kazoo", "__rlock__", permits=UNLIMITED)
+EXCLUSIVE: Final[dict[Layout, NameFormat]] = {
+    "kazoo": NameFormat("kazoo", "__lock__"),
+    "curator": NameFormat("curator", "lock-"),
+}
+READER: Final = NameFormat("kazoo", "__rlock__", permits=UNLIMITED)
 
 
 class Contender(NamedTuple):
-    """A client in the queue, as other clients see it.
+    """A client that holds a lock or is waiting for it.
 
-    `name` is the name that the client has given, `znode` is its znode in the queue, and `session_id` is its session.
+    `name` is the name under which the client asked for the lock, `znode` is the path of its entry in the lock's queue,
+    and `session_id` identifies its session.
     """
 
     name: str
@@ -92,37 +106,55 @@ class Contender(NamedTuple):
     @property
     def is_reader(self) -> bool:
         """Whether the contender requests the shared (read) side of a read/write lock."""
-        return permits_of(self.znode) == UNLIMITED
+        return parse_permits(self.znode) == UNLIMITED
 
 
 class _Status(Enum):
     """The state of this client's contender, as far as the client knows it."""
 
     HOLDING = auto()
+    """The znode holds the lock."""
     WAITING = auto()
+    """The znode is in the queue, behind the holders."""
     GAVE_UP = auto()
+    """The last try has failed, and the server has removed the znode."""
     UNKNOWN = auto()
     """The client must ask the server again."""
 
 
 class OwnContender:
-    """This client's znode in the queue of the lock `lock`. `wait_until_granted` creates it.
+    """This client's znode in the queue of the lock at `lock_path`.
 
-    `name` is the znode's data, which other clients see. `unique`: 32 hex digits, random by default.
+    `wait_until_granted` creates the znode, and `leave` deletes it. `name` is the znode's data, which other clients see.
+    `unique_id` begins the znode's name: 32 hex digits, random by default.
     """
 
-    def __init__(self, client: BaseClient, lock: str, kind: Kind, name: str, unique: str = "") -> None:
+    def __init__(
+        self, client: BaseClient, lock_path: str, name_format: NameFormat, name: str, unique_id: str | None = None
+    ) -> None:
         require_type("name", name, str)
-        self.lock = lock
+        if unique_id is None:
+            random_digits = client.session.unique_name()
+            unique_id = name_format.mark + random_digits[len(name_format.mark) :]
+        if name_format.layout == "kazoo":
+            unique_part = unique_id
+        else:
+            unique_part = f"_c_{uuid.UUID(unique_id, version=4)}-"
+
+        self.lock_path = lock_path
         self.name = name
-        self.unique = unique or kind.mark + client.session.unique_name()[len(kind.mark) :]
-        start = self.unique if kind.layout == "kazoo" else f"_c_{uuid.UUID(self.unique, version=4)}-"
-        self.prefix = join(lock, start + kind.marker)
+        self.unique_id = unique_id
+        self.prefix = join(lock_path, unique_part + name_format.marker)
         """Path of the znode without its sequence number."""
-        self.session_id = NO_SESSION
-        """Session that owns the znode at `path`."""
+        self._client = client
+        self._server_prefix = client.session.chroot.to_server(self.prefix)
+        """`prefix` as the server sees it, including the client's chroot."""
+
+        # What the client knows about the znode.
         self.path = ""
         """Path of the znode; "" until the client knows it."""
+        self.session_id = NO_SESSION
+        """Session that owns the znode at `path`."""
         self.token = 0
         """Fencing token: the zxid of the znode's creation."""
         self.version = 0
@@ -132,115 +164,147 @@ class OwnContender:
         self.changed = Watch()
         """Fires when another client changes or deletes the znode. `wait_until_granted` replaces this object."""
         self._may_exist = False
-        """Whether the client has asked for the znode, and does not know that it is absent. A refusal is no proof."""
-        self._client = client
-        self._full = client.session.chroot.to_server(self.prefix)
+        """True from the request for the znode until the znode is known to be absent. A refusal does not prove that."""
 
     @property
     def is_intact(self) -> bool:
         """Whether the znode is unchanged and its session is alive, as far as the client knows."""
         return not self.changed.has_fired and self.session_id == self._client.session_id
 
+    # Acquiring.
+
     async def wait_until_granted(self, *, until: float = inf) -> bool:
-        """Wait until this znode holds the lock. If it does not at the time `until`, delete it and return False.
+        """Join the queue, and return True when this znode holds the lock.
 
-        Before the call returns True, the client's copies in memory catch up (`coord_client._session.copies`).
+        If the lock is not granted by the time `until`, leave the queue and return False.
 
-        The znode is created again if its session expires, or if another client deletes it. Once a server has answered,
-        the wait continues through outages. Raises `ClusterReset`, and `ExtensionUnavailable` on ZooKeeper's servers.
+        The contender joins again if its session expires, or if another client deletes its znode. Once a server has
+        answered, the wait continues through outages. Raises `ClusterReset`, and `ExtensionUnavailable` on ZooKeeper.
         """
         session = self._client.session
         clock = current_clock()
-        has_answer = False
+        server_has_answered = False
+
+        # One iteration is enough, unless the wait times out, the connection breaks, or the znode is changed.
         while True:
-            turn = Watch()  # set before the request, because its event may arrive together with the reply
-            session.watches.arm_for_connection(EventType.LOCK_GRANTED, self._full, turn)
+            granted = self._watch_for_grant()  # before the request, because the event may arrive with the reply
             try:
-                status = await self._ask(gives_up=clock() >= until)
+                is_last_try = clock() >= until
+                status = await self._ask_server(is_last_try=is_last_try)
+                server_has_answered = True
+
                 if status is _Status.GAVE_UP:
                     return False
-                has_answer = True
+
                 if status is _Status.WAITING:
-                    status = await self._wait(turn, until)
+                    status = await self._wait_in_queue(granted, until)
+
                 if status is _Status.HOLDING:
-                    await session.update_copies(self.lock)
+                    # The new holder must see the previous holder's writes in its local caches.
+                    await session.update_copies(self.lock_path)
                     if self.is_intact:
                         return True
             except ClusterReset:
                 raise
             except SessionExpired:
-                continue
+                continue  # the znode was deleted with the session; join again in the next session
             except TEMPORARY:
-                if not has_answer:
+                if not server_has_answered:
                     raise
                 await anyio.sleep(RETRY_PAUSE)
             finally:
-                turn.cancel()
+                granted.cancel()
 
-    async def _ask(self, *, gives_up: bool) -> _Status:
-        """Create the znode if it is absent, and watch it. With `gives_up`, keep it only if it holds the lock."""
+    def _watch_for_grant(self) -> Watch:
+        """Return a watch that fires when the server grants the lock to this contender, or the connection ends."""
+        granted = Watch()
+        self._client.session.watches.arm_for_connection(EventType.LOCK_GRANTED, self._server_prefix, granted)
+        return granted
+
+    async def _ask_server(self, *, is_last_try: bool) -> _Status:
+        """Ask whether this contender holds the lock, joining the queue if necessary, and watch its znode."""
         session = self._client.session
         await session.wait_connected()
-        await session.require_extensions(f"{self.lock}: this recipe needs coord's servers")
+        await session.require_extensions(f"{self.lock_path}: this recipe needs coord's servers")
+
         self.changed.cancel()
         self.changed = Watch()
-        if self.path and self.session_id == session.session_id and not gives_up:
-            return await self._send(OpCode.LOCK_STATUS, LockStatusRequest(self._full, watch=True), self.changed)
+
+        is_in_queue = self.path != "" and self.session_id == session.session_id
+        if is_in_queue and not is_last_try:
+            record = LockStatusRequest(self._server_prefix, watch=True)
+            return await self._send(OpCode.LOCK_STATUS, record, self.changed)
+        return await self._contend(is_last_try)
+
+    async def _contend(self, is_last_try: bool) -> _Status:
+        """Create the znode unless it exists. On the last try, the server keeps it only if it holds the lock."""
+        client = self._client
+        chroot = client.session.chroot
         known_path = self.path
-        self._may_exist = True
         self.path = ""  # if the znode is gone, the request creates another one
-        record = ContendRequest(self._full, self.name.encode(), self._client.default_acl, session.chroot.path, gives_up)
+        self._may_exist = True
+
+        record = ContendRequest(self._server_prefix, self.name.encode(), client.default_acl, chroot.path, is_last_try)
         try:
             return await self._send(OpCode.CONTEND, record, self.changed)
         except RequestTooLarge:
             raise
         except BadArguments:
-            raise BadArguments(self.lock, NO_SEQUENCE_NUMBER) from None
+            raise BadArguments(self.lock_path, NO_SEQUENCE_NUMBER) from None
         except NoAuth:
             self.path = known_path  # the client may still be allowed to delete it
-            for path in "/", self.lock:
-                if await self._client.exists(path) is None:
-                    raise not_creatable(path, session.chroot) from None
+            # If an ancestor is missing, its creation was refused, and the error should say so.
+            for ancestor in "/", self.lock_path:
+                if await client.exists(ancestor) is None:
+                    raise not_creatable(ancestor, chroot) from None
             raise
 
     async def _send(self, opcode: OpCode, record: Record, watch: Watch | None) -> _Status:
-        """Send a request whose reply is a `LockStatusResponse`, and record that reply."""
+        """Send a request whose reply is a `LockStatusResponse`, and remember what that reply says about the znode."""
         session = self._client.session
-        request = Request(opcode, record.encode(), self._full, is_repeatable=True, watch=watch)
-        session_id = session.session_id
+        request = Request(opcode, record.encode(), self._server_prefix, is_repeatable=True, watch=watch)
+        sent_in_session = session.session_id
         try:
-            answer = LockStatusResponse.decode((await session.call(request)).frame, ANSWER_OFFSET)
+            reply = await session.call(request)
         except NoNode:
-            self._forget()
+            self._forget_znode()
             return _Status.UNKNOWN
-        if answer.has_given_up:
-            self._forget()
-            self.holder_name = answer.holder_name
+        response = LockStatusResponse.decode(reply.frame, ANSWER_OFFSET)
+
+        if response.has_given_up:
+            self._forget_znode()
+            self.holder_name = response.holder_name
             return _Status.GAVE_UP
-        if session.session_id != session_id:  # the answer may be about either session
+
+        if session.session_id != sent_in_session:  # the response may be about either session
             self.path = ""
             return _Status.UNKNOWN
-        self.session_id = session_id
-        self.path, self.token, self.version = answer.path(self.prefix), answer.czxid, answer.version
-        return _Status.HOLDING if answer.is_holder else _Status.WAITING
 
-    async def _wait(self, turn: Watch, until: float) -> _Status:
-        """Wait for the grant, the time `until`, the connection's end, or a change of the znode."""
+        self.session_id = sent_in_session
+        self.path = response.path(self.prefix)
+        self.token = response.czxid
+        self.version = response.version
+        return _Status.HOLDING if response.is_holder else _Status.WAITING
+
+    async def _wait_in_queue(self, granted: Watch, until: float) -> _Status:
+        """Wait for the grant. Return UNKNOWN at the time `until`, if the connection ends, or if the znode changes."""
 
         def stop_waiting(event: WatchEvent) -> None:
-            end_early(turn, event.zxid)
+            end_early(granted, event.zxid)
 
         self.changed.add_callback(stop_waiting)
         with anyio.CancelScope(deadline=until):
-            event = await turn.wait()
+            event = await granted.wait()
             if event.type is EventType.LOCK_GRANTED:
                 return _Status.HOLDING
         return _Status.UNKNOWN
 
+    # Releasing.
+
     async def leave(self, delete: Deletion | None = None) -> None:
         """Delete the znode: now if possible, otherwise in the background as soon as possible. Never raises.
 
-        `delete` replaces the plain deletion.
+        `delete` is called instead of `Client.delete`, if given.
         """
         self.changed.cancel()
         if self._may_exist:
@@ -250,23 +314,28 @@ class OwnContender:
         """Make one attempt to delete the znode, if it exists. Raises the error of any request that fails."""
         self.changed.cancel()
         while self._may_exist and not self.path:
-            await self._look_up()
-        if self.path and self.session_id == self._client.session_id:
-            with suppress(NoNode):
-                await (delete or self._client.delete)(self.path)
-        self._forget()
+            await self._find_znode()
 
-    async def _look_up(self) -> None:
+        if self.path and self.session_id == self._client.session_id:
+            delete = delete or self._client.delete
+            with suppress(NoNode):
+                await delete(self.path)
+        self._forget_znode()
+
+    async def _find_znode(self) -> None:
         """Ask for the znode's path, after a request that was refused or whose reply is missing."""
         try:
-            await self._send(OpCode.LOCK_STATUS, LockStatusRequest(self._full, watch=False), None)
+            await self._send(OpCode.LOCK_STATUS, LockStatusRequest(self._server_prefix, watch=False), None)
         except ApiError as error:
-            if self.token or isinstance(error, TEMPORARY):
+            has_had_znode = self.token != 0
+            if has_had_znode or isinstance(error, TEMPORARY):
                 raise
-            self._forget()  # the client may not use this path at all, and has never had a znode there
+            self._forget_znode()  # the client is not allowed to use this path, so it cannot have a znode there
 
-    def _forget(self) -> None:
-        self._may_exist, self.path = False, ""
+    def _forget_znode(self) -> None:
+        """Record that the znode does not exist."""
+        self._may_exist = False
+        self.path = ""
 
 
 LOSS_MARK_REFUSALS: Final = (NoAuth, QuotaExceeded)
@@ -274,96 +343,118 @@ LOSS_MARK_REFUSALS: Final = (NoAuth, QuotaExceeded)
 
 
 def loss_mark(znode: str) -> Set:
-    """Return the operation that precedes the deletion of a holder's own znode, if the holder has lost its grant.
+    """Return the write that marks a znode as lost. A holder sends it in the transaction that deletes the znode.
 
-    Without this write in the same transaction, the history could not tell the loss from a release.
+    Without this mark, the history could not tell a loss from a release.
     """
     return Set(znode, b"")
 
 
-async def leave_to(client: BaseClient, lock: str, ours: str, *, successor: str) -> None:
-    """Delete our znode `ours` so that the contender with the znode `successor` becomes the first.
+async def hand_over_lock(client: BaseClient, lock_path: str, own_znode: str, *, successor: str) -> None:
+    """Delete `own_znode` so that the contender with the znode `successor` becomes the first in the queue.
 
     One transaction deletes our znode and all znodes between ours and the successor's. The skipped contenders join the
     queue again when they notice the deletion; none of them has held the lock. Contenders behind the successor keep
-    their places. If the successor has left the queue, or the transaction is refused, only our znode is deleted.
+    their positions. If the successor has left the queue, or the transaction is refused, only our znode is deleted.
     """
     while True:
-        znodes = await _read_queue(client, lock)
-        if ours not in znodes:
+        queue = await _read_queue(client, lock_path)
+        if own_znode not in queue:
             return
-        behind = znodes[znodes.index(ours) + 1 :]
-        if successor not in behind:
+        waiters = queue[queue.index(own_znode) + 1 :]
+        if successor not in waiters:
             break
+
+        skipped = waiters[: waiters.index(successor)]
         # From the last to the first, so that kazoo learns of its own deletion before the deletions ahead.
-        deletes = [Delete(znode) for znode in reversed(behind[: behind.index(successor)])]
+        deletes = [Delete(znode) for znode in reversed(skipped)]
         try:
-            await client.transaction(*deletes, Delete(ours), Check(successor))
+            await client.transaction(*deletes, Delete(own_znode), Check(successor))
             return
         except NoNode as error:
-            if error.op_index == len(deletes):
+            is_own_znode_gone = error.op_index == len(deletes)
+            if is_own_znode_gone:
                 return
             # Otherwise another contender has left in the meantime: read the queue again.
         except ApiError:
             break
-    await client.delete(ours)
+
+    await client.delete(own_znode)
 
 
-async def first_contender(client: BaseClient, lock: str) -> Contender | None:
+async def read_first_contender(client: BaseClient, lock_path: str) -> Contender | None:
     """Return the oldest holder of a lock, or None if the lock is free."""
-    session, full = client.session, client.session.chroot.to_server(lock)
-    await session.require_extensions(f"{lock}: this recipe needs coord's servers")
+    session = client.session
+    server_path = session.chroot.to_server(lock_path)
+    await session.require_extensions(f"{lock_path}: this recipe needs coord's servers")
+
     while True:
-        request = Request(OpCode.FIRST_CONTENDER, FirstContenderRequest(full).encode(), full, is_repeatable=True)
+        body = FirstContenderRequest(server_path).encode()
         try:
-            name = FirstContenderResponse.decode((await session.call(request)).frame, ANSWER_OFFSET).name
+            reply = await session.call(Request(OpCode.FIRST_CONTENDER, body, server_path, is_repeatable=True))
         except NoNode:
             return None
+        name = FirstContenderResponse.decode(reply.frame, ANSWER_OFFSET).name
         if not name:
             return None
-        for contender in await _read_contenders(client, [join(lock, name)]):
-            return contender
+
+        contenders = await _read_znodes(client, [join(lock_path, name)])
+        if contenders:
+            return contenders[0]
+        # That holder has left between the two requests: ask again.
 
 
-async def holders_of(client: BaseClient, lock: str) -> list[Contender]:
-    """Return the holders of a lock, the oldest first."""
-    while (first := await first_contender(client, lock)) is not None:
-        if permits_of(first.znode) == 1:  # the queue may be long, and is not read
+async def read_holders(client: BaseClient, lock_path: str) -> list[Contender]:
+    """Return the holders of a lock, oldest first."""
+    while True:
+        first = await read_first_contender(client, lock_path)
+        if first is None:
+            return []
+        if parse_permits(first.znode) == 1:  # the only holder, so there is no need to read a long queue
             return [first]
-        queue = await _read_queue(client, lock)
-        count = count_holders([permits_of(znode) for znode in queue])
-        if holders := await _read_contenders(client, queue[:count]):
+
+        queue = await _read_queue(client, lock_path)
+        holder_count = count_holders([parse_permits(znode) for znode in queue])
+        holders = await _read_znodes(client, queue[:holder_count])
+        if holders:
             return holders
-    return []
 
 
-async def contenders_of(client: BaseClient, lock: str) -> list[Contender]:
-    """Return the holders of a lock, and then the waiting clients in the order of the queue."""
-    return await _read_contenders(client, await _read_queue(client, lock))
+async def read_contenders(client: BaseClient, lock_path: str) -> list[Contender]:
+    """Return the holders of a lock, followed by the waiters in queue order."""
+    queue = await _read_queue(client, lock_path)
+    return await _read_znodes(client, queue)
 
 
-def permits_of(znode: str) -> int:
+def parse_permits(znode: str) -> int:
     """Return the number of permits in the name of a contender's znode."""
     parsed = parse_contender(znode)
     assert parsed is not None, "the znode is a contender"
-    return parsed[1]
+    _, permits = parsed
+    return permits
 
 
-async def _read_queue(client: BaseClient, lock: str) -> list[str]:
-    """Return the znodes of all contenders, in the order of the queue."""
+async def _read_queue(client: BaseClient, lock_path: str) -> list[str]:
+    """Return the znodes of all contenders, in queue order."""
     try:
-        names = await client.get_children(lock)
+        names = await client.get_children(lock_path)
     except NoNode:
         return []
-    numbered = sorted((parsed[0], name) for name in names if (parsed := parse_contender(name)) is not None)
-    return [join(lock, name) for _, name in numbered]
+
+    numbered_names = []
+    for name in names:
+        parsed = parse_contender(name)
+        if parsed is not None:
+            sequence_number, _ = parsed
+            numbered_names.append((sequence_number, name))
+    return [join(lock_path, name) for _, name in sorted(numbered_names)]
 
 
-async def _read_contenders(client: BaseClient, znodes: list[str]) -> list[Contender]:
+async def _read_znodes(client: BaseClient, znodes: list[str]) -> list[Contender]:
     """Read the contenders with these znodes. Deleted znodes are skipped."""
-    found = []
+    contenders = []
     for znode in znodes:
         with suppress(NoNode):
             data, stat = await client.get(znode)
-            found.append(Contender(data.decode(errors="replace"), stat.czxid, znode, stat.ephemeral_owner))
-    return found
+            contenders.append(Contender(data.decode(errors="replace"), stat.czxid, znode, stat.ephemeral_owner))
+    return contenders

@@ -1,4 +1,4 @@
-"""Reads and deletions for recipes, which stay correct if the session or the znode changes meanwhile."""
+"""Reads and deletions for recipes that stay correct if the session or the znode changes in the meantime."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -21,14 +21,14 @@ REFUSAL_PAUSE: Final = 2.0
 """Seconds before a refused deletion is repeated. Its cause, such as an ACL or a full disk, needs an operator."""
 
 _ALREADY_GONE: Final = (NoNode, NoLease, LockLost, ClientClosed, ClusterReset)
-"""Errors which show that there is nothing left to delete."""
+"""Errors that show that there is nothing left to delete."""
 
 
 async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]], *, until: float = inf) -> None:
     """Run `delete` now if there is a connection, otherwise in the background as soon as possible. Never raises.
 
     If the servers refuse the deletion, a warning is logged, and the attempts continue while the session lasts.
-    `until`: time at which the attempts in the background end.
+    The background attempts end at the time `until`.
     """
     is_done = False
     try:
@@ -43,6 +43,7 @@ async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]], *,
 
 
 async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None]], until: float) -> None:
+    """Retry `delete` until it succeeds, the session changes after a refusal, or the time `until` has come."""
     session_id = client.session_id
     has_warned = False
     with anyio.CancelScope(deadline=until):
@@ -56,6 +57,7 @@ async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None
                 if not has_warned:
                     log.warning("a release was refused, and is repeated while the session lasts: %s", error)
                     has_warned = True
+
             await anyio.sleep(REFUSAL_PAUSE)
             if client.session_id != session_id:
                 return

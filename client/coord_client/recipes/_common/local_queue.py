@@ -1,0 +1,37 @@
+"""The queue of the tasks and threads that share one lock object. It is local to this process, and sends no requests."""
+
+from coord_client._runtime.event_loop import Event, new_event
+
+Ticket = Event
+"""A caller's entry in a `LocalQueue`. If the caller has to wait, the event is set when the caller is admitted."""
+
+
+class LocalQueue:
+    """A first-in, first-out queue that admits its first `capacity` callers.
+
+    Only an admitted caller joins the lock's queue on the servers. A caller keeps its ticket while it waits there and
+    while it holds the lock. After a loss, the holder keeps its ticket until the lock is freed.
+    """
+
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._tickets: list[Ticket] = []
+        """The tickets of all callers, oldest first."""
+
+    def join(self) -> Ticket:
+        """Add a caller to the end of the queue. The caller must pass the ticket to `leave` exactly once."""
+        ticket = new_event()
+        self._tickets.append(ticket)
+        return ticket
+
+    @property
+    def newest_must_wait(self) -> bool:
+        """Whether the caller that has just joined must wait for its ticket, because it is not admitted yet."""
+        return len(self._tickets) > self._capacity
+
+    def leave(self, ticket: Ticket) -> None:
+        """Remove a caller. If it was admitted, admit the oldest waiter."""
+        self._tickets.remove(ticket)
+        if len(self._tickets) >= self._capacity:
+            last_admitted = self._tickets[self._capacity - 1]
+            last_admitted.set()
