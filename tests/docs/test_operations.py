@@ -51,7 +51,7 @@ grep '"gap": {' history.json
 if grep hunter2 history.json; then false; fi
 """,
     ("backup", "Take a backup"): "coord put -p /shop/orders/n- --sequence > second\n",
-    ("backup", "Keep generations"): 'for generation in generations/*; do coord verify "$generation"; done\n',
+    ("backup", "Schedule and rotate backups"): 'for generation in generations/*; do coord verify "$generation"; done\n',
     ("backup", "Restore a single server"): """
 until trial get /shop/kept; do sleep 0.1; done
 trial put /shop/orders/n- --sequence > third

@@ -53,7 +53,7 @@ prometheus --config.file prometheus.yml --web.listen-address 127.0.0.1:9090 2> p
 prometheus_shows 'count(coord_info{{version="{__version__}"}}) == 3 and sum(coord_ready) == 3'
 prometheus_shows 'synced_followers == 2'
 """,
-    "Upgrade": f"""
+    "Rolling upgrade": f"""
 prometheus_shows 'count(coord_info{{version="{NEXT_RELEASE}"}}) == 3'
 prometheus_shows 'absent(ALERTS{{alertname=~"CoordDown|CoordMemberSilent"}})'
 writes_go_on

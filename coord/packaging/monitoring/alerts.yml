@@ -38,7 +38,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader"
           description: Check that a majority of the members run and reach each other.
-          runbook_url: coord/docs/guides/troubleshooting.md#the-quorum-is-lost
+          runbook_url: coord/docs/guides/troubleshooting.md#the-cluster-has-no-quorum
 
       - alert: CoordNotReady
         expr: coord_ready == 0 and coord_has_leader == 1
@@ -56,7 +56,7 @@ groups:
         annotations:
           summary: "Member {{ $labels.peer }} does not answer the leader {{ $labels.instance }}"
           description: Check the member and its peer address.
-          runbook_url: coord/docs/guides/troubleshooting.md#members-do-not-reach-each-other
+          runbook_url: coord/docs/guides/troubleshooting.md#members-cannot-reach-each-other
 
       - alert: CoordMemberLags
         expr: coord_peer_lag_entries > 10000 and coord_peer_silence_seconds <= 10
@@ -126,7 +126,7 @@ groups:
         annotations:
           summary: "A queue in {{ $labels.subtree }} has dead letters, or an item that has been due for 10 minutes"
           description: "`coord top` shows the queue, and `coord queue list` shows its items."
-          runbook_url: coord/docs/guides/troubleshooting.md#jobs-are-in-trouble
+          runbook_url: coord/docs/guides/troubleshooting.md#a-queue-has-failed-or-overdue-jobs
 
       # Only the leader's values count, because a partitioned follower does not see that a lock was released.
       - alert: CoordLockStuck
