@@ -21,6 +21,9 @@ class Scene(NamedTuple):
     stand_in: tuple[str, str] | None = None
     """A text in the commands of a console example, such as a time of day, and the text that runs in its place."""
 
+    varies: str | None = None
+    """A pattern for output of a console example that differs between runs, in addition to `reader.VARYING_VALUES`."""
+
 
 def endless(prints: str, before: str = "") -> Scene:
     """The scene of an example that runs until it is killed."""
@@ -36,6 +39,8 @@ class Mail:
 """
 
 GOOD_TIME = "14:30", "$(cat good-time)"
+TABLE_NUMBERS = r"\d[\d,.]*|<id>|─+"
+"""The numbers in a table, and its rules, whose length depends on the numbers. A long number is masked as `<id>`."""
 
 SCENES: dict[str, dict[str, Scene]] = {
     "coord/docs/concepts/chains.md": {
@@ -222,8 +227,21 @@ SCENES: dict[str, dict[str, Scene]] = {
         "--dry-run": Scene("sed -i s/30/45/ store.json"),
         "/staging/store": Scene(after="coord rm -r --yes /store /staging"),
     },
+    "coord/docs/guarantees/performance.md": {
+        "coord admin bench": Scene(varies=TABLE_NUMBERS),
+    },
+    "coord/docs/guides/monitoring.md": {
+        "coord status": Scene(varies=rf"{TABLE_NUMBERS}|(?<=history: )(?s:.*)"),  # other pages use the server too
+    },
     "coord/docs/guides/history.md": {
-        "coord history /locks/invoices": Scene("coord lock /locks/invoices --name night-shift -- true"),
+        "coord history /locks/invoices": Scene(
+            """
+            echo /locks/invoices-$$ > lock-path  # a new lock in each run, so that it has had only one holder
+            coord lock "$(cat lock-path)" --name night-shift -- true
+            """,
+            stand_in=("/locks/invoices", "$(cat lock-path)"),
+            varies=TABLE_NUMBERS,
+        ),
         "coord history /checkout": Scene(
             """
             coord rm --recursive --yes --force /checkout
@@ -233,6 +251,7 @@ SCENES: dict[str, dict[str, Scene]] = {
             coord put /checkout/debug on
             """,
             stand_in=GOOD_TIME,
+            varies=r"by \S+",
         ),
         "coord export /checkout": Scene(stand_in=GOOD_TIME),
     },

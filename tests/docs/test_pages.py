@@ -134,6 +134,14 @@ def run_python(text: str, scene: Scene, environment: Environment, directory: Pat
     return [f"{program}\n{output}"] if code or not shows(expected, output) else []
 
 
+def mask_output(text: str, scene: Scene) -> str:
+    """Mask the values in a command's output that differ from run to run."""
+    text = mask_varying_values(text)
+    if scene.varies is not None:
+        text = re.sub(scene.varies, "<varies>", text)
+    return text
+
+
 def run_console(text: str, scene: Scene, environment: Environment, directory: Path) -> list[str]:
     """Run the commands of a console example. Returns those whose output is not the expected one."""
     complaints = []
@@ -142,7 +150,7 @@ def run_console(text: str, scene: Scene, environment: Environment, directory: Pa
     for command, expected in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", text, re.MULTILINE):
         line = command.replace(*scene.stand_in) if scene.stand_in else command
         _, output = run(["sh", "-c", line], environment, directory)
-        if not shows(mask_varying_values(expected), mask_varying_values(output)):
+        if not shows(mask_output(expected, scene), mask_output(output, scene)):
             complaints.append(f"$ {command}\nexpected:\n{expected}\nprinted:\n{output}")
     if scene.after:
         run_script(scene.after, environment, directory)

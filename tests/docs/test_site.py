@@ -113,6 +113,12 @@ def test_search_leads_to_the_page(site: Path, browser: Any) -> None:
         ("fencing", "concepts/locks"),
         ("PostgreSQL", "guarantees/comparison"),
         ("SessionExpired", "reference/errors"),
+        ("mTLS", "guides/security"),
+        ("mutual TLS", "guides/security"),
+        ("quorum loss", "guides/backup"),
+        ("disaster recovery", "guides/backup"),
+        ("rolling upgrade", "guides/production"),
+        ("CPU time", "guides/production"),
     ],
 )
 def test_search_finds_the_home_of_a_topic_first(site: Path, browser: Any, query: str, page: str) -> None:

@@ -218,9 +218,10 @@ async def test_guide_shows_the_real_summary() -> None:
 
     with redirect_stdout(StringIO()) as output:
         print_report(report, "/")
-    without_times = re.sub(r"1970-\S+", lambda time: "...".ljust(len(time[0])), output.getvalue())
-    summary = "\n".join(line.rstrip() for line in without_times.splitlines()).strip("\n")
-    assert summary in (ROOT / "coord/docs/guides/history.md").read_text(), summary
+    summary = "\n".join(line.rstrip() for line in output.getvalue().splitlines()).strip("\n")
+    guide = (ROOT / "coord/docs/guides/history.md").read_text()
+    timestamp = re.compile(r"\d{4}-\d\d-\d\dT\S+")
+    assert timestamp.sub("<time>", summary) in timestamp.sub("<time>", guide), summary
 
 
 @pytest.mark.ci
