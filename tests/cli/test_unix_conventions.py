@@ -256,12 +256,22 @@ def shell(coord_address: str) -> Shell:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("module", ["click", "anyio", "ssl", "asyncio"])
+@pytest.mark.parametrize("module", ["click", "anyio", "ssl", "trio"])
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGHUP, -signal.SIGHUP)])
 def test_signal_during_imports_is_silent(shell: Shell, tmp_path: Path, module: str, number: int, code: int) -> None:
     environment = shell.environment | signalling(tmp_path, number, IMPORTING.format(module))
 
     assert run(["ls", "/"], Streams(), tmp_path, environment) == Ended(code, b"", "")
+
+
+@pytest.mark.slow
+def test_command_runs_on_trio(shell: Shell, tmp_path: Path) -> None:
+    """The process is killed if it connects outside of trio. It must be a new process, as pytest has imported trio."""
+    is_in_trio = "'trio' in sys.modules and sys.modules['trio'].lowlevel.in_trio_run()"
+    connects_outside_trio = f"event == 'socket.connect' and not ({is_in_trio})"
+    environment = shell.environment | signalling(tmp_path, signal.SIGKILL, connects_outside_trio)
+
+    assert run(["ls", "/"], Streams(), tmp_path, environment).code == 0
 
 
 @pytest.mark.slow

@@ -11,7 +11,6 @@ user's credentials and operator rights are used only at the cluster for which th
 
 import getpass
 import socket
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from concurrent.futures import wait
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -313,9 +312,7 @@ class ClusterOptions:
         work = partial(_with_suggestion, work)
         if self.session is not None:
             return self.session.run(work)
-        # A command that needs trio has already imported it. The other commands start 55 ms sooner on asyncio.
-        backend = "trio" if "trio" in sys.modules else "asyncio"
-        return anyio.run(self._run_in_new_session, work, path, author, backend=backend)
+        return anyio.run(self._run_in_new_session, work, path, author, backend="trio")
 
     async def _run_in_new_session(self, work: Work[T], path: str | None, author: str | None) -> T:
         if path is not None:

@@ -379,12 +379,12 @@ def test_watch_runs_command_for_each_event_although_it_fails(coord_address: str)
     assert shell.ask("watch", "/", "--initial", "--", "/no/such/program").code == 127
 
 
-def test_get_imports_no_large_package(coord_address: str) -> None:
+def test_get_imports_only_the_large_packages_that_it_needs(coord_address: str) -> None:
     ended = Shell(coord_address).coord("get", "/", PYTHONPROFILEIMPORTTIME="1")
 
     imported = {line.split()[-1] for line in ended.stderr.splitlines()}
     assert ended.code == 0
-    assert imported & {"click", "trio", "rich", "msgspec", "cattrs"} == {"click"}
+    assert imported & {"click", "trio", "rich", "msgspec", "cattrs"} == {"click", "trio"}
 
 
 def test_digest_makes_super_user() -> None:
