@@ -1,14 +1,16 @@
-"""Calls for operators: a cluster's status, members, policies, history and proofs.
+"""Inspect and operate a cluster from Python: its status, members, policies, history and log proofs.
 
     from coord.admin import Admin
     from coord_client import connect
 
     async with connect("127.0.0.1:2181") as client:
         admin = Admin(client)
-        print((await admin.status()).leader)
-        print((await admin.history.holders("/locks/report")).items)
+        status = await admin.status()
+        print("the leader is member", status.leader)
+        holders = await admin.history.holders("/locks/report")
+        print(holders.items)
 
-The calls are async, on trio and on asyncio. A program with threads runs such a block with `anyio.run`.
+The calls are async, and work on trio and on asyncio. A thread can run such a block with `anyio.run`.
 
 The public names are those in `__all__`. The modules are internal, and serve the commands of `coord`:
 

@@ -34,16 +34,27 @@ if TYPE_CHECKING:
 
 
 class Admin:
-    """Calls that inspect and operate the cluster of a client: `await Admin(client).status()`.
+    """Inspects and operates the cluster that a client is connected to.
 
-    Some calls require operator rights. Operators are clients with the credentials of `super`, and processes on the
-    server's machine that run as the server's user or as root. Other clients get `NotOperator`.
+    For example, to find the leader:
 
-    All methods raise `ExtensionUnavailable` on ZooKeeper.
+        async with connect("127.0.0.1:2181") as client:
+            status = await Admin(client).status()
+            print("the leader is member", status.leader)
+
+    Some calls require operator rights, and raise `NotOperator` without them. A client is an operator if it has the
+    credentials of `super`, or if it runs on the server's machine as the server's user or as root.
+
+    All methods are async, and raise `ExtensionUnavailable` if the server is a ZooKeeper.
     """
 
     def __init__(self, client: Client) -> None:
-        """Use the session of `client`. Raises `TypeError` for a client of `coord_client.sync`."""
+        """Use the session of `client`, which must be an async client.
+
+        Raises:
+
+        - `TypeError`: `client` is a client of `coord_client.sync`.
+        """
         if not isinstance(client, Client):
             raise TypeError(
                 f"Admin needs an async client, not {type(client).__module__}.{type(client).__name__}; open one with"
@@ -52,10 +63,10 @@ class Admin:
         self._client = client
         self._session = client.session
         self.history: ClusterHistory = ClusterHistory(HistoryReader(client))
-        """Past changes, holders and values of znodes: `await admin.history.holders("/locks/report")`."""
+        """Queries about past changes, holders and values: `await admin.history.holders("/locks/report")`."""
 
     async def status(self) -> ServerStatus:
-        """Return the server's status: its own state and its cluster's state."""
+        """Return the status of the connected server, including its view of the cluster."""
         return await read_status(self._session)
 
     async def set_policy(
@@ -66,48 +77,99 @@ class Admin:
         acl: Sequence[ACL] | None = None,
         timeout: float = DEFAULT_POLICY_TIMEOUT,
     ) -> None:
-        """Set the policy of a subtree for all clients. Requires ADMIN permission on `path`.
+        """Choose how a subtree is read and replicated, for all clients.
 
-        `policy` is a `Policy` or its text, such as "kind=crdt type=counter". For `kind=crdt` and `kind=chain`, a
-        missing `path` is created with `acl`, as in `Client.ensure_path`. A new CRDT subtree must be empty, or
-        `NotEmpty` is raised. A policy that conflicts with a policy above or below `path` raises `BadArguments`.
+        Requires ADMIN permission on `path`.
 
-        The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
-        After `timeout` seconds it raises `WaitTimeout`, and the subtree keeps its old policy. If the server is
-        silent, the call raises `OperationTimeout`.
+            await admin.set_policy("/config", "reads=linearizable")
+            await admin.set_policy("/counters", "kind=crdt type=counter")
+
+        The call waits for all members if the cluster is new, or if it replaces a CRDT policy (see `clear_policy`).
+
+        Arguments:
+
+        - `path`: root of the subtree. For `kind=crdt` and `kind=chain`, it is created if it does not exist.
+        - `policy`: a `Policy`, or its text form.
+        - `acl`: ACL for a missing `path`, as in `Client.ensure_path`. Defaults to the client's default ACL.
+        - `timeout`: seconds to wait for all members. Defaults to 10.
+
+        Raises:
+
+        - `NotEmpty`: the policy would start a new CRDT subtree, but the subtree is not empty.
+        - `BadArguments`: the policy conflicts with a policy above or below `path`.
+        - `WaitTimeout`: a member did not respond within `timeout`. The subtree keeps its old policy.
+        - `OperationTimeout`: the connected server did not reply.
         """
-        await set_policy(self._client, self._session.chroot.to_server(path), policy, acl, timeout)
+        server_path = self._session.chroot.to_server(path)
+        await set_policy(self._client, server_path, policy, acl, timeout)
 
     async def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
-        """Return the policy that was set for `path`, or None. `str(policy)` is its text.
+        """Look up the policy of a subtree.
 
-        With `inherited`, return the policy that applies to `path`, which may be the policy of an ancestor.
+        Arguments:
+
+        - `path`: root of the subtree.
+        - `inherited`: return the policy that applies to `path`, even if it was set on an ancestor. By default, only a
+          policy that was set on `path` itself is returned.
+
+        Returns the policy, or None if no policy is set. `str(policy)` gives its text form.
         """
-        return await get_policy(self._session, self._session.chroot.to_server(path), inherited=inherited)
+        server_path = self._session.chroot.to_server(path)
+        return await get_policy(self._session, server_path, inherited=inherited)
 
     async def clear_policy(self, path: str, *, timeout: float = DEFAULT_POLICY_TIMEOUT) -> bool:
-        """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
+        """Remove the policy of a subtree, and keep its znodes.
 
-        A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
-        the call raises `WaitTimeout`, and the subtree keeps its policy and accepts writes again. If the server is
-        silent, the call raises `OperationTimeout`.
+        For a CRDT subtree, the call waits until all members have merged their last writes. The subtree refuses new
+        writes during that time.
+
+        Arguments:
+
+        - `path`: the znode on which the policy was set.
+        - `timeout`: seconds to wait for all members. Defaults to 10.
+
+        Returns whether `path` had a policy.
+
+        Raises:
+
+        - `WaitTimeout`: a member did not finish within `timeout`. The subtree keeps its policy and accepts writes
+          again.
+        - `OperationTimeout`: the connected server did not reply.
         """
-        return await clear_policy(self._client, self._session.chroot.to_server(path), timeout)
+        server_path = self._session.chroot.to_server(path)
+        return await clear_policy(self._client, server_path, timeout)
 
     async def revoke_lease(self, lease_id: int) -> None:
-        """End the lease or session `lease_id`, and delete its znodes. Requires operator rights. Raises `NoLease`.
+        """End any client's lease or session and delete its znodes, for example to free a stuck lock.
 
-        The client of an ended session gets `SessionExpired` at once. The holder of an ended lease learns of the end
-        with its next keep-alive. Until then, the old holder and a new holder may both rely on the same path.
+        Requires operator rights.
+
+        The client of a revoked session gets `SessionExpired` at once. The holder of a revoked lease only finds out at
+        its next lease renewal. Until then, the old holder and a new holder may both rely on the same path.
+
+        Arguments:
+
+        - `lease_id`: id of the lease or session.
+
+        Raises:
+
+        - `NoLease`: no lease or session has this id.
         """
         await self._call_as_operator(OpCode.END_LEASE, EndLeaseRequest(lease_id))
 
     async def snapshot(self) -> SnapshotResponse:
-        """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights.
+        """Tell a server to write a snapshot to its disk now, and wait until it is written.
 
-        Without the credentials of `super`, a server on this machine writes the snapshot: the connected server, if
-        possible. The snapshot has everything applied before the request. Servers also write snapshots by themselves as
-        their logs grow. Raises `QuotaExceeded` if the server's disk is full or hangs.
+        Requires operator rights. Servers also write snapshots automatically as their logs grow.
+
+        The snapshot contains everything that the server applied before the request. If the client lacks the credentials
+        of `super`, the snapshot is written by a server on this machine, preferably the connected one.
+
+        Returns a description of the snapshot.
+
+        Raises:
+
+        - `QuotaExceeded`: the server's disk is full or hangs.
         """
         answer = await self._call_as_operator(OpCode.SNAPSHOT, SnapshotRequest(), is_repeatable=True)
         return SnapshotResponse.decode(answer)
@@ -120,52 +182,89 @@ class Admin:
         version: int = ANY_VERSION,
         force: bool = False,
     ) -> None:
-        """Begin a change of the cluster's members; `status().change` reports its progress. Requires operator rights.
+        """Start adding, removing or changing members of the cluster.
 
-        A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment, the
-        members in `leaving` lose their votes. If `joining` names an existing member, that member gets the new address
-        or role.
+        Requires operator rights. For example, to replace member 3 with a new member 4:
 
-        `version`: index of the configuration to change, or -1 for any.
+            await admin.change_members([JoiningMember(4, "10.0.0.4:2888", False)], leaving=[3])
 
-        Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
+        The call returns when the change has begun, and the field `change` of `status()` reports its progress. A joining
+        member becomes a voter once it has caught up, unless it joins as a learner. The leaving members lose their votes
+        at the same moment.
 
-        The change is given up if no majority of the new voters is running, even with `force`.
+        The change is abandoned if no majority of the new voters is running, even with `force`. In a cluster with CRDT
+        subtrees, it is also abandoned if a leaving member is down, unless `force` is set.
 
-        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes that member anyway,
-        which loses the writes that no other member has.
+        Arguments:
+
+        - `joining`: members to add. An entry with the id of an existing member changes that member's address or role.
+        - `leaving`: ids of the members to remove.
+        - `version`: index of the configuration that the change expects. The default, -1, accepts any configuration.
+        - `force`: remove a leaving member that is down. This loses the CRDT writes that only this member has.
+
+        Raises:
+
+        - `BadVersion`: the current configuration is not `version`.
+        - `ChangeRefused`: the cluster cannot make this change. The message gives the reason.
+        - `NotOperator`: the client has no operator rights.
         """
-        record = ChangeMembersRequest(list(joining), list(leaving), version, not force)
+        needs_hand_over = not force
+        record = ChangeMembersRequest(list(joining), list(leaving), version, needs_hand_over)
         await self._call_as_operator(OpCode.CHANGE_MEMBERS, record)
 
     async def transfer_leadership(self, to: int = 0) -> None:
-        """Tell the leader to transfer leadership to member `to`, or with 0 to any voter. Requires operator rights.
+        """Move the leadership to another member, for example before maintenance on the leader's machine.
 
-        The client must be connected to the leader. Returns when the transfer has begun; `status()` names the leader.
-        Raises `NotLeader` or `NotOperator`, and `ChangeRefused` if a transfer is impossible.
+        Requires operator rights, and a client that is connected to the leader. The call returns when the transfer has
+        begun; use `status()` to see the new leader.
+
+        Arguments:
+
+        - `to`: id of the member that should lead. The default, 0, lets the leader choose any voter.
+
+        Raises:
+
+        - `NotLeader`: the connected server is not the leader.
+        - `ChangeRefused`: the transfer is impossible.
+        - `NotOperator`: the client has no operator rights.
         """
         await self._call_as_operator(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(to), is_repeatable=True)
 
     async def head(self) -> LogHead:
-        """Return the head of the cluster's log: a hash of everything committed before this call.
+        """Return a fingerprint of the cluster's log, with which `prove` can later detect tampering or a rollback.
 
-        Store the head outside of the cluster, and verify later with `prove` that this log was not changed.
+        This *head* is a hash of everything that was committed before the call. Store it outside of the cluster.
         """
         return await prove(self._client, None, 0)
 
     async def prove(self, head: LogHead | None = None, *, zxid: int = 0) -> LogHead:
-        """Verify that the cluster's log still begins with everything before `head`, and return the current head.
+        """Verify that the cluster's log has only been appended to, or that it contains a given write.
 
-        `zxid`: a write (`Stat.mzxid`) that the log must contain. Raises `ClusterReset` if the proof fails, and
-        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep at least the newest 64 MiB of
-        the log, so store the returned head for the next call.
+        The client checks the proof itself, and does not trust the server.
+
+            head = await admin.head()
+            await client.put("/config", b"new")
+            head = await admin.prove(head)
+
+        Arguments:
+
+        - `head`: an earlier head, whose log must be the beginning of the current log. None skips this check.
+        - `zxid`: a write that the log must contain, such as a `Stat.mzxid`. The default, 0, skips this check.
+
+        Returns the current head. Store it for the next call, because servers delete old parts of the log and only
+        guarantee to keep the newest 64 MiB.
+
+        Raises:
+
+        - `ClusterReset`: the proof fails.
+        - `ProofUnavailable`: the server has already deleted the log after `head`, or the write `zxid`.
         """
         return await prove(self._client, head, zxid)
 
     async def erase_history(self) -> None:
         """Erase the history of changes on all members, for example after a secret was stored by mistake.
 
-        Requires operator rights. Watches can no longer resume from earlier positions.
+        Requires operator rights. Afterwards, watches can no longer resume from earlier positions.
         """
         await self._call_as_operator(OpCode.ERASE_HISTORY, EraseHistoryRequest())
 

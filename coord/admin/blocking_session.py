@@ -17,7 +17,7 @@ WINDOW: Final = 500  # requests that are sent before the session waits for their
 
 
 class BlockingSession:
-    """A session with one server. It sends no pings, and does not reconnect."""
+    """A session with one server. It sends no heartbeats, and does not reconnect."""
 
     def __init__(self, address: Address, timeout: float, tls: SSLContext | None, session_timeout: float) -> None:
         """Open the session. `timeout`: seconds to connect, and again for each reply. Raises `OSError`."""
@@ -45,7 +45,7 @@ class BlockingSession:
     def close(self) -> None:
         """End the session. If the server cannot be reached, the session expires."""
         with closing(self._socket), suppress(OSError):
-            next(self.send_all(OpCode.CLOSE_SESSION, [b""]))
+            list(self.send_all(OpCode.CLOSE_SESSION, [b""]))  # the generator sends only when it is consumed
 
     def _receive(self) -> None:
         data = self._socket.recv(1 << 20)

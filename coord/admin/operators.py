@@ -5,9 +5,10 @@ in its status: on that socket, the kernel tells the server which user connects. 
 through that socket when the client's own session is refused. The second session sends no credentials.
 
 A hostile server can name the socket of another cluster on this machine. It can also copy that cluster's id, and relay
-its status or a whole session. But it cannot listen at that cluster's address. So the client asks the server behind the
-socket for its listening addresses, and goes on only if the client's own TCP connection ends at one of them. Each later
-connection checks the socket's name, which is random, so the client notices if the path leads to another server by then.
+its status or a whole session, but it cannot listen at that cluster's address. The client therefore asks the server
+behind the socket for its listening addresses, and continues only if the client's own TCP connection ends at one of
+them. Each later connection checks the socket's name, which is random, so the client notices if the path has come to
+lead to another server.
 """
 
 from __future__ import annotations
@@ -56,7 +57,9 @@ async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) ->
         try:
             return await work(client)
         except (NoAuth, QuotaExceeded):
-            operator = await _find_operator(client.session, stack) if _may_use_socket(client.session) else None
+            if not _may_use_socket(client.session):
+                raise
+            operator = await _find_operator_session(client.session, stack)
             if operator is None:
                 raise
         return await work(Client(session=operator, default_acl=OPEN_ACL_UNSAFE))
@@ -73,15 +76,19 @@ async def require_operator(client: Client) -> None:
 
 
 def _may_use_socket(session: Session) -> bool:
-    """Return whether a session may be replaced by an operator's. An application has the same rights on each machine."""
+    """Return whether a refused request of this session may be repeated through the operator socket.
+
+    An application's session never qualifies, so that the application has the same rights on every machine.
+    """
     answer = session.handshake.answer
-    return session.may_use_operator_socket and not (answer and answer.server and answer.server.application)
+    is_application = bool(answer and answer.server and answer.server.application)
+    return session.may_use_operator_socket and not is_application
 
 
-async def _find_operator(refused: Session, stack: AsyncExitStack) -> Session | None:
+async def _find_operator_session(refused: Session, stack: AsyncExitStack) -> Session | None:
     """Open a session at the operator socket of a server in the list of `refused`, or return None. `stack` closes it."""
     with suppress(CoordError, OSError):
-        return await stack.enter_async_context(_operator_at_server_of(refused, refused))
+        return await stack.enter_async_context(_open_operator_session(refused, refused))
     options = SessionOptions(
         connect_timeout=OTHER_SERVER_TIMEOUT,
         is_status_only=refused.options.is_status_only,
@@ -90,35 +97,38 @@ async def _find_operator(refused: Session, stack: AsyncExitStack) -> Session | N
     )
     for address in refused.connector.host_provider.addresses:
         with suppress(CoordError, OSError):
-            other = await stack.enter_async_context(_open(address, Chroot(), options, refused.rng))
-            return await stack.enter_async_context(_operator_at_server_of(other, refused))
+            other = await stack.enter_async_context(_open_session(address, Chroot(), options, refused.rng))
+            return await stack.enter_async_context(_open_operator_session(other, refused))
     return None
 
 
 @asynccontextmanager
-async def _open(address: Address, chroot: Chroot, options: SessionOptions, rng: Random) -> AsyncIterator[Session]:
+async def _open_session(
+    address: Address, chroot: Chroot, options: SessionOptions, rng: Random
+) -> AsyncIterator[Session]:
     """Open a session without credentials at one server."""
-    session = Session(HostProvider([address], shuffle=rng.shuffle, jitter=rng.random), chroot, options, rng)
+    host_provider = HostProvider([address], shuffle=rng.shuffle, jitter=rng.random)
+    session = Session(host_provider, chroot, options, rng)
     async with client_tasks(session):
         await wait_for_first_connection(session, str(address))
         yield session
 
 
 @asynccontextmanager
-async def _operator_at_server_of(session: Session, refused: Session) -> AsyncIterator[Session]:
+async def _open_operator_session(session: Session, refused: Session) -> AsyncIterator[Session]:
     """Open a session at the operator socket of the server of `session`, with the chroot of the `refused` session.
 
     Raises `OSError` or `CoordError` if this process cannot use that socket.
     """
-    server, named = await _checked_socket_of(session)
+    server, operator_socket = await _find_verified_socket(session)
 
     async def dial(_server: Address) -> ByteStream:
-        nonlocal named
+        nonlocal operator_socket
         try:
-            return await _dial_socket(named)
+            return await _dial_socket(operator_socket)
         except OSError:  # a server has another socket after each restart
-            _, named = await _checked_socket_of(session)
-            return await _dial_socket(named)
+            _, operator_socket = await _find_verified_socket(session)
+            return await _dial_socket(operator_socket)
 
     options = SessionOptions(
         connect_timeout=refused.options.connect_timeout,
@@ -127,59 +137,79 @@ async def _operator_at_server_of(session: Session, refused: Session) -> AsyncIte
         dial=dial,
     )
     # `dial` ignores the address, but messages about the session name it.
-    async with _open(server, refused.chroot, options, refused.rng) as operator:
+    async with _open_session(server, refused.chroot, options, refused.rng) as operator:
         yield operator
 
 
-async def _checked_socket_of(session: Session) -> tuple[Address, OperatorSocketAddress]:
-    """Return the address of the session's server and the socket that it names, if the socket belongs to that server.
-    Raises `OSError`."""
+async def _find_verified_socket(session: Session) -> tuple[Address, OperatorSocketAddress]:
+    """Return the address of the session's server and its operator socket.
+
+    Raises `OSError` if the server has no socket on this machine, or if the socket belongs to another server.
+    """
     try:
-        named = (await read_status(session)).operator_socket
-        server = _local_server_of(session)
-        if named is None or server is None:
+        status = await read_status(session)
+        claimed_socket = status.operator_socket
+        server = _find_local_server(session)
+        if claimed_socket is None or server is None:
             raise ConnectionError("the server has no socket for operators on this machine")
-        await (await _dial_socket(named)).aclose()  # fails at once, while a session would try until its timeout
+
+        # A plain connection fails at once, whereas a session would keep trying until its timeout.
+        stream = await _dial_socket(claimed_socket)
+        await stream.aclose()
+
         options = SessionOptions(
-            connect_timeout=session.options.connect_timeout, is_status_only=True, dial=lambda _: _dial_socket(named)
+            connect_timeout=session.options.connect_timeout,
+            is_status_only=True,
+            dial=lambda _: _dial_socket(claimed_socket),
         )
-        async with _open(server, Chroot(), options, session.rng) as probe:
-            reported = (await read_status(probe)).operator_socket
+        async with _open_session(server, Chroot(), options, session.rng) as probe:
+            status_behind_socket = await read_status(probe)
     except CoordError as error:
         raise ConnectionError(f"cannot check the server's socket for operators: {error}") from error
+
     # A server in another container reports another path, and its addresses do not belong to this machine.
-    if reported != named or not is_served_by(server, named.listeners):
+    if status_behind_socket.operator_socket != claimed_socket or not is_served_by(server, claimed_socket.listeners):
         raise ConnectionError("the socket for operators belongs to another server")
-    return server, named
+    return server, claimed_socket
 
 
-def _local_server_of(session: Session) -> Address | None:
+def _find_local_server(session: Session) -> Address | None:
     """Return the IP address and port of the session's server, if it is on this machine and in the client's list."""
     if session.transport is None:
         return None
-    listed, stream = session.transport.address, session.transport.stream
-    if listed not in session.connector.host_provider.addresses or not isinstance(stream, TypedAttributeProvider):
+    if session.transport.address not in session.connector.host_provider.addresses:
         return None
-    near, far = stream.extra(SocketAttribute.local_address, ""), stream.extra(SocketAttribute.remote_address, "")
-    if isinstance(near, str) or isinstance(far, str):
+    stream = session.transport.stream
+    if not isinstance(stream, TypedAttributeProvider):
         return None
-    return Address(*far) if near[0] == far[0] or ip_address(far[0]).is_loopback else None
+
+    local_address = stream.extra(SocketAttribute.local_address, "")
+    remote_address = stream.extra(SocketAttribute.remote_address, "")
+    if isinstance(local_address, str) or isinstance(remote_address, str):  # not a TCP connection
+        return None
+
+    local_host, _ = local_address
+    remote_host, remote_port = remote_address
+    if remote_host == local_host or ip_address(remote_host).is_loopback:
+        return Address(remote_host, remote_port)
+    return None
 
 
 def is_served_by(server: Address, listeners: Collection[str]) -> bool:
     """Return whether connections to `server`, an IP address of this machine, arrive at one of the `listeners`.
 
-    >>> [is_served_by(Address("127.0.0.1", 2181), [one]) for one in ("0.0.0.0:2181", "0.0.0.0:2182", "[::]:2181")]
+    >>> listeners = ["0.0.0.0:2181", "0.0.0.0:2182", "[::]:2181"]
+    >>> [is_served_by(Address("127.0.0.1", 2181), [listener]) for listener in listeners]
     [True, False, True]
     """
     wildcards = ["::"] if ":" in server.host else ["::", "0.0.0.0"]  # coord serves IPv4 at [::] too
     return any(str(Address(host, server.port)) in listeners for host in (server.host, *wildcards))
 
 
-async def _dial_socket(named: OperatorSocketAddress) -> ByteStream:
-    stream = await connect_unix(named.path)
+async def _dial_socket(operator_socket: OperatorSocketAddress) -> ByteStream:
+    stream = await connect_unix(operator_socket.path)
     # Another name means that the path leads to another program, or to a server in another container.
-    if stream.extra(SocketAttribute.remote_address) != named.name:
+    if stream.extra(SocketAttribute.remote_address) != operator_socket.name:
         await stream.aclose()
         raise ConnectionError("the server's socket for operators is not on this machine")
     return stream

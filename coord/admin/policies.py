@@ -52,158 +52,190 @@ from coord_protocol.requests import (
 )
 
 DEFAULT_POLICY_TIMEOUT: Final = 10.0  # seconds to wait for all members; a healthy cluster needs less than one
-PAUSE: Final = 0.05  # seconds between two attempts to write a policy
-SILENT_MS: Final = 1000  # a member that has not answered the leader for longer is named as unreachable
+RETRY_PAUSE: Final = 0.05  # seconds between two attempts to write a policy
+MAX_SILENCE_MS: Final = 1000  # a member that has not answered the leader for longer is named as unreachable
 REOPEN_TIMEOUT: Final = 2.0  # seconds for which a cancelled call still tries to restore the old policy
 
 
-async def crdt_subtrees(client: Client, path: str) -> dict[str, DataType]:
+async def find_crdt_subtrees(client: Client, path: str) -> dict[str, DataType]:
     """Return the types of the CRDT subtrees below `path` by their roots, as far as the client can read policies.
 
     If `path` is in a CRDT subtree, the result has `path` as the only root.
     """
     if (type_ := await crdt_type(client, path)) is not None:
         return {path: type_}
-    session, full, below = client.session, client.session.chroot.to_server(path), {}
-    if session.has_extensions and full in subtrees_containing(full):  # a longer path cannot have a policy
+
+    session = client.session
+    server_path = session.chroot.to_server(path)
+    policies = {}
+    is_short_enough = server_path in subtrees_containing(server_path)  # a very long path cannot have a policy
+    if session.has_extensions and is_short_enough:
         with suppress(NoAuth):
-            below = await _policies_below(session, full)
-    return {session.chroot.to_client(root): policy.type for root, policy in below.items() if policy.type is not None}
+            policies = await _read_policies_below(session, server_path)
+    return {session.chroot.to_client(root): policy.type for root, policy in policies.items() if policy.type is not None}
 
 
 async def set_policy(
-    client: Client, full: str, policy: Policy | str, acl: Sequence[ACL] | None, timeout: float
+    client: Client, server_path: str, policy: Policy | str, acl: Sequence[ACL] | None, timeout: float
 ) -> None:
-    """Implement `Admin.set_policy` for the subtree `full`."""
+    """Implement `Admin.set_policy` for the subtree `server_path`."""
     require_type("policy", policy, str, Policy)
     new = parse_policy(str(policy))
-    if full == "/":
+    if server_path == "/":
         raise ValueError("the root has no policy: set one for each subtree below it")
-    with _changing(client, full, timeout) as deadline:
-        await require_policies(client.session, full)
-        path = client.session.chroot.to_client(full)
+    with _time_limit(client, server_path, timeout) as deadline:
+        await require_policies(client.session, server_path)
+        path = client.session.chroot.to_client(server_path)
         await client.sync()  # another client may have cleared a conflicting policy at another server
         with suppress(NoAuth):  # the cluster checks the same rule, but cannot name the other policy
-            await _require_no_conflict(client.session, full, new)
-        if (new.type is not None or new.is_chain) and await client.exists(path) is None:
+            await _require_no_conflict(client.session, server_path, new)
+        if _is_crdt_or_chain(new) and await client.exists(path) is None:
             await client.ensure_path(path, acl=acl)
-        await _replace(client, full, new, deadline)
+        await _replace_policy(client, server_path, new, deadline)
 
 
 @contextmanager
-def _changing(client: Client, full: str, timeout: float) -> Iterator[float]:
+def _time_limit(client: Client, server_path: str, timeout: float) -> Iterator[float]:
     """Yield the time at which the block stops waiting for other members. Cancel the block if the server is silent."""
     require_seconds(timeout=timeout)
     # The additional time is for the reads that explain which member is missing.
     with anyio.move_on_after(seconds_of(timeout) + REPLY_TIMEOUT):
         yield anyio.current_time() + timeout
         return
+    path = client.session.chroot.to_client(server_path)
     raise OperationTimeout(
-        f"{client.session.chroot.to_client(full)}: no reply to a change of its policy in {timeout:g} s; repeat the"
-        " call, because a CRDT subtree may refuse writes until then"
+        f"{path}: no reply to a change of its policy in {timeout:g} s; repeat the call, because a CRDT subtree may"
+        " refuse writes until then"
     )
 
 
-async def clear_policy(client: Client, full: str, timeout: float) -> bool:
-    """Implement `Admin.clear_policy` for the subtree `full`."""
-    with _changing(client, full, timeout) as deadline:
+async def clear_policy(client: Client, server_path: str, timeout: float) -> bool:
+    """Implement `Admin.clear_policy` for the subtree `server_path`."""
+    with _time_limit(client, server_path, timeout) as deadline:
         session = client.session
-        await require_policies(session, full)
+        await require_policies(session, server_path)
         await client.sync()  # another client may have set the policy at another server
-        if (await read_policy(session, full)).policy is None:
+        policy, _ = await read_policy(session, server_path)
+        if policy is None:
             return False
-        await _replace(client, full, None, deadline)
-        policy, version = await read_policy(session, full)
+        await _replace_policy(client, server_path, None, deadline)
+
+        policy, version = await read_policy(session, server_path)
         if policy is None and version is not None:
             with suppress(NotEmpty, NoNode, BadVersion):  # an empty policy znode has no effect, and may have children
-                await _write(session, OpCode.DELETE, full, DeleteRequest(policy_path(full), version))
+                request = DeleteRequest(policy_path(server_path), version)
+                await _write(session, OpCode.DELETE, server_path, request)
         return True
 
 
-async def _require_no_conflict(session: Session, full: str, new: Policy) -> None:
+def _is_crdt_or_chain(policy: Policy) -> bool:
+    return policy.type is not None or policy.is_chain
+
+
+async def _require_no_conflict(session: Session, server_path: str, new: Policy) -> None:
     """Raise `BadArguments` if a policy above or below the subtree excludes `new`."""
-    shown = session.chroot.to_client
-    above = parent_of(full)
-    for subtree in subtrees_containing(above) if above != "/" else ():
-        outer = (await read_policy(session, subtree)).policy
+    to_client = session.chroot.to_client
+    parent = parent_of(server_path)
+    ancestors = () if parent == "/" else subtrees_containing(parent)
+    for ancestor in ancestors:
+        outer, _ = await read_policy(session, ancestor)
         if outer is not None and not outer.may_contain(new):
-            raise BadArguments(shown(full), summary=f"is inside {shown(subtree)} ({outer}); choose a path outside it")
-    if new.type is not None or new.is_chain:
-        for subtree, inner in (await _policies_below(session, full)).items():
+            conflict = f"is inside {to_client(ancestor)} ({outer}); choose a path outside it"
+            raise BadArguments(to_client(server_path), summary=conflict)
+
+    if _is_crdt_or_chain(new):
+        inner_policies = await _read_policies_below(session, server_path)
+        for subtree, inner in inner_policies.items():
             if not new.may_contain(inner):
-                conflict = f"contains {shown(subtree)} ({inner}); choose another path, or clear that policy"
-                raise BadArguments(shown(full), summary=conflict)
+                conflict = f"contains {to_client(subtree)} ({inner}); choose another path, or clear that policy"
+                raise BadArguments(to_client(server_path), summary=conflict)
 
 
-async def _policies_below(session: Session, full: str) -> dict[str, Policy]:
-    """Return the policies of the descendants of `full`, by their subtrees."""
-    policies, unvisited = {}, [full]
+async def _read_policies_below(session: Session, server_path: str) -> dict[str, Policy]:
+    """Return the policies of the descendants of `server_path`, by their subtrees."""
+    policies = {}
+    unvisited = [server_path]
     while unvisited:
         subtree = unvisited.pop()
-        if subtree != full and (policy := (await read_policy(session, subtree)).policy) is not None:
-            policies[subtree] = policy
+        if subtree != server_path:
+            policy, _ = await read_policy(session, subtree)
+            if policy is not None:
+                policies[subtree] = policy
         with suppress(NoNode):
-            unvisited += [join(subtree, name) for name in await ChildPages(session, policy_path(subtree)).read_all()]
+            names = await ChildPages(session, policy_path(subtree)).read_all()
+            unvisited += [join(subtree, name) for name in names]
     return policies
 
 
-async def _replace(client: Client, full: str, new: Policy | None, deadline: float) -> None:
-    """Write the policy `new`, or clear the policy if `new` is None.
-
-    A CRDT subtree is closed for writes first, and is opened again if the change fails.
-    """
+async def _replace_policy(client: Client, server_path: str, new: Policy | None, deadline: float) -> None:
+    """Write the policy `new`, or clear the policy if `new` is None."""
     session = client.session
     try:
-        return await _put(session, full, new)
+        await _put_policy(session, server_path, new)
+        return
     except NotEmpty:
-        old = (await read_policy(session, full)).policy
-        await _require_empty(client, full, old, new)
+        old, _ = await read_policy(session, server_path)
+        await _require_empty(client, server_path, old, new)
         if old is None or old.type is None:
             raise
-    opened, closed_version = old._replace(is_closed=False), None
+    await _end_crdt_policy(client, server_path, old, new, deadline)
+
+
+async def _end_crdt_policy(client: Client, server_path: str, old: Policy, new: Policy | None, deadline: float) -> None:
+    """Close a CRDT subtree for writes, and write the policy `new` once all members have merged their last deltas.
+
+    If that fails, the subtree is opened for writes again.
+    """
+    session = client.session
+    opened = old._replace(is_closed=False)
+    closed = old._replace(is_closed=True)
+    closed_version = None
     try:
         while True:
             # The policy is read in each round. Another client may be ending the same policy, and opens the subtree
             # again if it gives up.
-            current, version = await read_policy(session, full)
+            current, version = await read_policy(session, server_path)
             if current == opened and version is not None:
                 closed_version = version + 1
                 with suppress(BadVersion):  # another client has changed the policy
-                    await _set(session, full, old._replace(is_closed=True), version)
+                    await _set_policy_data(session, server_path, closed, version)
             with suppress(NotEmpty):
-                return await _put(session, full, new)
-            await _require_empty(client, full, old, new)  # the last deltas may have created znodes
+                return await _put_policy(session, server_path, new)
+            await _require_empty(client, server_path, old, new)  # the last deltas may have created znodes
             if anyio.current_time() >= deadline:
-                raise WaitTimeout(f"{session.chroot.to_client(full)}: {await _why_unmerged(client)}")
-            await anyio.sleep(PAUSE)
+                reason = await _explain_unmerged(client)
+                raise WaitTimeout(f"{session.chroot.to_client(server_path)}: {reason}")
+            await anyio.sleep(RETRY_PAUSE)
     except BaseException:
         if closed_version is not None:
             # The write expects the version of the closed policy, so that it does not undo a later change.
             with outside_of_blocks(), anyio.move_on_after(REOPEN_TIMEOUT, shield=True), suppress(CoordError):
-                await _set(session, full, opened, closed_version)
+                await _set_policy_data(session, server_path, opened, closed_version)
         raise
 
 
-async def _why_unmerged(client: Client) -> str:
+async def _explain_unmerged(client: Client) -> str:
     """Return why a CRDT policy could not be ended, with the members that the client's server cannot reach."""
-    members = (await read_status(client.session)).members
-    unreachable = " and ".join(
-        f"member {number}"
-        for number, member in members.items()
-        if member.link_problem or (member.silent_ms or 0) > SILENT_MS
-    )
+    status = await read_status(client.session)
+    unreachable = []
+    for member_id, member in status.members.items():
+        is_silent = member.silent_ms is not None and member.silent_ms > MAX_SILENCE_MS
+        if member.link_problem or is_silent:
+            unreachable.append(f"member {member_id}")
+
+    suspects = " and ".join(unreachable) or "a member"
     return (
-        f"the subtree keeps its CRDT policy, because {unreachable or 'a member'} may have writes that are not merged "
+        f"the subtree keeps its CRDT policy, because {suspects} may have writes that are not merged "
         "yet: start or reconnect each member that is down in `coord status`, or remove it with `coord member remove "
         "ID --force`, and try again"
     )
 
 
-async def _require_empty(client: Client, full: str, old: Policy | None, new: Policy | None) -> None:
+async def _require_empty(client: Client, server_path: str, old: Policy | None, new: Policy | None) -> None:
     """Raise `NotEmpty` if `new` is a CRDT policy, and the subtree has data."""
     if new is None or new.type is None:
         return
-    path = client.session.chroot.to_client(full)
+    path = client.session.chroot.to_client(server_path)
     stat = await client.exists(path)
     if stat is None:
         return
@@ -213,27 +245,30 @@ async def _require_empty(client: Client, full: str, old: Policy | None, new: Pol
         raise NotEmpty(path, summary=f"is not empty, and its data cannot be converted to {new}; {remedy}") from None
 
 
-async def _put(session: Session, full: str, policy: Policy | None) -> None:
+async def _put_policy(session: Session, server_path: str, policy: Policy | None) -> None:
     """Write or create the policy znode. The server creates its missing parents."""
     with suppress(NoNode):
-        return await _set(session, full, policy, ANY_VERSION)
+        return await _set_policy_data(session, server_path, policy, ANY_VERSION)
+
+    request = CreateRequest(policy_path(server_path), _encode_policy(policy), OPEN_ACL_UNSAFE, 0)
     try:
-        await _write(
-            session, OpCode.CREATE, full, CreateRequest(policy_path(full), _data_of(policy), OPEN_ACL_UNSAFE, 0)
-        )
+        await _write(session, OpCode.CREATE, server_path, request)
     except NodeExists:
-        await _set(session, full, policy, ANY_VERSION)
+        await _set_policy_data(session, server_path, policy, ANY_VERSION)
     except NoNode:  # the server creates the parents only for an administrator of the subtree
-        raise NoAuth(session.chroot.to_client(full), "changing its policy requires the permission ADMIN") from None
+        raise NoAuth(
+            session.chroot.to_client(server_path), "changing its policy requires the permission ADMIN"
+        ) from None
 
 
-async def _set(session: Session, full: str, policy: Policy | None, version: int) -> None:
-    await _write(session, OpCode.SET_DATA, full, SetDataRequest(policy_path(full), _data_of(policy), version))
+async def _set_policy_data(session: Session, server_path: str, policy: Policy | None, version: int) -> None:
+    request = SetDataRequest(policy_path(server_path), _encode_policy(policy), version)
+    await _write(session, OpCode.SET_DATA, server_path, request)
 
 
-async def _write(session: Session, opcode: OpCode, full: str, record: Record) -> None:
-    await session.call(Request(opcode, record.encode(), policy_path(full)))
+async def _write(session: Session, opcode: OpCode, server_path: str, record: Record) -> None:
+    await session.call(Request(opcode, record.encode(), policy_path(server_path)))
 
 
-def _data_of(policy: Policy | None) -> bytes:
+def _encode_policy(policy: Policy | None) -> bytes:
     return b"" if policy is None else str(policy).encode()

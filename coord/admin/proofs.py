@@ -28,13 +28,15 @@ async def prove(client: Client, old: LogHead | None, zxid: int) -> LogHead:
     if zxid < 0:
         raise ValueError(f"zxid is {zxid}; pass the `Stat.mzxid` of a write, or 0")
     await client.sync()  # otherwise the server may not have the write or the old head yet
-    body = ProveRequest(old.size if old else 0, zxid).encode()
-    proof = LogProof.decode(await call_extension(client.session, OpCode.PROVE, body))
+    old_size = old.size if old else 0
+    answer = await call_extension(client.session, OpCode.PROVE, ProveRequest(old_size, zxid).encode())
+    proof = LogProof.decode(answer)
+
     head = LogHead(proof.zxid, proof.tree_size, proof.root or b"")
     if not 0 < head.size <= head.zxid or len(head.hash) != HASH_BYTES:
         raise ProtocolError(f"the server sent an invalid head of its log: {head}")
     if old is not None:
-        _check_extension(old, head, _hashes(proof.consistency))
+        _check_extension(old, head, _split_hashes(proof.consistency))
     if zxid:
         _check_write(zxid, head, proof)
         if old is not None and zxid <= old.zxid and proof.leaf >= old.size:
@@ -57,13 +59,13 @@ def _check_write(zxid: int, head: LogHead, proof: LogProof) -> None:
     if proof.leaf < 0:
         raise ClusterReset(f"the log has no write of zxid {zxid}: it ends at zxid {head.zxid}")
     batch = Batch(proof.first_zxid, proof.last_zxid, proof.term, proof.digest or b"")
-    is_proven = len(batch.digest) == HASH_BYTES and is_included(
-        proof.leaf, batch, head.size, head.hash, _hashes(proof.inclusion)
-    )
+    inclusion_path = _split_hashes(proof.inclusion)
+    has_valid_digest = len(batch.digest) == HASH_BYTES
+    is_proven = has_valid_digest and is_included(proof.leaf, batch, head.size, head.hash, inclusion_path)
     if not is_proven or not batch.first <= zxid <= batch.last:
         raise ClusterReset(f"the server cannot prove that the log contains the write of zxid {zxid}")
 
 
-def _hashes(concatenated: bytes | None) -> list[bytes]:
+def _split_hashes(concatenated: bytes | None) -> list[bytes]:
     data = concatenated or b""
     return [data[start : start + HASH_BYTES] for start in range(0, len(data), HASH_BYTES)]

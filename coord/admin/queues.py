@@ -1,6 +1,6 @@
 """List the items of a queue (`coord_protocol.queues`), and retry or drop items.
 
-A long list is read in pages, one state after the other. So it may lack an item whose state changes during the call.
+A long list is read in pages, one state after the other, so it may miss an item whose state changes during the call.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client.recipes.queue._claims import SETTLED_AT_ONCE, settlement
 from coord_client.recipes.queue._retries import Verdict
 from coord_protocol.errors import NoAuth, NoNode, NotEmpty
-from coord_protocol.paths import join, parent_of, split
+from coord_protocol.paths import join, split
 from coord_protocol.queues import (
     DEAD,
     ERROR,
@@ -38,7 +38,7 @@ Section = Literal["held", "dead", "delayed", "due"]
 """The state of an item as an operator sees it. A dead letter is "dead" even while a consumer holds it."""
 
 SECTIONS: Final[tuple[Section, ...]] = get_args(Section)
-"""The order of a list, in which trouble comes first."""
+"""The order of the states in a list: those that may need attention come first."""
 
 
 class ListedItem(NamedTuple):
@@ -72,44 +72,71 @@ async def read_queue(client: Client, path: str, limits: Mapping[Section, int]) -
 
     Raises `NoNode` if `path` is no queue, and `NoAuth` if the client may not list one of the queue's directories.
     """
-    queued, dead = [await _read_page(client, join(path, name), ListedState.HELD, _START, 0) for name in (ITEMS, DEAD)]
+    # An empty page of a directory still has the counts of its items.
+    queued = await _read_page(client, join(path, ITEMS), ListedState.HELD, _START, 0)
+    dead = await _read_page(client, join(path, DEAD), ListedState.HELD, _START, 0)
     if not _is_directory(queued) and not _is_directory(dead):
-        raise await _no_queue(client, path)
-    queued, dead = queued or _NO_ITEMS, dead or _NO_ITEMS
-    counts, items = dict[Section, int](), dict[str, ListedItem]()
-    for state in SECTIONS:
-        directory, page = (DEAD, dead) if state == "dead" else (ITEMS, queued)
-        listed_states = list(ListedState) if state == "dead" else [ListedState[state.upper()]]
-        counts[state], room = sum(_count(page, listed) for listed in listed_states), limits.get(state, 0)
-        for listed in listed_states:
-            # The count is a limit too, because the list could otherwise follow a producer for ever.
-            for info in await _read_items(client, join(path, directory), listed, min(room, _count(page, listed))):
-                items.setdefault(info.name, ListedItem(state, info))
-                room -= 1
-    return QueueListing(counts, queued.longest_due_ms if queued.due else None, list(items.values()))
+        raise await _build_no_queue_error(client, path)
+    queued = queued or _NO_ITEMS
+    dead = dead or _NO_ITEMS
+
+    counts: dict[Section, int] = {}
+    items: dict[str, ListedItem] = {}
+    for section in SECTIONS:
+        if section == "dead":
+            directory = join(path, DEAD)
+            state_counts = {state: _count_items(dead, state) for state in ListedState}
+        else:
+            directory = join(path, ITEMS)
+            state = ListedState[section.upper()]
+            state_counts = {state: _count_items(queued, state)}
+        counts[section] = sum(state_counts.values())
+        for info in await _read_section(client, directory, state_counts, limits.get(section, 0)):
+            items.setdefault(info.name, ListedItem(section, info))
+
+    oldest_due_ms = queued.longest_due_ms if queued.due else None
+    return QueueListing(counts, oldest_due_ms, list(items.values()))
 
 
-def _count(page: ListItemsResponse, state: ListedState) -> int:
-    return {ListedState.HELD: page.held, ListedState.DUE: page.due, ListedState.DELAYED: page.delayed}[state]
+async def _read_section(
+    client: Client, directory: str, state_counts: Mapping[ListedState, int], limit: int
+) -> list[ItemInfo]:
+    """Read up to `limit` items of a directory, going through the states of `state_counts` in order."""
+    items: list[ItemInfo] = []
+    for state, count in state_counts.items():
+        # The count is a limit too, because the list could otherwise follow a producer for ever.
+        max_items = min(limit - len(items), count)
+        items += await _read_items(client, directory, state, max_items)
+    return items
+
+
+def _count_items(page: ListItemsResponse, state: ListedState) -> int:
+    counts = {ListedState.HELD: page.held, ListedState.DUE: page.due, ListedState.DELAYED: page.delayed}
+    return counts[state]
 
 
 def _is_directory(page: ListItemsResponse | None) -> bool:
     """Return whether a znode can be a directory of items. Applications may have other znodes with the name `items`."""
-    return page is not None and (not page.children or any(_count(page, state) for state in ListedState))
+    if page is None:
+        return False
+    return not page.children or any(_count_items(page, state) for state in ListedState)
 
 
-async def _no_queue(client: Client, path: str) -> NoNode:
+async def _build_no_queue_error(client: Client, path: str) -> NoNode:
     if await client.exists(path) is None:
         return NoNode(path)
-    remedy = (
-        f"name the queue {parent_of(path)}" if split(path)[1] in (ITEMS, DEAD) else "name the path of `client.queue`"
-    )
+    parent, name = split(path)
+    remedy = f"name the queue {parent}" if name in (ITEMS, DEAD) else "name the path of `client.queue`"
     return NoNode(path, summary=f"is not a queue, or has never had an item; {remedy}")
 
 
 async def _read_items(client: Client, directory: str, state: ListedState, limit: int) -> list[ItemInfo]:
-    found, after = list[ItemInfo](), _START
-    while len(found) < limit and (page := await _read_page(client, directory, state, after, limit - len(found))):
+    found: list[ItemInfo] = []
+    after = _START
+    while len(found) < limit:
+        page = await _read_page(client, directory, state, after, limit - len(found))
+        if page is None:
+            break
         found += page.items
         after = page.last
         if not page.has_more or not page.items:
@@ -120,11 +147,11 @@ async def _read_items(client: Client, directory: str, state: ListedState, limit:
 async def _read_page(
     client: Client, directory: str, state: ListedState, after: ItemPosition, limit: int
 ) -> ListItemsResponse | None:
-    """Return None if the directory does not exist."""
-    full = client.session.chroot.to_server(directory)
-    body = ListItemsRequest(full, state, after, limit).encode()
+    """Read one page of items. Returns None if the directory does not exist."""
+    server_path = client.session.chroot.to_server(directory)
+    body = ListItemsRequest(server_path, state, after, limit).encode()
     try:
-        answer = await client.session.call_extension(Request(OpCode.LIST_ITEMS, body, full, is_repeatable=True))
+        answer = await client.session.call_extension(Request(OpCode.LIST_ITEMS, body, server_path, is_repeatable=True))
     except NoNode:
         return None
     return ListItemsResponse.decode(answer.frame, ANSWER_OFFSET)
@@ -144,13 +171,20 @@ class FoundItem(NamedTuple):
 
 async def find_item(client: Client, directories: Sequence[str], name: str) -> FoundItem | None:
     """Return the item with this name in the first directory that has it, or None."""
-    for path in (join(directory, name) for directory in directories):
-        with suppress(NoNode):
-            claims = [join(path, child) for child in await client.get_children(path) if child != ERROR]
-            holder = b""
+    for directory in directories:
+        path = join(directory, name)
+        try:
+            children = await client.get_children(path)
+        except NoNode:
+            continue
+
+        claims = [join(path, child) for child in children if child != ERROR]
+        holder = ""
+        if claims:
             with suppress(NoNode, NoAuth):
-                holder = (await client.get(claims[0])).data if claims else b""
-            return FoundItem(path, claims, holder.decode(errors="replace")[:MAX_TEXT_LENGTH])
+                claim = await client.get(claims[0])
+                holder = claim.data.decode(errors="replace")[:MAX_TEXT_LENGTH]
+        return FoundItem(path, claims, holder)
     return None
 
 
@@ -163,18 +197,19 @@ async def settle_items(client: Client, items: Sequence[FoundItem], how: Settleme
     for start in range(0, len(items), SETTLED_AT_ONCE):
         batch = list(items[start : start + SETTLED_AT_ONCE])
         while batch:
-            steps = [(item, op) for item in batch for op in _operations_for(item, how)]
+            steps = [(item, op) for item in batch for op in _build_operations(item, how)]
             try:
                 await commit(client.session, client.default_acl, [op for _, op in steps])
             except (NoNode, NotEmpty) as error:
                 if error.op_index is None:
                     raise
-                batch.remove(steps[error.op_index][0])
+                changed_item, _ = steps[error.op_index]
+                batch.remove(changed_item)
             else:
                 settled += batch
                 break
     return settled
 
 
-def _operations_for(item: FoundItem, how: Settlement) -> list[Delete | Extension]:
+def _build_operations(item: FoundItem, how: Settlement) -> list[Delete | Extension]:
     return [*map(Delete, item.claims), settlement(item.path, Verdict(how))]

@@ -26,13 +26,16 @@ async def read_quotas(client: Client) -> QuotaListing:
     This takes one request for 200 quotas. The paths are those on the server, so they include the chroot.
     """
     found: dict[str, QuotaUse] = {}
-    root, skip, is_filtered = client.session.chroot.to_server("/"), 0, False
+    root = client.session.chroot.to_server("/")
+    skip = 0
+    is_filtered = False
     while True:
-        body = ReadQuotasRequest(root, skip).encode()
-        page = ReadQuotasResponse.decode(await call_extension(client.session, OpCode.READ_QUOTAS, body))
-        for each in page.quotas:
-            quota = Quota(each.soft_znodes, each.soft_data_bytes, each.hard_znodes, each.hard_data_bytes)
-            found[each.path] = QuotaUse(each.path, quota, Size(each.znodes, each.data_bytes, each.overhead_bytes))
+        answer = await call_extension(client.session, OpCode.READ_QUOTAS, ReadQuotasRequest(root, skip).encode())
+        page = ReadQuotasResponse.decode(answer)
+        for record in page.quotas:
+            quota = Quota(record.soft_znodes, record.soft_data_bytes, record.hard_znodes, record.hard_data_bytes)
+            used = Size(record.znodes, record.data_bytes, record.overhead_bytes)
+            found[record.path] = QuotaUse(record.path, quota, used)
         is_filtered |= page.is_filtered
         if page.next <= skip:
             return QuotaListing(sorted(found.values()), is_filtered)

@@ -18,7 +18,7 @@ from coord_protocol.requests import OpCode, SetDataRequest
 async def call_extension(session: Session, opcode: OpCode, body: bytes, *, is_repeatable: bool = True) -> bytes:
     """Send one of coord's own requests, and return the encoded record of its reply.
 
-    `is_repeatable`: the request may be applied twice. Raises `ExtensionUnavailable` on ZooKeeper.
+    `is_repeatable`: the request is idempotent. Raises `ExtensionUnavailable` on ZooKeeper.
     """
     answer = await session.call_extension(Request(opcode, body, is_repeatable=is_repeatable))
     return answer.frame[ANSWER_OFFSET:]
@@ -26,21 +26,26 @@ async def call_extension(session: Session, opcode: OpCode, body: bytes, *, is_re
 
 async def commit_operations(client: Client, operations: Sequence[Operation], paths: Sequence[str]) -> None:
     """Apply all operations or none. `paths` has the path that an error names for each operation."""
-    request = _request_for(operations)
+    request = _build_request(operations)
     answer = await client.session.call(request)
-    if request.opcode == OpCode.MULTI and (failure := find_failure(decode_multi_response(answer.frame, ANSWER_OFFSET))):
+    if request.opcode != OpCode.MULTI:
+        return
+
+    results = decode_multi_response(answer.frame, ANSWER_OFFSET)
+    if failure := find_failure(results):
         index, code = failure
         if code == Code.QUOTA_EXCEEDED:
-            raise quota_error(answer.frame, ANSWER_OFFSET + failure_size(len(operations)), paths[index])
+            details_offset = ANSWER_OFFSET + failure_size(len(operations))
+            raise quota_error(answer.frame, details_offset, paths[index])
         raise error_for(code, paths[index])
 
 
 def request_size(operations: Sequence[Operation]) -> int:
     """Return the bytes of the request that `commit_operations` sends."""
-    return _request_for(operations).size
+    return _build_request(operations).size
 
 
-def _request_for(operations: Sequence[Operation]) -> Request:
+def _build_request(operations: Sequence[Operation]) -> Request:
     """Return a multi, or a plain setData, which has room for more data."""
     match operations:
         case [(opcode, SetDataRequest() as record)]:

@@ -17,4 +17,5 @@ async def read_status(session: Session) -> ServerStatus:
     """Return the status of the session's server. Raises `ExtensionUnavailable` if the server is a ZooKeeper."""
     from coord.core.status import decode_status  # noqa: PLC0415  (saves 10 ms at the start)
 
-    return decode_status(StatusResponse.decode(await call_extension(session, OpCode.STATUS, b"")).json)
+    answer = await call_extension(session, OpCode.STATUS, b"")
+    return decode_status(StatusResponse.decode(answer).json)

@@ -1,18 +1,18 @@
 """The command line. The module of a command is imported only when the command is called, which keeps the start fast.
 
-    setup        write the files of a secure cluster and of its applications
-    servers      run a server; inspect and operate a running cluster
-    recovery     backups and data directories
-    znodes       read and change znodes, ACLs, policies, quotas, queues, leases and sessions; their history
+    setup          write the files of a secure cluster and of its applications
+    servers        run a server; inspect and operate a running cluster
+    recovery       backups and data directories
+    znodes         read and change znodes, ACLs, policies, quotas, queues, leases and sessions; their history
     export_import  export and import a subtree as JSON
-    locks        run another program while holding a lock
-    demo         local clusters for trying coord out
-    bench        the load generator
-    shell        several commands in one session
-    completion   completion in bash, zsh and fish
-    tui          the screen of `coord top`
-    tour         the measurements and examples of `coord demo tour`
-    common       code that several commands share
+    locks          run another program while holding a lock
+    demo           local clusters for trying coord out
+    bench          the load generator
+    shell          several commands in one session
+    completion     completion in bash, zsh and fish
+    tui            the screen of `coord top`
+    tour           the measurements and examples of `coord demo tour`
+    common         code that several commands share
 
 The `__init__.py` of these packages must import nothing, or each command would load its neighbours.
 """
@@ -37,7 +37,7 @@ SECTIONS = {
     "Start": {
         "demo": ("demo.demo:demo", "Watch a cluster elect leaders and survive their failures."),
         "dev": ("demo.dev:dev", "Run three servers on this machine until Ctrl-C."),
-        "serve": ("servers.serve:serve", "Run one server; without options, a cluster of one."),
+        "serve": ("servers.serve:serve", "Run one server; by default, a single-server cluster."),
         "init": ("setup.init:init", "Write the settings and certificates of a secure cluster."),
         "app": ("setup.app:app", "Give an application its subtree, its quota and its credentials."),
     },
@@ -59,7 +59,7 @@ SECTIONS = {
         "export": ("export_import.commands:export", "Print a subtree as JSON."),
         "import": (
             "export_import.commands:import_",
-            "Make a subtree equal to an exported file, or show the differences.",
+            "Make a subtree match an exported file, or show the differences.",
         ),
         "acl": ("znodes.acl:acl", "Show or replace a znode's ACL; print the digest of a password."),
         "policy": ("znodes.policy:policy", "Choose how a subtree is read and replicated: chain, crdt."),
@@ -75,7 +75,7 @@ SECTIONS = {
         "lease": ("znodes.leases:lease", "List, show and revoke leases."),
         "member": ("servers.member:member", "List, add, remove, replace members; transfer leadership."),
         "renew": ("setup.renew:renew", "Renew the certificates of the members and the applications."),
-        "backup": ("recovery.backup:backup", "Save a cluster in one file, while it serves."),
+        "backup": ("recovery.backup:backup", "Back up a running cluster to a single file."),
         "restore": ("recovery.restore:restore", "Create a new cluster from a backup, or from data directories."),
         "verify": ("recovery.verify:verify", "Check backups, data directories, or the log of a running cluster."),
         "admin": ("", "Rare tasks: migrate, bench, snapshot, erase-history, skip."),
@@ -84,7 +84,7 @@ SECTIONS = {
 ADMIN_COMMANDS = {
     "admin migrate": ("recovery.migrate:migrate", "Create a new cluster from ZooKeeper's data."),
     "admin bench": ("bench.command:bench", "Measure any servers that speak ZooKeeper's protocol."),
-    "admin snapshot": ("servers.snapshot:snapshot", "Have a server write a snapshot now."),
+    "admin snapshot": ("servers.snapshot:snapshot", "Tell a server to write a snapshot now."),
     "admin erase-history": ("servers.erase_history:erase_history", "Erase the history of all znodes on all members."),
     "admin skip": ("recovery.skip:skip", "Skip a log entry that no member can apply."),
 }
@@ -104,9 +104,9 @@ OTHER_NAMES = {
     "tour": "demo tour", "completion": "--completion", "exit-codes": "--exit-codes",
     **{name.removeprefix("admin "): name for name in ADMIN_COMMANDS},
 }  # fmt: skip
-_ADMIN_HELP = """Rare tasks of operators.
+_ADMIN_HELP = """Run rarely needed operator tasks.
 
-To return to a backup, or to recover from quorum loss or a damaged single server, use `coord restore`.
+To restore a backup, or to recover from quorum loss or a damaged single server, use `coord restore`.
 """
 # Options that may also precede the name of a command. Each takes a value. `common.cluster` defines them, but importing
 # that module would slow down `coord --help`.
@@ -126,7 +126,7 @@ def _exiting_on_interruption() -> Iterator[None]:
         raise
 
 
-def _unavailable(name: str, reason: str) -> click.Command:
+def _build_unavailable_command(name: str, reason: str) -> click.Command:
     """Return a command that accepts all arguments, and fails with the reason why it cannot run on this machine."""
 
     @click.command(name, add_help_option=False, context_settings={"ignore_unknown_options": True})
@@ -142,8 +142,11 @@ class LazyGroup(click.Group):
     """A click group that knows the names of all commands and imports only the one that is called."""
 
     def __init__(self, *args: Any, offered: Sequence[str] = tuple(COMMANDS), prefix: str = "", **options: Any) -> None:
-        """`offered`: the names in `COMMANDS` that may be called. `prefix`: the beginning of the names that belong to
-        this group, such as "admin ". All other arguments are passed to `click.Group`."""
+        """Create a group with the commands in `offered`, which are keys of `COMMANDS`.
+
+        `prefix` selects the names that belong to this group, such as "admin ". All other arguments are passed to
+        `click.Group`.
+        """
         super().__init__(*args, **options)
         self._offered = offered
         self._prefix = prefix
@@ -156,7 +159,10 @@ class LazyGroup(click.Group):
         shell = os.environ.get("_COORD_COMPLETE")
         if shell is None:
             return super().main(args, *others, **options)
-        click.echo(import_module("coord.cli.completion").answer(self, shell, sys.argv[1:] if args is None else args))
+
+        words = sys.argv[1:] if args is None else args
+        completion = import_module("coord.cli.completion")
+        click.echo(completion.answer(self, shell, words))
         return None
 
     @_exiting_on_interruption()
@@ -166,24 +172,36 @@ class LazyGroup(click.Group):
     def reordered(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Return the arguments, with the `CONNECTION_OPTIONS` that precede the command's name moved behind that name.
 
-        A command ignores the ones that it lacks, so that an alias such as `coord --timeout 9` fits all commands.
+        Options that the command lacks are dropped, so that an alias such as `coord --timeout 9` fits all commands.
         """
         command: click.Command = self
-        names: list[str] = []
+        command_names: list[str] = []
         options: list[tuple[str, list[str]]] = []  # the name of each option, and its one or two words
         while args and isinstance(command, click.Group):
-            if (name := args[0].partition("=")[0]) in CONNECTION_OPTIONS:
-                length = 1 if "=" in args[0] else 2
-                options, args = [*options, (name, args[:length])], args[length:]
-            elif (found := command.get_command(ctx, args[0])) is not None:
-                command, names, args = found, [*names, args[0]], args[1:]
+            option_name, equals_sign, _ = args[0].partition("=")
+            if option_name in CONNECTION_OPTIONS:
+                word_count = 1 if equals_sign else 2
+                options.append((option_name, args[:word_count]))
+                args = args[word_count:]
+            elif (subcommand := command.get_command(ctx, args[0])) is not None:
+                command = subcommand
+                command_names.append(args[0])
+                args = args[1:]
             else:
                 break
-        if options and names == ["serve"] and not ctx.resilient_parsing:  # an ignored --tls-cert would be dangerous
-            ctx.fail(f"{options[0][0]} before `serve` is an option of clients; see `coord serve --help`")
-        known = {name for parameter in command.params for name in parameter.opts}
-        moved = [word for name, words in options if {"--servers", name} <= known for word in words]
-        return [*names, *moved, *args]
+
+        if options and command_names == ["serve"] and not ctx.resilient_parsing:
+            # Silently dropping --tls-cert would be dangerous.
+            first_option, _ = options[0]
+            ctx.fail(f"{first_option} before `serve` is an option of clients; see `coord serve --help`")
+
+        accepted_options = {name for parameter in command.params for name in parameter.opts}
+        is_client_command = "--servers" in accepted_options
+        moved_words = []
+        for option_name, words in options:
+            if is_client_command and option_name in accepted_options:
+                moved_words += words
+        return [*command_names, *moved_words, *args]
 
     @_exiting_on_interruption()
     def invoke(self, ctx: click.Context) -> Any:
@@ -199,6 +217,7 @@ class LazyGroup(click.Group):
         full_name = self._prefix + cmd_name
         if full_name == "admin":
             return LazyGroup("admin", help=_ADMIN_HELP, offered=self._offered, prefix="admin ")
+
         location, _ = COMMANDS[full_name]
         module, _, name = location.partition(":")
         try:
@@ -206,12 +225,14 @@ class LazyGroup(click.Group):
                 require_unix(f"`coord {full_name}`")
             command = getattr(import_module(f"{__name__}.{module}"), name)
         except NotImplementedError as error:
-            return _unavailable(cmd_name, str(error))
+            return _build_unavailable_command(cmd_name, str(error))
         except ModuleNotFoundError as error:
             if error.name not in sys.stdlib_module_names:
                 raise
             remedy = "use a complete Python, such as the one that `uv run --managed-python` installs"
-            return _unavailable(cmd_name, f"{sys.executable} was built without the module {error.name}; {remedy}")
+            return _build_unavailable_command(
+                cmd_name, f"{sys.executable} was built without the module {error.name}; {remedy}"
+            )
         assert isinstance(command, click.Command)
         return command
 
@@ -223,17 +244,23 @@ class LazyGroup(click.Group):
             return super().resolve_command(ctx, args)
         except click.NoSuchCommand as error:
             name = error.command_name
-            if ours := OTHER_NAMES.get(name.lower()):
-                ctx.fail(f"No such command {name!r}. Did you mean 'coord {ours}'?")
+            if our_name := OTHER_NAMES.get(name.lower()):
+                ctx.fail(f"No such command {name!r}. Did you mean 'coord {our_name}'?")
             raise click.NoSuchCommand(name, possibilities=self.list_commands(ctx), ctx=ctx) from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         names = self.list_commands(ctx)
         width = max(map(len, names))
-        for section, commands in {**SECTIONS, "Commands": ADMIN_COMMANDS}.items():
-            if shown := [name for name in names if self._prefix + name in commands]:
-                with formatter.section(section):
-                    formatter.write_dl([(name.ljust(width), commands[self._prefix + name][1]) for name in shown])
+        sections = {**SECTIONS, "Commands": ADMIN_COMMANDS}
+        for title, commands in sections.items():
+            rows = []
+            for name in names:
+                if self._prefix + name in commands:
+                    _, summary = commands[self._prefix + name]
+                    rows.append((name.ljust(width), summary))
+            if rows:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
 
 
 def _print_completion(ctx: click.Context, _: click.Parameter, shell: str | None) -> None:

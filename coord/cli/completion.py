@@ -1,6 +1,6 @@
 """Shell completion of commands, options and znode paths. `coord --completion SHELL` prints one of `SCRIPTS`.
 
-Znode names come from the cluster, and any client can create a name such as `/a$(reboot)`. So names are treated as data
+Any client can create a znode with a name such as `/a$(reboot)`, so znode names are treated as data
 all the way to the command line. The shell calls `coord` with the words as arguments, and gets one candidate per line:
 
     plain | file | dir          file and dir: the shell completes local files
@@ -10,9 +10,10 @@ Click's own bash script inserts names unquoted, and Enter would then execute the
 bash does so only for names of local files, and may then evaluate them, so candidates for bash are quoted in Python.
 """
 
+import os.path
 import shlex
 from collections.abc import Sequence
-from itertools import pairwise, takewhile
+from itertools import pairwise
 from typing import Final
 
 import click
@@ -25,10 +26,12 @@ SCRIPTS: Final = {
     "bash": """\
 _coord_completion() {
     local IFS=' ' line="${COMP_LINE:0:COMP_POINT}" replaced="${2-${COMP_WORDS[COMP_CWORD]}}"
-    local each
+    local entry
     local -a reply=()
     [[ -n "$line" ]] || line="${COMP_WORDS[*]:0:COMP_CWORD+1}"  # called by another function, which has only words
-    while IFS= read -r each; do reply+=("$each"); done < <(_COORD_COMPLETE=bash coord "$line" "$replaced" 2>/dev/null)
+    while IFS= read -r entry; do
+        reply+=("$entry")
+    done < <(_COORD_COMPLETE=bash coord "$line" "$replaced" 2>/dev/null)
     COMPREPLY=()
     case "${reply[0]}" in
         plain) COMPREPLY=("${reply[@]:1}") ;;
@@ -86,58 +89,89 @@ complete --no-files --command coord --arguments "(_coord_completion)"
 
 
 def answer(command: click.Command, shell: str, words: Sequence[str]) -> str:
-    """Return the reply to a completion request from one of `SCRIPTS`. `words` are the arguments that the script
-    passes."""
+    """Return the reply to a completion request. `words` are the arguments that one of `SCRIPTS` has passed."""
     if shell not in SCRIPTS or not words:
         return ""  # the caller is not one of the scripts
-    line, replaced = words[0], words[-1]
-    *args, incomplete = split_line(line)[0][1:] if shell == "bash" else words
-    items = _completions(command, args, incomplete)
+
+    # bash passes the raw command line, and the end of it that will be replaced. The other shells pass unquoted words.
+    line = words[0]
+    replaced = words[-1]
+    if shell == "bash":
+        typed_words, _ = split_line(line)
+        words = typed_words[1:]  # without the program's name
+    *args, incomplete = words
+
+    items = _find_completions(command, args, incomplete)
     kinds = {item.type for item in items} or {"plain"}
     if kinds != {"plain"}:
         return kinds.pop()
-    option, equals, _ = incomplete.partition("=")
-    prefix = f"{option}=" if equals and option.startswith("-") else ""  # click returns only the value of --option=value
-    # Names with unprintable characters could deceive the operator, or look like two candidates.
-    candidates = {
-        prefix + item.value: " ".join((item.help or "").split()) for item in items if item.value.isprintable()
-    }
+
+    candidates = _describe_candidates(items, incomplete)
     if shell == "bash":
-        lines = for_bash(list(candidates), line, replaced)
+        lines = format_for_bash(list(candidates), line, replaced)
     else:
-        lines = [f"{value}\t{text}" if text else value for value, text in candidates.items()]
+        lines = [f"{value}\t{help_text}" if help_text else value for value, help_text in candidates.items()]
     return "\n".join(["plain", *lines])
 
 
-def _completions(command: click.Command, args: list[str], incomplete: str) -> list[CompletionItem]:
+def _describe_candidates(items: list[CompletionItem], incomplete: str) -> dict[str, str]:
+    """Return a one-line help text, which may be empty, for each word that can replace `incomplete`."""
+    option, equals_sign, _ = incomplete.partition("=")
+    prefix = ""
+    if equals_sign and option.startswith("-"):
+        prefix = f"{option}="  # click returns only the value of --option=value
+
+    candidates = {}
+    for item in items:
+        # Names with unprintable characters could deceive the operator, or look like two candidates.
+        if item.value.isprintable():
+            help_words = (item.help or "").split()
+            candidates[prefix + item.value] = " ".join(help_words)
+    return candidates
+
+
+def _find_completions(command: click.Command, args: list[str], incomplete: str) -> list[CompletionItem]:
     """Return click's candidates. Before the command's name, options for the connection are completed as for `ls`."""
     complete = ShellComplete(command, {}, "coord", "").get_completions
     if args and args[-1] in CONNECTION_OPTIONS and not incomplete.startswith("-"):
         return complete(["ls", args[-1]], incomplete)
-    if incomplete.partition("=")[0] in CONNECTION_OPTIONS and "=" in incomplete:
+    option, equals_sign, _ = incomplete.partition("=")
+    if equals_sign and option in CONNECTION_OPTIONS:
         return complete(["ls"], incomplete)
+
     items = complete(args, incomplete)
-    has_name = any(word[:1] != "-" and before not in CONNECTION_OPTIONS for before, word in pairwise(["", *args]))
-    if incomplete.startswith("-") and not has_name:
+    if incomplete.startswith("-") and not _has_command_name(args):
         items += [item for item in complete(["ls"], incomplete) if item.value in CONNECTION_OPTIONS]
     return items
 
 
-def for_bash(candidates: list[str], line: str, replaced: str) -> list[str]:
+def _has_command_name(args: list[str]) -> bool:
+    """Return whether any word is neither an option nor the value of a connection option."""
+    for previous_word, word in pairwise(["", *args]):
+        if not word.startswith("-") and previous_word not in CONNECTION_OPTIONS:
+            return True
+    return False
+
+
+def format_for_bash(candidates: list[str], line: str, replaced: str) -> list[str]:
     r"""Return the text that bash should insert for each candidate, quoted for bash.
 
     `line` is the command line up to the cursor, and `replaced` is the end of `line` that bash will replace.
 
-    >>> for_bash(["/a b", "/a$b"], "coord get /a", "/a")
+    >>> format_for_bash(["/a b", "/a$b"], "coord get /a", "/a")
     ['/a\\ b', '/a\\$b', '/a']
     """
     words, quote = split_line(line.removesuffix(replaced))
     kept = words[-1]  # bash replaces only the end of the word, after a quote, a colon or an equals sign
-    quoted = [quote_for_bash(each[len(kept) :], quote) for each in candidates if each.startswith(kept)]
-    columns = takewhile(lambda column: len(set(column)) == 1, zip(*quoted, strict=False))
-    common = "".join(column[0] for column in columns)
-    if not quote and (len(common) - len(common.rstrip("\\"))) % 2:
-        quoted.append(common[:-1])  # bash inserts the common prefix, which must not end within a quoted character
+    endings = [candidate.removeprefix(kept) for candidate in candidates if candidate.startswith(kept)]
+    quoted = [quote_for_bash(ending, quote) for ending in endings]
+
+    # bash inserts the common prefix of all candidates, which must not end in the middle of an escape sequence. An
+    # additional, shorter candidate prevents that.
+    common_prefix = os.path.commonprefix(quoted)  # noqa: RUF071 - characters are compared, not path components
+    trailing_backslashes = len(common_prefix) - len(common_prefix.rstrip("\\"))
+    if not quote and trailing_backslashes % 2 == 1:
+        quoted.append(common_prefix[:-1])
     return quoted
 
 
@@ -158,7 +192,8 @@ def split_line(line: str) -> tuple[list[str], str]:
     except ValueError:  # no closing quote
         words.append(lexer.token)
         quote = str(lexer.state)  # type: ignore[attr-defined]  # undocumented, but long stable
-    return [*words[:-1], words[-1][:-1]], quote
+    words[-1] = words[-1][:-1]  # remove the dot
+    return words, quote
 
 
 def quote_for_bash(text: str, quote: str) -> str:
@@ -168,8 +203,27 @@ def quote_for_bash(text: str, quote: str) -> str:
     ("/a\\$\\(b\\)\\'c", "/a$(b)'\\''c", '/a"\'$\'"(b)\'c')
     """
     if quote:
-        # Special characters are placed outside of the quotes; a backslash does not quote "!".
-        special, outside = ("'", "\\'") if quote == "'" else ('$`"\\!', "'{}'")
-        text = "".join(f"{quote}{outside.format(each)}{quote}" if each in special else each for each in text)
-        return text + quote if text.endswith(quote) else text  # bash adds the closing quote, except after a quote
-    return "".join(each if each.isalnum() or each in "/._-+,:@%" else f"\\{each}" for each in text)
+        return _escape_inside_quotes(text, quote)
+
+    parts = []
+    for character in text:
+        is_safe = character.isalnum() or character in "/._-+,:@%"
+        parts.append(character if is_safe else f"\\{character}")
+    return "".join(parts)
+
+
+def _escape_inside_quotes(text: str, quote: str) -> str:
+    """Close and reopen the `quote` around each special character, because a backslash does not escape "!" in quotes."""
+    parts = []
+    for character in text:
+        if quote == "'" and character == "'":
+            parts.append(f"{quote}\\'{quote}")
+        elif quote != "'" and character in '$`"\\!':
+            parts.append(f"{quote}'{character}'{quote}")
+        else:
+            parts.append(character)
+
+    escaped = "".join(parts)
+    if escaped.endswith(quote):  # bash adds the closing quote, except after a quote
+        escaped += quote
+    return escaped

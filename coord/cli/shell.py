@@ -25,8 +25,8 @@ from coord.platform import optional_module
 from coord.platform.unix_tool import checking_for_signals, is_ending
 
 PROMPT: Final = "coord> "
-SAVED_LINES: Final = 1000
-ENDINGS: Final = ("exit", "quit")
+MAX_HISTORY_LINES: Final = 1000
+EXIT_COMMANDS: Final = ("exit", "quit")
 # Commands that run inside the shell. The others fork, take over signals or the terminal, or use no cluster.
 OFFERED: Final = (
     *(name for name in SECTIONS["Znodes"] if name != "shell"),
@@ -39,15 +39,15 @@ OFFERED: Final = (
 @click.argument("script", type=click.File("rb"), required=False)
 @cluster_options
 def shell(cluster: ClusterOptions, *, script: IO[bytes] | None) -> None:
-    """Run commands such as ls, get and put in one session: typed at a prompt, or from SCRIPT or stdin.
+    """Run commands such as ls, get and put in one session, at a prompt or from SCRIPT or stdin.
 
-    Each line is one command without the word `coord`, quoted as in sh; nothing is expanded. Lines that begin with # are
-    ignored. `put -e` creates an ephemeral znode, which is deleted when the shell ends.
+    Each line is one command without the word `coord`. Quoting works as in sh, but nothing is expanded. Lines that begin
+    with # are ignored. `put -e` creates an ephemeral znode, which is deleted when the shell exits.
 
     At the prompt, Tab completes commands, options and paths, Ctrl-C stops a command, and Ctrl-D or `exit` ends the
-    shell. The typed lines are kept in ~/.local/state/coord/shell, except for lines that begin with a space.
+    shell. The command history is saved in ~/.local/state/coord/shell, except for lines that begin with a space.
 
-    A script stops at the first command that fails, and the shell exits with the code of that command.
+    A script stops at the first command that fails, and the shell exits with that command's exit code.
     """
     with (
         errors_as_exit_codes(),
@@ -73,7 +73,7 @@ def _run_script(commands: click.Group, script: IO[bytes]) -> int:
     for number, data in enumerate(script, start=1):
         # `os.fsdecode` would raise on Windows for a script in a legacy code page.
         line = data.removeprefix(BOM_UTF8).decode(sys.getfilesystemencoding(), "surrogateescape")
-        if line.strip() in ENDINGS:
+        if line.strip() in EXIT_COMMANDS:
             break
         if code := _run_line(commands, line):
             click.echo(f"the script stopped at line {number}", err=True)
@@ -81,42 +81,49 @@ def _run_script(commands: click.Group, script: IO[bytes]) -> int:
     return ExitCode.DONE
 
 
-def _set_up_editing(readline: ModuleType, commands: click.Group, saved: Path) -> None:
+def _set_up_editing(readline: ModuleType, commands: click.Group, history_file: Path) -> None:
     """Set up readline's completion, and load the lines that earlier shells have saved."""
     candidates: list[str] = []
 
     def complete(word: str, index: int) -> str | None:
         if index == 0:
             line = readline.get_line_buffer()[: readline.get_endidx()]
-            found = answer(commands, "bash", [f"coord {line}", word]).split("\n")[1:]
-            candidates[:] = [f"{found[0]} "] if len(found) == 1 else found
+            reply = answer(commands, "bash", [f"coord {line}", word])
+            _kind, *matches = reply.split("\n")
+            if len(matches) == 1:
+                matches[0] += " "  # the word is complete
+            candidates[:] = matches
         return candidates[index] if index < len(candidates) else None
 
     readline.set_completer(complete)
     readline.set_completer_delims(" ")
-    readline.parse_and_bind("bind ^I rl_complete" if "libedit" in (readline.__doc__ or "") else "tab: complete")
+    uses_libedit = "libedit" in (readline.__doc__ or "")
+    readline.parse_and_bind("bind ^I rl_complete" if uses_libedit else "tab: complete")
+
     readline.set_auto_history(False)
-    readline.set_history_length(SAVED_LINES)
+    readline.set_history_length(MAX_HISTORY_LINES)
     with suppress(OSError):  # the shell also works without a home directory
-        saved.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        readline.read_history_file(saved)
+        history_file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        readline.read_history_file(history_file)
 
 
 def _run_prompt(commands: click.Group) -> None:
     readline = optional_module("readline")  # not at the top: the import may write to the terminal
-    saved = Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "coord", "shell")
+    state_home = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+    history_file = Path(state_home, "coord", "shell")
     if readline is not None:
-        _set_up_editing(readline, commands, saved)
+        _set_up_editing(readline, commands, history_file)
+
     while not is_ending():
         try:
             with checking_for_signals():
                 line = input(PROMPT)
-            if line.strip() in ENDINGS:
+            if line.strip() in EXIT_COMMANDS:
                 return
-            if readline is not None and line[:1].strip():
+            if readline is not None and line and not line[0].isspace():
                 readline.add_history(line)
                 with suppress(OSError):
-                    readline.write_history_file(saved)
+                    readline.write_history_file(history_file)
             _run_line(commands, line)
         except UnicodeDecodeError:
             click.echo("Error: the line is not valid text; write binary data with --file", err=True)
@@ -130,11 +137,9 @@ def _run_prompt(commands: click.Group) -> None:
 def _run_line(commands: click.Group, line: str) -> int:
     """Run one command, which prints its own errors. Return its exit code."""
     try:
-        if words := _split(line):
+        if words := _split_words(line):
             arguments = [*words[1:], "--help"] if words[0] == "help" else words
-            for name in (arguments[0], " ".join(arguments[:2])):
-                if name in COMMANDS and name not in OFFERED:
-                    raise Failure(f"{name} needs its own process: run `coord {name}` outside", ExitCode.USAGE)
+            _require_offered(arguments)
             commands.main(arguments, prog_name="coord")
     except Failure as failure:
         failure.show()
@@ -144,7 +149,16 @@ def _run_line(commands: click.Group, line: str) -> int:
     return ExitCode.DONE
 
 
-def _split(line: str) -> list[str]:
+def _require_offered(arguments: list[str]) -> None:
+    """Raise `Failure` if the arguments name a command that exists, but cannot run in the shell."""
+    command = arguments[0]
+    subcommand = " ".join(arguments[:2])
+    for name in (command, subcommand):
+        if name in COMMANDS and name not in OFFERED:
+            raise Failure(f"{name} needs its own process: run `coord {name}` outside", ExitCode.USAGE)
+
+
+def _split_words(line: str) -> list[str]:
     """Split a line into words as sh does. Raises `Failure` for a line that cannot run in the shell."""
     # shlex can remove comments itself, but it would also cut a value such as `a#b`.
     if line.lstrip().startswith("#"):

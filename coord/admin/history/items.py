@@ -1,4 +1,4 @@
-"""Tells what has happened to the items of queues, from the changes of their znodes. No I/O.
+"""Reconstruct what happened to the items of a queue from the changes of their znodes. No I/O.
 
 The history has no record of a settlement. The changes that one transaction makes to one item show what it was:
 
@@ -14,9 +14,9 @@ The history has no record of a settlement. The changes that one transaction make
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from coord.admin.history.results import PastChange
 from coord.admin.recognition import ItemId, split_item
@@ -24,6 +24,12 @@ from coord_protocol.extensions import DeletionReason
 from coord_protocol.paths import parent_of, split
 from coord_protocol.queues import CLAIM_PREFIX, DEAD, ERROR
 from coord_protocol.records import EventType
+
+_ITEM_ITSELF: Final = ""
+"""Stands in for the name of a child where a change concerns the item's own znode."""
+
+_ItemChanges = dict[tuple[str, EventType], PastChange]
+"""One transaction's changes to one item, by child name and type. All claims have the name `CLAIM_PREFIX`."""
 
 
 class ItemEventKind(StrEnum):
@@ -35,10 +41,10 @@ class ItemEventKind(StrEnum):
     FAILED = "failed"
 
     GIVEN_BACK = "given back"
-    """The holder has returned the item without an error, for example in a planned stop."""
+    """The holder has returned the item without an error, for example during a graceful shutdown."""
 
     LOST = "lost"
-    """The claim has ended against the will of its holder, or with the holder's session."""
+    """The claim ended without the holder releasing it, for example with the holder's session."""
 
     DEAD = "dead"
     RETRIED = "retried"
@@ -61,40 +67,63 @@ class ItemEvent(NamedTuple):
     """The item's error, for FAILED and DEAD."""
 
 
-def item_events(transaction: Iterable[PastChange]) -> Iterator[ItemEvent]:
+def find_item_events(transaction: Iterable[PastChange]) -> Iterator[ItemEvent]:
     """Yield the events in the changes of one zxid. The changes must include both directories of each queue."""
-    by_item: defaultdict[ItemId, dict[tuple[str, EventType], PastChange]] = defaultdict(dict)
+    by_item: defaultdict[ItemId, _ItemChanges] = defaultdict(dict)
     for change in transaction:
         if item := split_item(change.path):
-            by_item[item]["", change.type] = change
+            by_item[item][_ITEM_ITSELF, change.type] = change
         elif item := split_item(parent_of(change.path)):
-            name = split(change.path)[1]
-            is_claim = name.startswith(CLAIM_PREFIX) and change.owner is not None
-            by_item[item][CLAIM_PREFIX if is_claim else name, change.type] = change
+            _, name = split(change.path)
+            if name.startswith(CLAIM_PREFIX) and change.owner is not None:
+                name = CLAIM_PREFIX
+            by_item[item][name, change.type] = change
+
     for item, changes in by_item.items():
-        yield from _events_of(item, changes)
+        yield from _classify_changes(item, changes)
 
 
-def _events_of(item: ItemId, changes: Mapping[tuple[str, EventType], PastChange]) -> Iterator[ItemEvent]:
-    """`changes`: by the type, and by the name of the item's child, which is "" for the item itself."""
-    created, deleted = changes.get(("", EventType.CREATED)), changes.get(("", EventType.DELETED))
-    end, failure = changes.get((CLAIM_PREFIX, EventType.DELETED)), changes.get((ERROR, EventType.CREATED))
-    claim = end.path if end else ""
-    error = (failure.new.data or b"").decode(errors="replace") if failure and failure.new else ""
-    if end and end.reason is DeletionReason.RELEASED and (CLAIM_PREFIX, EventType.DATA_CHANGED) in changes:
-        end = end._replace(reason=DeletionReason.TIMED_OUT)  # see `loss_mark`
-    release = end if end and end.reason is DeletionReason.RELEASED else None
-    if end and not release:
-        yield ItemEvent(ItemEventKind.LOST, item, end, claim)
-    if created and not deleted:
-        yield ItemEvent(ItemEventKind.ADDED, item, created)
-    elif created and split(parent_of(created.path))[1] == DEAD:
-        yield ItemEvent(ItemEventKind.DEAD, item, created, claim, error)
-    elif created:
-        yield ItemEvent(ItemEventKind.RETRIED, item, created, claim)
-    elif deleted:
-        yield ItemEvent(ItemEventKind.DONE if release else ItemEventKind.DROPPED, item, deleted, claim)
+def _classify_changes(item: ItemId, changes: _ItemChanges) -> Iterator[ItemEvent]:
+    """Yield the events of one item, following the table in the module's docstring."""
+    item_creation = changes.get((_ITEM_ITSELF, EventType.CREATED))
+    item_deletion = changes.get((_ITEM_ITSELF, EventType.DELETED))
+    error_creation = changes.get((ERROR, EventType.CREATED))
+    claim_deletion = _find_claim_deletion(changes)
+
+    claim = claim_deletion.path if claim_deletion else ""
+    error = ""
+    if error_creation and error_creation.new and error_creation.new.data:
+        error = error_creation.new.data.decode(errors="replace")
+
+    release = None
+    if claim_deletion and claim_deletion.reason is DeletionReason.RELEASED:
+        release = claim_deletion
+    elif claim_deletion:
+        yield ItemEvent(ItemEventKind.LOST, item, claim_deletion, claim)
+
+    if item_creation and item_deletion:  # the item was moved
+        _, directory_name = split(parent_of(item_creation.path))
+        if directory_name == DEAD:
+            yield ItemEvent(ItemEventKind.DEAD, item, item_creation, claim, error)
+        else:
+            yield ItemEvent(ItemEventKind.RETRIED, item, item_creation, claim)
+    elif item_creation:
+        yield ItemEvent(ItemEventKind.ADDED, item, item_creation)
+    elif item_deletion:
+        kind = ItemEventKind.DONE if release else ItemEventKind.DROPPED
+        yield ItemEvent(kind, item, item_deletion, claim)
     elif release:
-        yield ItemEvent(ItemEventKind.FAILED if failure else ItemEventKind.GIVEN_BACK, item, release, claim, error)
-    if taken := changes.get((CLAIM_PREFIX, EventType.CREATED)):
-        yield ItemEvent(ItemEventKind.TAKEN, item, taken)
+        kind = ItemEventKind.FAILED if error_creation else ItemEventKind.GIVEN_BACK
+        yield ItemEvent(kind, item, release, claim, error)
+
+    if claim_creation := changes.get((CLAIM_PREFIX, EventType.CREATED)):
+        yield ItemEvent(ItemEventKind.TAKEN, item, claim_creation)
+
+
+def _find_claim_deletion(changes: _ItemChanges) -> PastChange | None:
+    """Return the deletion of the item's claim. A claim that was written to as it was released has timed out."""
+    deletion = changes.get((CLAIM_PREFIX, EventType.DELETED))
+    is_marked_as_lost = (CLAIM_PREFIX, EventType.DATA_CHANGED) in changes  # see `loss_mark`
+    if deletion and deletion.reason is DeletionReason.RELEASED and is_marked_as_lost:
+        return deletion._replace(reason=DeletionReason.TIMED_OUT)
+    return deletion

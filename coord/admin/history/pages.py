@@ -44,12 +44,14 @@ class Bound(NamedTuple):
     ms: int = 0
 
     jump: Gap | None = None
-    """That jump; None if there was no jump, and for a zxid."""
+    """The latest jump of the cluster's time; None if there was no jump, or if the moment is a zxid."""
 
     @property
     def gap(self) -> Gap | None:
         """The jump, if the moment is before it."""
-        return self.jump if self.jump and time_of(self.ms) < self.jump.time else None
+        if self.jump and time_of(self.ms) < self.jump.time:
+            return self.jump
+        return None
 
     def is_before(self, zxid: int, time: datetime) -> bool:
         """Return whether this moment is before the change with this zxid and time."""
@@ -73,8 +75,8 @@ class Coverage(NamedTuple):
 
     def merged(self, other: Coverage) -> Coverage:
         """Return the limits of a result that consists of both results."""
-        gap = max(filter(None, (self.gap, other.gap)), default=None)
-        return Coverage(gap, self.is_filtered or other.is_filtered)
+        gaps = [gap for gap in (self.gap, other.gap) if gap is not None]
+        return Coverage(max(gaps, default=None), self.is_filtered or other.is_filtered)
 
 
 class HistoryReader:
@@ -96,7 +98,7 @@ class HistoryReader:
         return self._session.last_zxid
 
     async def bound(self, path: str, name: str, moment: Moment, *, may_be_future: bool = False) -> Bound:
-        """Convert the argument `name`. Raises `ValueError` for a moment in the future."""
+        """Convert a moment to a `Bound`. Raises `ValueError`, naming the argument `name`, if it is in the future."""
         if isinstance(moment, int):
             if moment < 0:
                 raise ValueError(f"{path}: {name} is {moment}; pass a zxid, a datetime or a timedelta")
@@ -104,8 +106,10 @@ class HistoryReader:
             return Bound(zxid=self._session.lineage.zxid_of(moment))
         if not isinstance(moment, datetime | timedelta):
             raise wrong_type(name, moment, "a zxid (an int), a datetime or a timedelta")
-        status = (await read_status(self._session)).history
-        now = time_of(status.now_ms)
+
+        status = await read_status(self._session)
+        history = status.history
+        now = time_of(history.now_ms)
         try:
             time = now - moment if isinstance(moment, timedelta) else moment.astimezone(UTC)
         except (OverflowError, ValueError):
@@ -115,19 +119,27 @@ class HistoryReader:
                 f"{path}: {time.isoformat(timespec='seconds')} is in the future, because the cluster's time is"
                 f" {now.isoformat(timespec='seconds')}; pass an earlier time, or check the time zone"
             )
-        jump = Gap(status.jump_zxid, time_of(status.jump_ms), is_clock_jump=True) if status.jump_zxid else None
-        return Bound(status.jump_zxid, max((time - EPOCH) // MILLISECOND, 1), jump)
+
+        jump = None
+        if history.jump_zxid:
+            jump = Gap(history.jump_zxid, time_of(history.jump_ms), is_clock_jump=True)
+        ms = max((time - EPOCH) // MILLISECOND, 1)  # 0 would mean that the bound is a zxid
+        return Bound(history.jump_zxid, ms, jump)
 
     async def period(
         self, path: str, since: Moment | None, until: Moment | None
     ) -> tuple[int, Bound | None, Bound | None]:
         """Return the present zxid, and the bounds of a period."""
         present = await self.present(path)
-        oldest = None if since is None else await self.bound(path, "since", since)
-        last = None if until is None else await self.bound(path, "until", until, may_be_future=True)
-        if last and last.jump and (oldest or Bound()).zxid < last.zxid:
-            oldest = last._replace(ms=0)  # `until` cannot be compared with the times before the jump
-        return max(present, (oldest or Bound()).zxid), oldest, last
+        start = None if since is None else await self.bound(path, "since", since)
+        end = None if until is None else await self.bound(path, "until", until, may_be_future=True)
+
+        start_zxid = start.zxid if start else 0
+        if end and end.jump and start_zxid < end.zxid:
+            # `until` cannot be compared with the times before the jump, so the period starts at the jump.
+            start = end._replace(ms=0)
+            start_zxid = start.zxid
+        return max(present, start_zxid), start, end
 
     async def read_period(
         self,
@@ -138,20 +150,22 @@ class HistoryReader:
         limit: float = inf,
     ) -> tuple[Coverage, int]:
         """Pass the changes of a period to `take`, the newest first. Return the coverage, and `History.zxid`."""
-        present, oldest, last = await self.period(selection.path, since, until)
-        newest, until_ms = present if last is None or last.ms else last.zxid, last.ms if last else 0
-        reached = (oldest or Bound()).zxid
+        present, start, end = await self.period(selection.path, since, until)
+        until_ms = end.ms if end else 0
+        newest = end.zxid if end and not until_ms else present
+        highest_zxid = start.zxid if start else 0
 
         def note_and_take(change: PastChange) -> None:
-            nonlocal reached
-            reached = max(reached, change.zxid)
+            nonlocal highest_zxid
+            highest_zxid = max(highest_zxid, change.zxid)
             take(change)
 
         with self._session.lineage.pinned(selection.path):
             coverage = await self.read(
-                selection, note_and_take, newest=newest, since=oldest, until_ms=until_ms, limit=limit
+                selection, note_and_take, newest=newest, since=start, until_ms=until_ms, limit=limit
             )
-        return coverage, reached if until_ms else newest
+        complete_until = highest_zxid if until_ms else newest
+        return coverage, complete_until
 
     async def read(
         self,
@@ -164,44 +178,63 @@ class HistoryReader:
         limit: float = inf,
     ) -> Coverage:
         """Pass the changes after `since` up to the zxid `newest` to `take`, the newest first, and at most `limit`."""
-        session, (path, scope, only_ephemeral, max_data_bytes) = self._session, selection
-        full, since = session.chroot.to_server(path), since or Bound()
+        session = self._session
+        path, scope, only_ephemeral, max_data_bytes = selection
+        server_path = session.chroot.to_server(path)
+        since = since or Bound()
         if newest <= since.zxid:
             return Coverage(since.gap)
+
         record = ReadHistoryRequest(
-            full, scope, only_ephemeral, newest, 0, since.zxid, since.ms, until_ms, max_data_bytes
+            server_path, scope, only_ephemeral, newest, 0, since.zxid, since.ms, until_ms, max_data_bytes
         )
         is_filtered = False
         while True:
             page = await _read_page(record, session)
             is_filtered |= page.is_filtered
-            for change in page.changes[: int(min(limit, len(page.changes)))]:
-                take(_past_change(change, session.chroot))
+            count = int(min(limit, len(page.changes)))
+            for change in page.changes[:count]:
+                take(_convert_change(change, session.chroot))
             limit -= len(page.changes)
-            if limit <= 0 or not (page.has_more or page.has_gap):
-                return Coverage(since.gap if limit > 0 else None, is_filtered)
+
+            if limit <= 0:
+                return Coverage(None, is_filtered)
             if page.has_gap:
                 return Coverage(Gap(page.reaches_zxid, time_of(page.reaches_ms)), is_filtered)
-            if (record.before, record.skip) == (page.before, page.skip):
+            if not page.has_more:
+                return Coverage(since.gap, is_filtered)
+
+            has_advanced = page.before != record.before or page.skip != record.skip
+            if not has_advanced:
                 await anyio.sleep(EMPTY_PAGE_PAUSE)
-            record.before, record.skip = page.before, page.skip
+            record.before = page.before
+            record.skip = page.skip
 
 
 async def _read_page(record: ReadHistoryRequest, session: Session) -> HistoryPage:
     request = Request(OpCode.READ_HISTORY, record.encode(), record.path, is_repeatable=True)
-    return HistoryPage.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
+    answer = await session.call_extension(request)
+    return HistoryPage.decode(answer.frame, ANSWER_OFFSET)
 
 
-def _past_change(record: HistoryRecord, chroot: Chroot) -> PastChange:
-    old_acl = None if record.old_acl == DROPPED_ACL else record.old_acl
+def _convert_change(record: HistoryRecord, chroot: Chroot) -> PastChange:
+    # On the wire, an optional znode is a list with at most one element.
+    old = None
+    if record.old_znode:
+        old_acl = None if record.old_acl == DROPPED_ACL else record.old_acl
+        old = PastZnode(record.old_znode[0].data, record.old_znode[0].stat, old_acl)
+    new = None
+    if record.new_znode:
+        new = PastZnode(record.new_znode[0].data, record.new_znode[0].stat, None)
+
     return PastChange(
-        record.zxid,
-        time_of(record.time_ms),
-        EventType(record.type),
-        chroot.to_client(record.path),
-        next((PastZnode(old.data, old.stat, old_acl) for old in record.old_znode), None),
-        next((PastZnode(new.data, new.stat, None) for new in record.new_znode), None),
-        record.author if record.author.kind else None,
-        record.owner if record.owner.kind else None,
-        DeletionReason(record.reason) if record.reason else None,
+        zxid=record.zxid,
+        time=time_of(record.time_ms),
+        type=EventType(record.type),
+        path=chroot.to_client(record.path),
+        old=old,
+        new=new,
+        author=record.author if record.author.kind else None,
+        owner=record.owner if record.owner.kind else None,
+        reason=DeletionReason(record.reason) if record.reason else None,
     )

@@ -3,7 +3,7 @@
 The scan has seen some of the changes that were made while it ran, and has missed others. That does not matter, because
 the oldest change of a znode after the moment has the znode as it was at that moment.
 
-A time stands for the last change that is not later.
+If the moment is a time, it means the state after the last change at or before that time.
 """
 
 from collections.abc import Callable
@@ -19,33 +19,41 @@ from coord_protocol.records import EventType
 
 
 class _Undo:
-    """The result of a scan, from which changes are taken back, the newest first."""
+    """The result of a scan, in which changes are undone from the newest to the oldest."""
 
     def __init__(self, znodes: dict[str, PastZnode]) -> None:
         self.znodes = znodes
         self._exact: set[str] = set()
         """Paths whose `Stat` is known to count all changes of children that are still to be undone."""
 
-    def take_back(self, change: PastChange) -> None:
-        path, old = change.path, change.old
+    def undo(self, change: PastChange) -> None:
+        path = change.path
+        old = change.old
         if old is None:
             self.znodes.pop(path, None)
         elif change.type != EventType.NONE:
             self.znodes[path] = old
         elif later := self.znodes.get(path):  # the record of a new ACL has no data
-            self.znodes[path] = PastZnode(later.data, old.stat._replace(data_length=later.stat.data_length), old.acl)
+            stat = old.stat._replace(data_length=later.stat.data_length)
+            self.znodes[path] = PastZnode(later.data, stat, old.acl)
         self._exact.add(path)
         if change.type in (EventType.CREATED, EventType.DELETED) and path != "/":
-            self._uncount(parent_of(path), change)
+            self._undo_child_change(parent_of(path), change)
 
-    def _uncount(self, path: str, change: PastChange) -> None:
+    def _undo_child_change(self, path: str, change: PastChange) -> None:
         """Take the creation or deletion of a child out of the `Stat` of `path`, unless the scan has missed it."""
         parent = self.znodes.get(path)
-        if parent is None or (path not in self._exact and change.zxid > parent.stat.pzxid):
+        if parent is None:
             return
-        cversion, children = parent.stat.cversion - 1, parent.stat.num_children + (1 if change.old else -1)
+        was_missed_by_scan = path not in self._exact and change.zxid > parent.stat.pzxid
+        if was_missed_by_scan:
+            return
+
+        was_deletion = change.old is not None
+        num_children = parent.stat.num_children + 1 if was_deletion else parent.stat.num_children - 1
+        cversion = parent.stat.cversion - 1
         pzxid = change.zxid - 1 if cversion else parent.stat.czxid
-        stat = parent.stat._replace(cversion=cversion, num_children=children, pzxid=pzxid)
+        stat = parent.stat._replace(cversion=cversion, num_children=num_children, pzxid=pzxid)
         self.znodes[path] = parent._replace(stat=stat)
         self._exact.add(path)
 
@@ -56,7 +64,8 @@ class _Rewind:
     def __init__(self, reader: HistoryReader, selection: Selection, start: int, moment: Bound) -> None:
         self._reader = reader
         self._selection = selection
-        self._start = self._fetched = start
+        self._start = start
+        self._fetched_until = start
         self._moment = moment
         self._recent: list[PastChange] = []
         """Changes after `start`, the oldest first. They are undone whatever their times are."""
@@ -65,9 +74,9 @@ class _Rewind:
         """Fetch the latest changes. A long scan does this in between, because the history may be short."""
         newest = self._reader.client.session.lineage.zxid
         changes: list[PastChange] = []
-        await self._read(changes.append, newest, Bound(self._fetched))
+        await self._read(changes.append, newest, Bound(self._fetched_until))
         self._recent += reversed(changes)
-        self._fetched = newest
+        self._fetched_until = newest
 
     async def run(self, take: Callable[[PastChange], object]) -> None:
         """Pass all changes to `take`, the newest first. Raises `HistoryCompacted` and `NoAuth` if some are missing."""
@@ -77,10 +86,11 @@ class _Rewind:
         await self._read(take, self._start, self._moment)
 
     async def _read(self, take: Callable[[PastChange], object], newest: int, since: Bound) -> None:
-        _require_all(self._selection.path, await self._reader.read(self._selection, take, newest=newest, since=since))
+        coverage = await self._reader.read(self._selection, take, newest=newest, since=since)
+        _require_complete(self._selection.path, coverage)
 
 
-def _require_all(path: str, coverage: Coverage) -> None:
+def _require_complete(path: str, coverage: Coverage) -> None:
     if gap := coverage.gap:
         begin = f"zxid {gap.zxid}, {gap.time.isoformat(timespec='milliseconds')}"
         if gap.is_clock_jump:
@@ -100,14 +110,16 @@ async def read_znodes(
     needs_data: bool = True,
     on_step: OnStep | None = None,
 ) -> dict[str, PastZnode]:
-    """Return the znodes at a moment by path; see `ClusterHistory.read`. None stands for the present.
+    """Return the znodes as they were at the moment `at`, or at present if `at` is None. See `ClusterHistory.read`.
 
-    Without `needs_data`, a dropped value is no error.
+    If `needs_data` is false, a value that the history has dropped is not an error.
     """
-    client, start = reader.client, await reader.present(path)
-    moment = Bound(start) if at is None else await reader.bound(path, "at", at)
-    start = max(start, moment.zxid)
-    rewind = _Rewind(reader, Selection(path, HistoryScope.SUBTREE if recursive else HistoryScope.ZNODE), start, moment)
+    client = reader.client
+    present = await reader.present(path)
+    moment = Bound(present) if at is None else await reader.bound(path, "at", at)
+    start = max(present, moment.zxid)
+    scope = HistoryScope.SUBTREE if recursive else HistoryScope.ZNODE
+    rewind = _Rewind(reader, Selection(path, scope), start, moment)
 
     async def after_step(count: int) -> None:
         await rewind.fetch_recent()
@@ -115,54 +127,66 @@ async def read_znodes(
             await on_step(count)
 
     with client.session.lineage.pinned(path):
-        scanned = await scan(
-            client, path, follows=all_paths if recursive else None, with_acls=with_acls, on_step=after_step
-        )
-        own = {} if recursive else dict(scanned)
-        await rewind.run(_Undo(scanned).take_back)
-        if not recursive and path in scanned and scanned[path].stat.cversion:
+        follows = all_paths if recursive else None
+        znodes = await scan(client, path, follows=follows, with_acls=with_acls, on_step=after_step)
+        as_scanned = {} if recursive else dict(znodes)
+        await rewind.run(_Undo(znodes).undo)
+
+        if not recursive and path in znodes and znodes[path].stat.cversion:
             # The counters of a parent also depend on the changes of its children, whose data is not needed.
             children = Selection(path, HistoryScope.CHILDREN, max_data_bytes=0)
+            with_children = _Undo(as_scanned)
             with suppress(NoAuth):
-                await _Rewind(reader, children, start, moment).run(_Undo(own).take_back)
-                if path in own and own[path].stat.mzxid == scanned[path].stat.mzxid:
-                    scanned[path] = scanned[path]._replace(stat=own[path].stat)
-    found = {
-        each: znode if with_acls else znode._replace(acl=None)
-        for each, znode in sorted(scanned.items())
-        if not is_left_out(client, path, each)
-    }
-    for each, znode in found.items():
-        if (needs_data and znode.is_data_dropped) or (with_acls and znode.acl is None):
-            part = f"large value of {znode.stat.data_length:,} bytes" if znode.is_data_dropped else "long ACL"
-            raise HistoryCompacted(
-                each, f"the history has dropped this {part} to save space; choose a later moment, or use a backup"
-            )
-    return found
+                await _Rewind(reader, children, start, moment).run(with_children.undo)
+                recounted = with_children.znodes.get(path)
+                if recounted is not None and recounted.stat.mzxid == znodes[path].stat.mzxid:
+                    znodes[path] = znodes[path]._replace(stat=recounted.stat)
+
+    result = {}
+    for znode_path, znode in sorted(znodes.items()):
+        if not is_left_out(client, path, znode_path):
+            _require_not_dropped(znode_path, znode, needs_data=needs_data, needs_acl=with_acls)
+            result[znode_path] = znode if with_acls else znode._replace(acl=None)
+    return result
+
+
+def _require_not_dropped(path: str, znode: PastZnode, *, needs_data: bool, needs_acl: bool) -> None:
+    """Raise `HistoryCompacted` if the history has dropped a part of the znode that the caller needs."""
+    lacks_data = needs_data and znode.is_data_dropped
+    lacks_acl = needs_acl and znode.acl is None
+    if lacks_data or lacks_acl:
+        part = f"large value of {znode.stat.data_length:,} bytes" if znode.is_data_dropped else "long ACL"
+        raise HistoryCompacted(
+            path, f"the history has dropped this {part} to save space; choose a later moment, or use a backup"
+        )
 
 
 async def read_children(reader: HistoryReader, path: str, at: Moment) -> list[str]:
     """Return the sorted names of a znode's children at a moment. Raises `NoNode`."""
-    client, start = reader.client, await reader.present(path)
+    client = reader.client
+    present = await reader.present(path)
     moment = await reader.bound(path, "at", at)
-    rewind = _Rewind(reader, Selection(path, HistoryScope.CHILDREN, max_data_bytes=0), max(start, moment.zxid), moment)
+    start = max(present, moment.zxid)
+    rewind = _Rewind(reader, Selection(path, HistoryScope.CHILDREN, max_data_bytes=0), start, moment)
     names: set[str] = set()
     exists = False
 
-    def take_back(change: PastChange) -> None:
+    def undo(change: PastChange) -> None:
         nonlocal exists
         if change.path == path:
             exists = change.old is not None
-        elif change.old is None:
-            names.discard(split(change.path)[1])
+            return
+        _, name = split(change.path)
+        if change.old is None:
+            names.discard(name)
         else:
-            names.add(split(change.path)[1])
+            names.add(name)
 
     with client.session.lineage.pinned(path):
         with suppress(NoNode):
             names.update(await client.get_children(path, in_pages=True))
             exists = True
-        await rewind.run(take_back)
+        await rewind.run(undo)
     if not exists:
         raise NoNode(path, summary="the znode did not exist at that moment")
     return sorted(names)

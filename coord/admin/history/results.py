@@ -10,26 +10,26 @@ from coord_protocol.records import ACL, EventType, Stat
 T = TypeVar("T")
 
 Moment: TypeAlias = int | datetime | timedelta
-"""A zxid, a time, or the distance from now into the past. A time without a time zone is local."""
+"""A point in the history: a zxid, a time, or a `timedelta` before now. A time without a time zone is local."""
 
 EPOCH: Final = datetime.fromtimestamp(0, UTC)
 MILLISECOND: Final = timedelta(milliseconds=1)
 
 
 def time_of(ms: int) -> datetime:
-    """Return the time for a value of the cluster's time."""
+    """Convert the cluster's time in milliseconds to a `datetime` in UTC."""
     return EPOCH + ms * MILLISECOND
 
 
 class PastZnode(NamedTuple):
-    """A znode at one moment."""
+    """The data, metadata and ACL that a znode had at a past moment."""
 
     data: bytes | None
-    """None if the znode has null as its data, which Java clients distinguish from empty data. Also None if
-    `is_data_dropped`."""
+    """The znode's data. None if the data is null, which Java clients distinguish from empty data, or if
+    `is_data_dropped` is true."""
 
     stat: Stat
-    """Metadata. `data_length` is the whole length, also if `data` was cut."""
+    """The znode's metadata. `data_length` is the full length, even if `data` was truncated."""
 
     acl: tuple[ACL, ...] | None
     """The ACL, as `Client.get_acl` would have shown it; None if it was not read, or if the history has dropped it."""
@@ -41,7 +41,7 @@ class PastZnode(NamedTuple):
 
 
 class PastChange(NamedTuple):
-    """One change of a znode in the past."""
+    """One entry in the history of a znode: what changed, when, and who changed it."""
 
     zxid: int
     """Zxid of the transaction."""
@@ -50,7 +50,7 @@ class PastChange(NamedTuple):
     """The cluster's time at the change."""
 
     type: EventType
-    """CREATED, DATA_CHANGED or DELETED; NONE for a new ACL."""
+    """Kind of change: CREATED, DATA_CHANGED or DELETED, or NONE if the ACL was changed."""
 
     path: str
     """Path of the znode."""
@@ -62,7 +62,7 @@ class PastChange(NamedTuple):
     """The znode after the change, without its ACL; None for a deletion. It has no data if the change is a new ACL."""
 
     author: Actor | None
-    """Session that has made the change; None for an expiry, and for a merge of CRDT writes."""
+    """Session that made the change; None for an expiry, and for a merge of CRDT writes."""
 
     owner: Actor | None
     """Session or lease that owns the znode; None if the znode is not ephemeral."""
@@ -72,13 +72,13 @@ class PastChange(NamedTuple):
 
 
 class Tenure(NamedTuple):
-    """The period in which one session or lease has held a lock, a leadership, a permit or an ephemeral znode."""
+    """The period in which one session or lease held a lock, a leadership, a permit or an ephemeral znode."""
 
     path: str
-    """Path of the recipe. For LEASE and ZNODE, the path of the znode."""
+    """Path of the recipe, or of the znode itself if `kind` is LEASE or ZNODE."""
 
     kind: RecipeKind
-    """Recipe that the znode belongs to. LEASE and ZNODE are other znodes of a lease and of a session."""
+    """Kind of recipe that was held. A znode outside of any recipe is LEASE if a lease owns it, and otherwise ZNODE."""
 
     part: str
     """Name of the held item or partition; "" for other kinds."""
@@ -96,7 +96,7 @@ class Tenure(NamedTuple):
     """Session or lease that owns the znode."""
 
     joined: datetime
-    """Time at which the znode was created. A contender has waited from `joined` until `since`."""
+    """Time at which the znode was created. A contender waited from `joined` until `since`."""
 
     since: datetime | None
     """Time at which the contender became the holder; None if that was before the history begins."""
@@ -105,14 +105,14 @@ class Tenure(NamedTuple):
     """Time at which the znode was deleted; None while it exists."""
 
     reason: DeletionReason | None
-    """Reason why the tenure has ended; None while it lasts."""
+    """Reason why the tenure ended; None while it lasts."""
 
     ended_by: Actor | None
-    """Session that has ended the tenure; None while it lasts, and after an expiry."""
+    """Session that ended the tenure; None while it lasts, and after an expiry."""
 
     @property
     def recipe(self) -> Recipe:
-        """The path and the kind."""
+        """The recipe that was held, as its `path` and `kind`."""
         return Recipe(self.path, self.kind)
 
     @property
@@ -122,12 +122,12 @@ class Tenure(NamedTuple):
 
     @property
     def is_loss(self) -> bool:
-        """Whether the tenure has ended against the will of its holder."""
+        """Whether the tenure ended without the holder releasing it or closing its session."""
         return self.reason not in (None, DeletionReason.RELEASED, DeletionReason.SESSION_CLOSED)
 
 
 class Gap(NamedTuple):
-    """The point before which a query knows no changes. Usually this is the beginning of the history."""
+    """Marks a result as incomplete: changes before this point are unknown, usually because the history starts here."""
 
     zxid: int
     """The history has all changes after this zxid."""
@@ -136,11 +136,11 @@ class Gap(NamedTuple):
     """Time of that zxid."""
 
     is_clock_jump: bool = False
-    """Whether the cluster's time has jumped at this point. A query without times can still read earlier changes."""
+    """Whether the cluster's time jumped at this point. A query by zxid can still read earlier changes."""
 
 
 class History(NamedTuple, Generic[T]):
-    """The result of a query, and the limits of that result."""
+    """The result of a history query: the items that were found, and whether any may be missing."""
 
     items: list[T]
     """Changes or tenures, the oldest first."""

@@ -1,5 +1,7 @@
-"""Read the present znodes of a subtree. A scan reads one znode after the other, so it can see a part of a
-transaction."""
+"""Read the current znodes of a subtree.
+
+A scan reads the znodes one by one, so it can see only a part of a concurrent transaction.
+"""
 
 from collections.abc import Awaitable, Callable
 from typing import Final
@@ -41,10 +43,14 @@ async def scan(
     async def read(path: str) -> None:
         try:
             znode = await _get(client, path)
-            acl = (await client.get_acl(path))[0] if with_acls else None
+            acl = None
+            if with_acls:
+                acl, _ = await client.get_acl(path)
             if follows and znode.stat.num_children:
-                children = (join(path, name) for name in await client.get_children(path, in_pages=True))
-                waiting.extend(each for each in children if follows(each) and not is_left_out(client, root, each))
+                for name in await client.get_children(path, in_pages=True):
+                    child = join(path, name)
+                    if follows(child) and not is_left_out(client, root, child):
+                        waiting.append(child)
             found[path] = PastZnode(znode.data, znode.stat, acl)
         except NoNode:
             return
@@ -74,6 +80,7 @@ def is_left_out(client: Client, root: str, path: str) -> bool:
 
 async def _get(client: Client, path: str) -> GetDataResponse:
     """Read a znode. `Client.get` would turn null into empty data."""
-    full = client.session.chroot.to_server(path)
-    request = Request(OpCode.GET_DATA, GetDataRequest(full, watch=False).encode(), full, is_repeatable=True)
-    return GetDataResponse.decode((await client.session.call(request)).frame, ANSWER_OFFSET)
+    server_path = client.session.chroot.to_server(path)
+    body = GetDataRequest(server_path, watch=False).encode()
+    answer = await client.session.call(Request(OpCode.GET_DATA, body, server_path, is_repeatable=True))
+    return GetDataResponse.decode(answer.frame, ANSWER_OFFSET)

@@ -16,12 +16,16 @@ def format_acl(acl: ACL) -> str:
     >>> format_acl(ACL(31, "world", "anyone")), format_acl(ACL(3, "ip", "10.0.0.0/8"))
     ('world:anyone:cdrwa', 'ip:10.0.0.0/8:rw')
     """
-    return f"{acl.scheme}:{acl.id}:{''.join(letter for letter, bit in LETTERS.items() if acl.perms & bit)}"
+    return f"{acl.scheme}:{acl.id}:{_format_permissions(acl)}"
+
+
+def _format_permissions(acl: ACL) -> str:
+    return "".join(letter for letter, bit in LETTERS.items() if acl.perms & bit)
 
 
 def acl_documents(acls: Iterable[ACL]) -> list[dict[str, str]]:
     """Return ACL entries in the form that `--json` prints, with `permissions` as `LETTERS`."""
-    return [{"scheme": acl.scheme, "id": acl.id, "permissions": format_acl(acl).rpartition(":")[2]} for acl in acls]
+    return [{"scheme": acl.scheme, "id": acl.id, "permissions": _format_permissions(acl)} for acl in acls]
 
 
 acl_entry: Final = Parsed("SCHEME:ID:PERMISSIONS", parse_acl)

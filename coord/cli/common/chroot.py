@@ -1,4 +1,4 @@
-"""Paths in the replies that cover the whole cluster, such as the list of leases, for a user with a chroot."""
+"""Apply the user's chroot to the paths in cluster-wide replies, such as the list of leases."""
 
 from collections.abc import Iterable
 
@@ -11,4 +11,6 @@ def within_chroot(paths: Iterable[str], chroot: str) -> list[str]:
     >>> within_chroot(["/shop/jobs", "/shop", "/shopping"], "/shop"), within_chroot(["/shop"], "")
     (['/jobs', '/'], ['/shop'])
     """
-    return [path.removeprefix(chroot) or "/" for path in paths if not chroot or is_within(path, chroot)]
+    if chroot:
+        paths = [path for path in paths if is_within(path, chroot)]
+    return [path.removeprefix(chroot) or "/" for path in paths]

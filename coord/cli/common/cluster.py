@@ -31,7 +31,7 @@ from coord.admin.operators import as_operator
 from coord.cli.common.acl_option import acl_entry
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments, errors_as_exit_codes, first_leaf
 from coord.cli.common.parameters import Duration, Parsed
-from coord.cli.common.suggestions import similar_path
+from coord.cli.common.suggestions import find_similar_path
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.platform.unix_tool import SIGNAL_CHECK_INTERVAL
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, SessionState
@@ -66,12 +66,12 @@ _OPTIONS: Final = (
     click.option(
         "--servers", "--hosts", type=Parsed("HOST:PORT,…[/ROOT]", check_servers),
         envvar="COORD_SERVERS", show_envvar=True,
-        help=f"Servers to connect to, by default {DEFAULT_SERVERS}; paths are relative to ROOT, if given.",
+        help=f"Servers to connect to, by default {DEFAULT_SERVERS}. With ROOT, all paths are relative to ROOT.",
     ),
     click.option(
         "--auth", type=Parsed("SCHEME:CREDENTIALS", parse_credentials), multiple=True, envvar="COORD_AUTH",
         show_envvar=True, help="Credentials: digest:USER:PASSWORD, sasl:USER:PASSWORD or kerberos:SERVICE. `ps` shows "
-        "them to all users: prefer the variable, which can hold several, separated by spaces.",
+        "this option to all users, so prefer the environment variable, which takes a space-separated list.",
     ),
     click.option(
         "--default-acl", type=acl_entry, multiple=True, envvar="COORD_DEFAULT_ACL", show_envvar=True,
@@ -80,11 +80,11 @@ _OPTIONS: Final = (
     ),
     click.option(
         "--tls-ca", type=_FILE, envvar="COORD_TLS_CA", show_envvar=True,
-        help="Use TLS, and trust only servers with a certificate of this CA.",
+        help="Use TLS, and trust only server certificates signed by this CA.",
     ),
     click.option(
         "--tls-cert", type=_FILE, envvar="COORD_TLS_CERT", show_envvar=True,
-        help="Use TLS with this client certificate. Without --tls-ca, the system's CAs are trusted.",
+        help="Use mutual TLS (mTLS) with this client certificate. Without --tls-ca, the system's CAs are trusted.",
     ),
     click.option(
         "--tls-key", type=_FILE, envvar="COORD_TLS_KEY", show_envvar=True,
@@ -92,8 +92,8 @@ _OPTIONS: Final = (
     ),
     click.option(
         "--profile", metavar="NAME|FILE", envvar="COORD_PROFILE", show_envvar=True,
-        help="Take servers, credentials, default ACL and TLS files from [NAME] in ~/.config/coord.toml, or from "
-        "[default] in FILE, whose name has a slash or ends with .toml.",
+        help="Read servers, credentials, default ACL and TLS files from [NAME] in ~/.config/coord.toml, or from "
+        "[default] in FILE. A value that contains a slash or ends with .toml is a FILE.",
     ),
 )  # fmt: skip
 
@@ -108,7 +108,7 @@ class SharedSession(NamedTuple):
         """Run `work` in the session's event loop, and return its result."""
         task = self.portal.start_task_soon(work, self.client)
         try:
-            while not wait([task], SIGNAL_CHECK_INTERVAL).done:  # on Windows, Ctrl-C ends no wait of a thread
+            while not wait([task], SIGNAL_CHECK_INTERVAL).done:  # on Windows, Ctrl-C does not interrupt a wait
                 pass
             return task.result()
         finally:
@@ -166,7 +166,7 @@ class ClusterOptions:
     @property
     def logins(self) -> tuple[tuple[str, str], ...]:
         """The items of `auth` that are SASL logins."""
-        return tuple(each for each in self._current_auth if each[0] in SASL_SCHEMES)
+        return tuple((scheme, credentials) for scheme, credentials in self._current_auth if scheme in SASL_SCHEMES)
 
     @property
     def _current_auth(self) -> tuple[tuple[str, str], ...]:
@@ -175,7 +175,8 @@ class ClusterOptions:
     def at(self, *addresses: Address, chroot: str = "") -> "ClusterOptions":
         """Return the options for a separate session with one of these servers, by default without a chroot."""
         named = self.named or tuple(self.addresses)
-        return replace(self, servers=",".join(map(str, addresses)) + chroot, session=None, named=named)
+        servers = ",".join(map(str, addresses)) + chroot
+        return replace(self, servers=servers, session=None, named=named)
 
     @asynccontextmanager
     async def connect(self, **options: Any) -> AsyncIterator[Client]:
@@ -186,9 +187,13 @@ class ClusterOptions:
             options.setdefault("look_up_timeout", LOOK_UP_TIMEOUT)
         if self.timeout > DEFAULT_TIMEOUT and not self.named:
             options.setdefault("observer", _report_search)
-        is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)
-        # A SASL login sends no password, and a server may require the login before it reports its cluster id.
-        auth = self.logins if is_learned else self.renewable_auth or self.auth
+
+        is_learned = bool(self.named) and not set(self.addresses).issubset(self.named)
+        # A server at a learned address gets only the SASL logins at first. They send no password, and the server may
+        # require a login before it reports its cluster id.
+        all_credentials = self.renewable_auth or self.auth
+        auth = self.logins if is_learned else all_credentials
+
         async with AsyncExitStack() as stack:
             try:
                 client = await stack.enter_async_context(open_client(self.servers, auth=auth, tls=self.tls, **options))
@@ -196,28 +201,35 @@ class ClusterOptions:
                 if not options.get("status_only") and (outage := await self._describe_outage()):
                     raise OperationTimeout(outage, definite=True) from None
                 raise
+
             if is_learned:
                 await self._trust_if_same_cluster(client)
             elif (self.named and self.auth) or self.logins:
-                with suppress(CoordError):  # a plain ZooKeeper has no status, and names no other servers
-                    if (cluster_id := (await Admin(client).status()).cluster_id) is not None:
-                        self.cluster_ids.add(cluster_id)
+                await self._remember_cluster_id(client)
             yield client
 
+    async def _remember_cluster_id(self, client: Client) -> None:
+        """Add the cluster id of a server that the user has named to `cluster_ids`."""
+        with suppress(CoordError):  # a plain ZooKeeper has no status, and names no other servers
+            status = await Admin(client).status()
+            if status.cluster_id is not None:
+                self.cluster_ids.add(status.cluster_id)
+
     async def _trust_if_same_cluster(self, client: Client) -> None:
-        """Give the user's credentials and operator rights to a session at a learned address, if the server belongs to
-        the user's cluster.
+        """Use the user's credentials and operator rights at a learned address, if it belongs to the user's cluster.
 
-        A member may advertise an address, such as 127.0.0.1, that leads to another cluster on this machine. So the
-        credentials are sent only if the server reports the cluster id of a named server.
+        A member may advertise an address, such as 127.0.0.1, that leads to another cluster on this machine. The
+        credentials are therefore sent only if the server reports the cluster id of a named server.
 
-        A hostile named server could make another server report that id, but it has received the credentials already. It
-        does not have the user's operator rights. So the operator socket is used only if the learned server also lists a
-        named server as a member.
+        A hostile named server could make another server report that id. It would gain nothing from the credentials,
+        which it has already received, but it does not have the user's operator rights. For that reason, the operator
+        socket is used only if the learned server also lists a named server as a member.
         """
         status = await Admin(client).status()
-        members = {member.client for member in status.members.values()}
-        client.session.may_use_operator_socket = not members.isdisjoint(map(str, self.named))
+        advertised = {member.client for member in status.members.values()}
+        lists_named_server = any(str(address) in advertised for address in self.named)
+        client.session.may_use_operator_socket = lists_named_server
+
         if status.cluster_id in self.cluster_ids:
             for scheme, credentials in self._current_auth:
                 if scheme not in SASL_SCHEMES:
@@ -237,7 +249,9 @@ class ClusterOptions:
             if awaits_election:
                 await _await_election(client, timeout)
             with anyio.move_on_after(timeout):
-                return await read_unfiltered(client, lambda one: Admin(one).status(), lambda status: status.is_filtered)
+                return await read_unfiltered(
+                    client, lambda reader: Admin(reader).status(), lambda status: status.is_filtered
+                )
         raise OperationTimeout(f"{address}: no status in {timeout:g} s")
 
     async def monitor(self, address: Address, timeout: float) -> dict[str, str]:
@@ -251,11 +265,16 @@ class ClusterOptions:
         `path`: the path that the work reads. A server without a quorum is used if this path is in a CRDT subtree.
         """
         with errors_as_exit_codes():
-            return self._run(partial(self._with_report, self._with_timeout(work, is_list=is_list)), path=path)
+            work = self._with_timeout(work, is_list=is_list)
+            work = partial(self._run_with_report, work)
+            return self._run(work, path=path)
 
     def write(self, work: Work[T], *, is_list: bool = False) -> T:
-        """Like `read`, for work that writes. The history names the user as the author, and the message of a connection
-        error says whether the work may have had an effect."""
+        """Like `read`, but for work that writes.
+
+        The history names the user as the author, and the message of a connection error says whether the work may have
+        had an effect.
+        """
         return self.follow(self._with_timeout(work, is_list=is_list), writes=True)
 
     def follow(self, work: Work[T], *, writes: bool = False, reports_waits: bool = False) -> T:
@@ -263,19 +282,23 @@ class ClusterOptions:
 
         `reports_waits`: the work itself tells the user what it waits for.
         """
-        work = work if reports_waits else partial(self._with_report, work)
+        if not reports_waits:
+            work = partial(self._run_with_report, work)
+
         with errors_as_exit_codes(writes=writes):
-            return self._run(partial(_with_unknown_outcome, work), author=_author()) if writes else self._run(work)
+            if not writes:
+                return self._run(work)
+            return self._run(partial(_run_with_unknown_outcome, work), author=_get_author_name())
 
     def _with_timeout(self, work: Work[T], *, is_list: bool) -> Work[T]:
-        async def limited(client: Client) -> T:
+        async def work_with_timeout(client: Client) -> T:
             with anyio.move_on_after(self.list_timeout if is_list else self.timeout):
                 return await work(client)
             raise OperationTimeout(f"{self.servers}: no answer in {self.timeout:g} s")
 
-        return limited
+        return work_with_timeout
 
-    async def _with_report(self, work: Work[T], client: Client) -> T:
+    async def _run_with_report(self, work: Work[T], client: Client) -> T:
         async with self.reporting_trouble(client):
             return await work(client)
 
@@ -290,13 +313,7 @@ class ClusterOptions:
             lines: list[str] = []
             while not lines:
                 await anyio.sleep(PATIENCE)
-                is_connected = client.state is SessionState.CONNECTED
-                if is_connected and only_outages:
-                    continue
-                if (diagnosis := await self._diagnose()) is None:  # ZooKeeper reports no status, also if it works
-                    lines = [] if is_connected else [f"no server of {self.servers} answers; see `coord doctor`"]
-                elif diagnosis.leader is None or not only_outages:
-                    lines = diagnosis.lines()
+                lines = await self._describe_trouble(client, only_outages=only_outages)
             click.echo("waiting: " + "\n".join(map(printable, lines)), err=True)
 
         try:
@@ -307,9 +324,24 @@ class ClusterOptions:
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
 
+    async def _describe_trouble(self, client: Client, *, only_outages: bool) -> list[str]:
+        """Return the lines that `reporting_trouble` prints, or no lines if there is nothing to report."""
+        is_connected = client.state is SessionState.CONNECTED
+        if is_connected and only_outages:
+            return []
+
+        diagnosis = await self._diagnose()
+        if diagnosis is None:
+            if is_connected:  # even a healthy ZooKeeper reports no status
+                return []
+            return [f"no server of {self.servers} answers; see `coord doctor`"]
+        if only_outages and diagnosis.leader is not None:
+            return []
+        return diagnosis.lines()
+
     def _run(self, work: Work[T], *, path: str | None = None, author: str | None = None) -> T:
         """Run `work` in the session of `coord shell`, or else in a new session."""
-        work = partial(_with_suggestion, work)
+        work = partial(_run_with_suggestion, work)
         if self.session is not None:
             return self.session.run(work)
         return anyio.run(self._run_in_new_session, work, path, author, backend="trio")
@@ -322,11 +354,11 @@ class ClusterOptions:
         async with self.connect(connect_timeout=self.timeout, read_only=not self.needs_quorum, name=author) as client:
             return await work(client)
 
-    async def _describe_outage(self) -> str:
-        """Return the error message for a cluster whose servers answer, but have no leader; otherwise ""."""
+    async def _describe_outage(self) -> str | None:
+        """Return the error message for a cluster whose servers answer, but have no leader; otherwise None."""
         diagnosis = await self._diagnose()
         if diagnosis is None or diagnosis.leader is not None:
-            return ""
+            return None
         return f"{self.servers}: {diagnosis.summary}; see `coord status`"
 
     async def _diagnose(self) -> "Diagnosis | None":
@@ -336,7 +368,8 @@ class ClusterOptions:
         from coord.cli.common.survey import ask_cluster, statuses_of  # noqa: PLC0415
 
         read_status = partial(self.status_of, timeout=min(self.timeout, DIAGNOSIS_TIMEOUT), awaits_election=False)
-        statuses = statuses_of(await ask_cluster(self.addresses, read_status))
+        answers = await ask_cluster(self.addresses, read_status)
+        statuses = statuses_of(answers)
         return diagnose(statuses) if statuses else None
 
 
@@ -352,19 +385,22 @@ async def _report_search(client: Client) -> None:
         click.echo(printable(f"waiting: no server reached yet: {client.session.last_error}"), err=True)
 
 
-async def _with_suggestion(work: Work[T], client: Client) -> T:
+async def _run_with_suggestion(work: Work[T], client: Client) -> T:
     """Run `work`. If a znode is missing, the error names an existing znode with a similar path."""
     try:
         return await work(client)
     except NoNode as error:
-        if (similar := await similar_path(client, error.path)) not in (None, error.path):
+        similar = await find_similar_path(client, error.path)
+        if similar is not None and similar != error.path:
             raise Failure(f"{error}; did you mean {similar}?", ExitCode.NO) from None
         raise
 
 
-async def _with_unknown_outcome(work: Work[T], client: Client) -> T:
-    """Run `work`, and mark its error as not definite: the error describes one request, and the work may have sent
-    others."""
+async def _run_with_unknown_outcome(work: Work[T], client: Client) -> T:
+    """Run `work`, and mark any error as not definite.
+
+    An error describes only one request, and the work may already have sent others.
+    """
     try:
         return await work(client)
     except (CoordError, ExceptionGroup) as error:
@@ -373,7 +409,7 @@ async def _with_unknown_outcome(work: Work[T], client: Client) -> T:
         raise
 
 
-def _author() -> str:
+def _get_author_name() -> str:
     """Return the name under which the history shows the writes of this command: `USER@HOST`."""
     try:
         user = getpass.getuser()
@@ -383,15 +419,20 @@ def _author() -> str:
 
 
 async def _await_election(client: Client, timeout: float) -> None:
-    """Wait up to `timeout` seconds until the server knows a leader and its cluster, so that a start or an election is
-    not reported as an outage."""
+    """Wait up to `timeout` seconds until the server knows its leader and its cluster id.
+
+    This keeps a server's start or an election from being reported as an outage.
+    """
     with anyio.move_on_after(timeout):
-        while (status := await Admin(client).status()).leader is None or status.cluster_id is None:
+        while True:
+            status = await Admin(client).status()
+            if status.leader is not None and status.cluster_id is not None:
+                return
             await anyio.sleep(ELECTION_POLL)
 
 
 async def _may_read(client: Client, path: str, timeout: float) -> bool:
-    """Return whether the server of a client that accepts read-only servers may answer the reads of `path`."""
+    """Return whether the client's server may answer reads of `path`. Only CRDT subtrees need no quorum."""
     if not client.is_read_only:
         client.session.require_quorum()  # plain reads must not become stale after a reconnection
         return True
@@ -400,24 +441,25 @@ async def _may_read(client: Client, path: str, timeout: float) -> bool:
     return False
 
 
-def cluster_of(context: click.Context) -> ClusterOptions:
+def read_cluster_options(context: click.Context) -> ClusterOptions:
     """Return the `ClusterOptions` of a command. Raises `Failure`.
 
     The command line takes precedence over the environment variables, and the variables over the profile. Inside
     `coord shell`, the result is the shell's options.
     """
     typed = [name for name in OPTIONS if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
-    if (shell := context.find_object(ClusterOptions)) is not None:
+    shell_options = context.find_object(ClusterOptions)
+    if shell_options is not None:
         if typed:
-            raise Failure(
-                f"the shell has one session: give {_option_of(typed[0])} to `coord shell` itself", ExitCode.USAGE
-            )
-        return shell
+            option = _format_option_name(typed[0])
+            raise Failure(f"the shell has one session: give {option} to `coord shell` itself", ExitCode.USAGE)
+        return shell_options
+
     with checking_arguments():
         settings = choose_settings(
             {name: context.params[name] for name in typed if name in context.params},
             warn=lambda text: click.echo(f"warning: {text}", err=True),
-            spell=_option_of,
+            spell=_format_option_name,
         )
     return ClusterOptions(
         settings.servers,
@@ -429,7 +471,7 @@ def cluster_of(context: click.Context) -> ClusterOptions:
     )
 
 
-def _option_of(name: str) -> str:
+def _format_option_name(name: str) -> str:
     return f"--{name.replace('_', '-')}"
 
 
@@ -438,8 +480,9 @@ def connection_options(command: Callable[..., T]) -> Callable[..., T]:
 
     @wraps(command)
     def with_cluster(*args: Any, **kwargs: Any) -> T:
-        others = {name: value for name, value in kwargs.items() if name not in OPTIONS}
-        return command(cluster_of(click.get_current_context()), *args, **others)
+        cluster = read_cluster_options(click.get_current_context())
+        other_kwargs = {name: value for name, value in kwargs.items() if name not in OPTIONS}
+        return command(cluster, *args, **other_kwargs)
 
     for option in reversed(_OPTIONS):
         option(with_cluster)
@@ -452,13 +495,14 @@ def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
     @connection_options
     @click.option(
         "--timeout", type=Duration(min=0, min_open=True),
-        help=f"Seconds to find a server, and again to get the answers.  [default: {DEFAULT_TIMEOUT:g}; none for lists]",
+        help="Seconds to wait for a server, and again for its answers.  "
+        f"[default: {DEFAULT_TIMEOUT:g}; no limit for reading lists]",
     )  # fmt: skip
     @wraps(command)
     def with_timeout(cluster: ClusterOptions, *args: Any, timeout: float | None, **kwargs: Any) -> T:
-        return command(
-            cluster if timeout is None else replace(cluster, timeout=timeout, list_timeout=timeout), *args, **kwargs
-        )
+        if timeout is not None:
+            cluster = replace(cluster, timeout=timeout, list_timeout=timeout)
+        return command(cluster, *args, **kwargs)
 
     return with_timeout
 

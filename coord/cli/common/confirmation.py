@@ -1,10 +1,10 @@
-"""The option with which a destructive command does not ask for confirmation."""
+"""The --yes option, which skips the confirmation prompt of a destructive command."""
 
 import sys
 
 import click
 
-yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
+yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation; required without a terminal.")
 
 
 def require_terminal_or_yes(yes: bool) -> None:

@@ -1,24 +1,26 @@
 """Whether a cluster has a quorum, and what to do about it. `coord status`, `top` and `doctor` show this diagnosis.
 
-It is computed from the statuses of the servers that answer. These statuses also tell about the other members, through
-the state of the links. So one address is enough, even if the client addresses of the other members are unknown.
+It is computed from the statuses of the servers that answer. Each status also describes the server's links to the other
+members, so one address is enough even if the client addresses of the other members are unknown.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from coord.cli.common.survey import clone_problem
+from coord.cli.common.survey import find_clone_problem
 from coord.core.status import Part, Role, ServerStatus
 from coord.server.peers.handshake import AuthFailure
 
 MAX_LAG: Final = 10_000  # entries; the members are asked at slightly different times, so a busy cluster shows some lag
 MAX_SILENCE_MS: Final = 1000  # time without a message from a member to the leader; about twenty heartbeats
 
-_ANSWERS_OF_MEMBERS: Final = frozenset(each.value for each in AuthFailure if each is not AuthFailure.NO_MEMBER)
-"""Link problems which show that the other member runs."""
+_PROBLEMS_OF_RUNNING_MEMBERS: Final = frozenset(
+    failure.value for failure in AuthFailure if failure is not AuthFailure.NO_MEMBER
+)
+"""Link problems which prove that the other member is running, because it has answered."""
 
-_RECOVER: Final = (
+_RECOVERY_ADVICE: Final = (
     "stop the remaining members, and make a new cluster of their directories with `coord restore DIRECTORY`"
 )
 
@@ -34,7 +36,7 @@ class Diagnosis:
     """Member id of the leader; None if the cluster accepts no writes."""
 
     tolerated_failures: int = 0
-    """Number of further voters that may fail without a loss of the quorum."""
+    """Number of further voters that may fail without quorum loss."""
 
     details: tuple[str, ...] = ()
     """Observations about single members and links."""
@@ -46,16 +48,23 @@ class Diagnosis:
         """Return the diagnosis as lines of text; no lines if there is nothing to do."""
         if not self.remedies:
             return []
-        return [self.summary, *(f"  {each}" for each in self.details), *(f"next: {each}" for each in self.remedies)]
+        details = [f"  {detail}" for detail in self.details]
+        remedies = [f"next: {remedy}" for remedy in self.remedies]
+        return [self.summary, *details, *remedies]
 
 
 def diagnose(statuses: Sequence[ServerStatus]) -> Diagnosis:
-    """Return the diagnosis for the statuses of all servers that answer. The caller has asked each member whose client
-    address is in one of these statuses."""
+    """Return the diagnosis for the statuses of all servers that answer.
+
+    The caller must have asked every member whose client address appears in one of these statuses.
+    """
     if not statuses:
         return Diagnosis("no server reports its status", remedies=("run `coord doctor` with the same options",))
-    if all(problems := [clone_problem(status) for status in statuses]):
-        return Diagnosis("no leader: each server that answers is a clone, or has moved", remedies=tuple(problems))
+
+    clone_problems = [problem for status in statuses if (problem := find_clone_problem(status))]
+    if len(clone_problems) == len(statuses):
+        return Diagnosis("no leader: each server that answers is a clone, or has moved", remedies=tuple(clone_problems))
+
     cluster = _Cluster(statuses)
     if not cluster.newest.members:
         return Diagnosis(
@@ -63,37 +72,48 @@ def diagnose(statuses: Sequence[ServerStatus]) -> Diagnosis:
             details=tuple(cluster.describe_members()),
             remedies=("check its --join, and announce it at the cluster with `coord member add`",),
         )
+
     has_majority = cluster.margin(cluster.running) >= 0
-    return _with_leader(cluster) if has_majority and cluster.leader is not None else _without_leader(cluster)
+    if has_majority and cluster.leader is not None:
+        return _diagnose_with_leader(cluster)
+    return _diagnose_without_leader(cluster)
 
 
 def leader_of(statuses: Collection[ServerStatus]) -> int | None:
     """Return the leader of the newest term; None if no server knows one, or if that member says that it does not lead.
 
-    A member that was cut off may still report the leader of an older term.
+    A partitioned member may still report the leader of an older term.
     """
     newest = max(statuses, key=lambda status: (status.term, status.leader is not None), default=None)
-    if newest is None or any(each.member == newest.leader != each.leader for each in statuses):
+    if newest is None:
         return None
+    for status in statuses:
+        if status.member == newest.leader and status.leader != status.member:
+            return None
     return newest.leader
 
 
 def leader_status(statuses: Collection[ServerStatus]) -> ServerStatus | None:
     """Return the leader's own status; None if the cluster has no leader, or if the leader has not answered."""
     leader = leader_of(statuses)
-    return next((status for status in statuses if status.member == leader), None)
+    for status in statuses:
+        if status.member == leader:
+            return status
+    return None
 
 
 def lag_of(status: ServerStatus, statuses: Iterable[ServerStatus]) -> int:
     """Return the number of entries that any of `statuses` reports as committed, and that `status` has not applied."""
-    return max(each.commit_index for each in statuses) - status.applied_index
+    return max(other.commit_index for other in statuses) - status.applied_index
 
 
 def describe_avoiding(statuses: Collection[ServerStatus]) -> list[str]:
     """Return a line for each member that avoids the leadership, according to the most recent of `statuses`."""
     newest = max(statuses, key=lambda status: status.applied_index, default=None)
-    members = {} if newest is None else newest.members
-    return [f"member {number} avoids the leadership" for number, known in members.items() if known.avoids_leadership]
+    if newest is None:
+        return []
+    avoiding = [member_id for member_id, member in newest.members.items() if member.avoids_leadership]
+    return [f"member {member_id} avoids the leadership" for member_id in avoiding]
 
 
 def max_silence_ms(leader: ServerStatus) -> float:
@@ -110,7 +130,7 @@ def link_problems(status: ServerStatus) -> dict[int, str]:
     }
 
 
-def _describe(status: ServerStatus) -> str:
+def _describe_member(status: ServerStatus) -> str:
     """Return a line with the id, the role, the term and the indexes of a member."""
     role = Role.RECOVERING if status.has_lost_data else status.role
     progress = f"commit index {status.commit_index}, applied index {status.applied_index}"
@@ -121,50 +141,71 @@ class _Cluster:
     """The combined status of all reachable servers."""
 
     def __init__(self, statuses: Sequence[ServerStatus]) -> None:
-        self.statuses = dict(sorted({status.member: status for status in statuses}.items()))
+        by_member = {status.member: status for status in statuses}
+        self.statuses = dict(sorted(by_member.items()))
         self.leader = leader_of(statuses)
-        self.newest = max(
-            statuses, key=lambda each: (bool(each.members), each.member == self.leader, each.term, each.last_index)
-        )
+        self.newest = max(statuses, key=self._rank_member_list)
         """The status whose list of members is used."""
-        voters = {number for number, known in self.newest.members.items() if known.part is Part.VOTER}
-        self.voter_sets = [voters, set(self.newest.outgoing_voters) or voters]
+
+        voters = {number for number, member in self.newest.members.items() if member.part is Part.VOTER}
+        former_voters = set(self.newest.outgoing_voters) or voters
+        self.voter_sets = [voters, former_voters]
         """The new voters and the former voters. A quorum is a majority of both."""
-        self.voters = voters.union(self.newest.outgoing_voters)
+        self.voters = voters | former_voters
+
         self.recovering = {status.member for status in statuses if status.has_lost_data} & self.voters
         self.hung = {status.member for status in statuses if status.hung_disk_s} & self.voters
         self.full = {status.member for status in statuses if status.is_disk_full}
+
         reports = [report for status in statuses for report in status.members.items()]
-        self.linked = {number for number, known in reports if known.is_linked}
-        refusing = {number for number, known in reports if known.link_problem in _ANSWERS_OF_MEMBERS}
-        # A frozen member keeps its links. Without a leader, only its silence at the client port shows that.
-        asked = {number for number, known in reports if known.client and self.leader is None}
-        self.running = self.statuses.keys() | (self.linked - asked) | refusing
+        self.linked = {number for number, member in reports if member.is_linked}
+        refusing = {number for number, member in reports if member.link_problem in _PROBLEMS_OF_RUNNING_MEMBERS}
+        presumed_running = self.linked
+        if self.leader is None:
+            # A frozen member keeps its links. Without a leader, only its silence at the client port reveals it, so a
+            # link proves nothing about a member that was asked there.
+            asked = {number for number, member in reports if member.client}
+            presumed_running = self.linked - asked
+        self.running = self.statuses.keys() | presumed_running | refusing
+
+    def _rank_member_list(self, status: ServerStatus) -> tuple[bool, bool, int, int]:
+        """Return a sort key that is highest for the status with the most reliable list of members."""
+        has_joined = bool(status.members)
+        is_leader = status.member == self.leader
+        return has_joined, is_leader, status.term, status.last_index
 
     def margin(self, members: Collection[int]) -> int:
         """Return by how many voters `members` exceed a quorum; a negative number if they are no quorum."""
         return min(_margin(voters, members) for voters in self.voter_sets)
 
-    def count_running(self) -> str:
+    def describe_running(self) -> str:
         """Return a text such as "1 of 3 members runs", for the set of voters that has the lowest margin."""
         voters = min(self.voter_sets, key=lambda voters: _margin(voters, self.running))
         count = len(voters & self.running)
-        return f"{count} of {len(voters)} member{'s' * (len(voters) != 1)} run{'s' * (count == 1)}"
+        noun = "member" if len(voters) == 1 else "members"
+        verb = "runs" if count == 1 else "run"
+        return f"{count} of {len(voters)} {noun} {verb}"
 
     def follows_leader(self, member: int) -> bool:
-        """Return whether a member is in contact with the leader. The leader knows that best."""
-        own, leader = self.statuses.get(member), self.statuses.get(self.leader or 0)
+        """Return whether a member is in contact with the leader, according to the member or to the leader."""
+        own_status = self.statuses.get(member)
+        if own_status is not None and own_status.leader == self.leader:
+            return True
+
+        leader = self.statuses.get(self.leader or 0)
         if leader is None or member not in leader.members or member == self.leader:
-            return own.leader == self.leader if own is not None else member in self.linked
-        known = leader.members[member]
-        is_heard = known.silent_ms is not None and known.silent_ms <= max_silence_ms(leader)
-        return (own is not None and own.leader == self.leader) or (known.is_linked and is_heard)
+            # There is no report from the leader, so a member that has not answered is judged by its links.
+            return own_status is None and member in self.linked
+
+        report = leader.members[member]
+        is_heard = report.silent_ms is not None and report.silent_ms <= max_silence_ms(leader)
+        return report.is_linked and is_heard
 
     def describe_members(self) -> Iterator[str]:
         """Yield a line for each member of a cluster without a leader."""
         for number in sorted({*self.statuses, *self.newest.members}):
             if (own := self.statuses.get(number)) is not None:
-                yield _describe(own)
+                yield _describe_member(own)
             elif number in self.running:
                 yield f"member {number} runs; to see its term and indexes, add its client address to --servers"
             elif number in self.linked:
@@ -182,74 +223,109 @@ class _Cluster:
     def advise_on_disks(self) -> Iterator[str]:
         """Yield the remedies for disks that are full or hang."""
         if self.full:
-            yield f"the disk of {_named(self.full)} is full: delete znodes or other files, or enlarge the volume"
+            names = _format_members(self.full)
+            yield f"the disk of {names} is full: delete znodes or other files, or enlarge the volume"
         if self.hung:
-            yield f"the disk of {_named(self.hung)} hangs: check the volume, and stop no other member"
+            yield f"the disk of {_format_members(self.hung)} hangs: check the volume, and stop no other member"
 
     def describe_votes(self) -> Iterator[str]:
         """Yield the reasons why the number of running servers is not the number of votes."""
         new, former = self.voter_sets
         if new != former:
-            yield f"the voters are being changed: a quorum is a majority of {_named(former)}, and of {_named(new)}"
+            majorities = f"a majority of {_format_members(former)}, and of {_format_members(new)}"
+            yield f"the voters are being changed: a quorum is {majorities}"
         for number in sorted(self.newest.members.keys() - self.voters):
             yield f"member {number} is a learner: it has no vote, and is not counted"
         for number in sorted(self.recovering):
             yield f"member {number} has lost data, and has no vote until a leader has restored it"
 
 
-def _with_leader(cluster: _Cluster) -> Diagnosis:
-    following = set(filter(cluster.follows_leader, cluster.voters))
-    tolerated = max(cluster.margin(following - cluster.recovering - cluster.hung - cluster.full), 0)
-    failures = f"{tolerated or 'no'} further failure{'s' * (tolerated > 1)}"
+def _diagnose_with_leader(cluster: _Cluster) -> Diagnosis:
+    following = {member for member in cluster.voters if cluster.follows_leader(member)}
+    healthy = following - cluster.recovering - cluster.hung - cluster.full
+    tolerated = max(cluster.margin(healthy), 0)
+
     remedies = []
     if stopped := cluster.voters - cluster.running:
-        remedies.append(f"start {_named(stopped)}; `coord member replace` replaces a member that is permanently lost")
-    if cut_off := (cluster.voters & cluster.running) - following:
-        remedies.append(f"the leader does not hear from {_named(cut_off)}: check the network, the process and its log")
+        names = _format_members(stopped)
+        remedies.append(f"start {names}; `coord member replace` replaces a member that is permanently lost")
+    if partitioned := (cluster.voters & cluster.running) - following:
+        names = _format_members(partitioned)
+        remedies.append(f"the leader does not hear from {names}: check the network, the process and its log")
     remedies += cluster.advise_on_disks()
     if cluster.recovering:
-        remedies.append(f"stop no other member until the leader has restored {_named(cluster.recovering)}")
-    details = (*cluster.describe_links(), *cluster.describe_votes()) if remedies else ()
-    summary = f"{cluster.count_running()}; the cluster tolerates {failures}"
+        remedies.append(f"stop no other member until the leader has restored {_format_members(cluster.recovering)}")
+
     if cluster.margin(cluster.voters - cluster.full) < 0:
-        summary = f"{cluster.count_running()}; writes that need space are refused"
+        outlook = "writes that need space are refused"
+    elif tolerated == 0:
+        outlook = "the cluster tolerates no further failure"
+    elif tolerated == 1:
+        outlook = "the cluster tolerates 1 further failure"
+    else:
+        outlook = f"the cluster tolerates {tolerated} further failures"
+
+    summary = f"{cluster.describe_running()}; {outlook}"
+    details = (*cluster.describe_links(), *cluster.describe_votes()) if remedies else ()
     return Diagnosis(summary, cluster.leader, tolerated, details, tuple(remedies))
 
 
-def _without_leader(cluster: _Cluster) -> Diagnosis:
-    stopped, intact = cluster.voters - cluster.running, cluster.running - cluster.recovering
-    summary = f"no leader: {cluster.count_running()}, but none is elected"
-    if (missing := -cluster.margin(cluster.running)) > 0:
-        summary = f"quorum lost: {cluster.count_running()}"
+def _diagnose_without_leader(cluster: _Cluster) -> Diagnosis:
+    if cluster.margin(cluster.running) < 0:
+        summary = f"quorum lost: {cluster.describe_running()}"
+    else:
+        summary = f"no leader: {cluster.describe_running()}, but none is elected"
+
+    details = (*cluster.describe_members(), *cluster.describe_votes(), *cluster.describe_links())
+    remedies = (*cluster.advise_on_disks(), *_advise_on_election(cluster))
+    return Diagnosis(summary, details=details, remedies=remedies)
+
+
+def _advise_on_election(cluster: _Cluster) -> list[str]:
+    """Return what the operator can do so that the cluster elects a leader."""
+    statuses = cluster.statuses.values()
     remedies = []
-    if any(link_problems(status).keys() & cluster.running for status in cluster.statuses.values()):
+    if any(link_problems(status).keys() & cluster.running for status in statuses):
         remedies.append("repair the links between the running members; each line with 'has no link' has the reason")
-    if stopped and not any(status.last_index for status in cluster.statuses.values()):
-        remedies.append(f"start {_named(stopped)}: founding a cluster needs all initial members")
+
+    stopped = cluster.voters - cluster.running
+    intact = cluster.running - cluster.recovering
+    is_new_cluster = not any(status.last_index for status in statuses)
+    if stopped and is_new_cluster:
+        remedies.append(f"start {_format_members(stopped)}: founding a cluster needs all initial members")
         remedies.append("in a new cluster, give each member the same --members, and its own --id")
     elif stopped and cluster.margin(intact) < 0:
-        is_any_enough = 0 < missing < len(stopped) and not (cluster.recovering or cluster.newest.outgoing_voters)
-        remedies.append(f"start {f'at least {missing} of ' if is_any_enough else ''}{_named(stopped)}")
-        remedies.append(f"only if a majority is permanently lost: {_RECOVER}")
-    elif not remedies and 2 * len(cluster.recovering) > len(cluster.voters):
-        remedies.append(f"most members have lost data: restore a backup with `coord restore`, or {_RECOVER}")
-    elif not remedies:
-        remedies.append(
-            "ask again, as an election may be under way; if not, check the network between the peer addresses,"
-            " timing.election, and the logs of the members"
-        )
-    details = (*cluster.describe_members(), *cluster.describe_votes(), *cluster.describe_links())
-    return Diagnosis(summary, details=details, remedies=(*cluster.advise_on_disks(), *remedies))
+        remedies.append(_advise_on_starting(cluster, stopped))
+        remedies.append(f"only if a majority is permanently lost: {_RECOVERY_ADVICE}")
+    if remedies:
+        return remedies
+
+    if 2 * len(cluster.recovering) > len(cluster.voters):
+        return [f"most members have lost data: restore a backup with `coord restore`, or {_RECOVERY_ADVICE}"]
+    return [
+        "ask again, as an election may be under way; if not, check the network between the peer addresses,"
+        " timing.election, and the logs of the members"
+    ]
+
+
+def _advise_on_starting(cluster: _Cluster, stopped: set[int]) -> str:
+    """Return the advice to start the `stopped` voters, or only as many of them as a quorum needs."""
+    missing_votes = -cluster.margin(cluster.running)
+    are_interchangeable = not cluster.recovering and not cluster.newest.outgoing_voters
+    if are_interchangeable and 0 < missing_votes < len(stopped):
+        return f"start at least {missing_votes} of {_format_members(stopped)}"
+    return f"start {_format_members(stopped)}"
 
 
 def _margin(voters: set[int], members: Collection[int]) -> int:
-    return len(voters.intersection(members)) - (len(voters) // 2 + 1)
+    quorum_size = len(voters) // 2 + 1
+    return len(voters.intersection(members)) - quorum_size
 
 
-def _named(members: Iterable[int]) -> str:
+def _format_members(members: Iterable[int]) -> str:
     """Return the members as words.
 
-    >>> _named([2]), _named([5, 2, 3])
+    >>> _format_members([2]), _format_members([5, 2, 3])
     ('member 2', 'members 2, 3 and 5')
     """
     *others, last = map(str, sorted(members))

@@ -5,7 +5,7 @@ from difflib import Match, SequenceMatcher
 from itertools import accumulate, islice
 from typing import Final
 
-from coord.admin import PastChange
+from coord.admin import PastChange, PastZnode
 from coord_client import EventType
 
 MAX_COMPARISONS: Final = 1_000_000
@@ -13,37 +13,49 @@ MAX_COMPARISONS: Final = 1_000_000
 
 
 class _BoundedMatcher(SequenceMatcher[str]):
-    """A matcher with a limit of work. difflib's time is cubic for texts with repeated lines."""
+    """A matcher that limits its work, because difflib takes cubic time for texts with repeated lines."""
 
     def __init__(self, old: list[str], new: list[str]) -> None:
         super().__init__(None, old, new)
-        places: dict[str, list[int]] = self.b2j  # type: ignore[attr-defined]  # documented, but not in the stubs
-        self._costs = [0, *accumulate(1 + len(places.get(line, ())) for line in old)]
+        positions: dict[str, list[int]] = self.b2j  # type: ignore[attr-defined]  # documented, but not in the stubs
+        line_costs = [1 + len(positions.get(line, ())) for line in old]
+        self._costs = [0, *accumulate(line_costs)]
         """Comparisons that a search needs for the lines of `old` before each index."""
-        self._left = MAX_COMPARISONS
+        self._comparisons_left = MAX_COMPARISONS
 
     def find_longest_match(self, alo: int = 0, ahi: int | None = None, blo: int = 0, bhi: int | None = None) -> Match:
-        cost = self._costs[-1 if ahi is None else ahi] - self._costs[alo]
-        if cost > self._left:
+        total_cost = self._costs[-1] if ahi is None else self._costs[ahi]
+        cost = total_cost - self._costs[alo]
+        if cost > self._comparisons_left:
             return Match(alo, blo, 0)
-        self._left -= cost
+        self._comparisons_left -= cost
         return super().find_longest_match(alo, ahi, blo, bhi)
 
 
 def differences(change: PastChange, max_bytes: int, max_lines: int) -> Iterator[str]:
-    """Yield the lines that show how a past change has changed the data. Longer values get only their sizes."""
+    """Yield up to `max_lines` lines of a past change's diff. For a value above `max_bytes`, yield only the sizes."""
     if change.type is EventType.NONE:
         return
-    versions = change.old, change.new
-    old_size, new_size = (znode.stat.data_length if znode else 0 for znode in versions)
-    is_dropped = any(znode and znode.is_data_dropped for znode in versions)
-    if is_dropped or max(old_size, new_size) > max_bytes:
-        yield f"large data{', no longer kept' if is_dropped else ''}: {old_size:,} bytes -> {new_size:,} bytes"
+
+    old_size = change.old.stat.data_length if change.old else 0
+    new_size = change.new.stat.data_length if change.new else 0
+    sizes = f"{old_size:,} bytes -> {new_size:,} bytes"
+    if any(znode and znode.is_data_dropped for znode in (change.old, change.new)):
+        yield f"large data, no longer kept: {sizes}"
         return
-    lines = diff_lines(*(znode.data if znode and znode.data else b"" for znode in versions))
+    if max(old_size, new_size) > max_bytes:
+        yield f"large data: {sizes}"
+        return
+
+    lines = diff_lines(_data_or_empty(change.old), _data_or_empty(change.new))
     yield from islice(lines, max_lines)
-    if more := sum(1 for _ in lines):
-        yield f"… {more:,} more lines"
+    omitted_count = sum(1 for _ in lines)
+    if omitted_count:
+        yield f"… {omitted_count:,} more lines"
+
+
+def _data_or_empty(znode: PastZnode | None) -> bytes:
+    return znode.data if znode and znode.data else b""
 
 
 def diff_lines(old: bytes, new: bytes) -> Iterator[str]:
@@ -55,14 +67,19 @@ def diff_lines(old: bytes, new: bytes) -> Iterator[str]:
     if old == new:
         return
     try:
-        old_lines, new_lines = (data.decode().split("\n") if data else [] for data in (old, new))
+        old_lines = old.decode().split("\n") if old else []
+        new_lines = new.decode().split("\n") if new else []
     except UnicodeDecodeError:
         yield f"binary data: {len(old):,} bytes -> {len(new):,} bytes"
         return
-    for number, group in enumerate(_BoundedMatcher(old_lines, new_lines).get_grouped_opcodes()):
-        if number:
+
+    hunks = _BoundedMatcher(old_lines, new_lines).get_grouped_opcodes()
+    for index, hunk in enumerate(hunks):
+        if index > 0:
             yield "..."
-        for kind, old_start, old_end, new_start, new_end in group:
-            yield from (f"{' ' if kind == 'equal' else '-'}{line}" for line in old_lines[old_start:old_end])
-            if kind != "equal":
+        for kind, old_start, old_end, new_start, new_end in hunk:
+            if kind == "equal":
+                yield from (f" {line}" for line in old_lines[old_start:old_end])
+            else:
+                yield from (f"-{line}" for line in old_lines[old_start:old_end])
                 yield from (f"+{line}" for line in new_lines[new_start:new_end])

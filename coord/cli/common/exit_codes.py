@@ -34,13 +34,13 @@ class ExitCode(IntEnum):
 
 EXIT_CODES: Final = """\
 0    Done.
-1    The answer is no: no such znode, lease or session, it exists already, it has another version, it is not empty,
-     a wait, as for a lock, has timed out, the backup is damaged, the directory has unexpected contents, the history
-     does not reach back far enough, or the cluster was restored or replaced.
+1    The answer is no. For example: the znode, lease or session does not exist; the znode already exists, has another
+     version or is not empty; a wait, such as for a lock, timed out; the backup is damaged; the directory has unexpected
+     contents; the history does not reach back far enough; or the cluster was restored or replaced.
 2    Invalid command line, profile or TLS file.
 3    No server could be reached, or the connection was lost. The message says "outcome unknown" if a write may have
      happened, and "it did not happen" only if the whole command has had no effect.
-4    Not permitted: the znode's ACL, credentials that the server refuses, or the user is not an operator.
+4    Not permitted: the znode's ACL forbids it, the server refuses the credentials, or the user is not an operator.
 5    The server cannot do this: it is a plain ZooKeeper and lacks an extension, it has deleted the log that a proof
      needs, or it failed.
 74   The input could not be read, or the output could not be written completely, as on a full disk. A change that the
@@ -55,20 +55,34 @@ the signal that ended it. They also use these codes:
 126  The command could not be run.
 127  The command does not exist.
 
-Results are on stdout, messages on stderr."""
+Results are printed on stdout, and messages on stderr."""
 
 
-_KINDS: Final[dict[ExitCode, tuple[type[CoordError] | Code, ...]]] = {
+_ERRORS_BY_EXIT_CODE: Final[dict[ExitCode, tuple[type[CoordError] | Code, ...]]] = {
     ExitCode.NO: (
-        *(errors.NoNode, errors.NodeExists, errors.BadVersion, errors.NotEmpty, Code.NO_CHILDREN_FOR_EPHEMERALS),
-        *(errors.QuotaExceeded, errors.NoLease, errors.ChangeRefused, errors.WaitTimeout),
-        *(errors.ClusterReset, errors.HistoryCompacted),
+        errors.NoNode,
+        errors.NodeExists,
+        errors.BadVersion,
+        errors.NotEmpty,
+        Code.NO_CHILDREN_FOR_EPHEMERALS,
+        errors.QuotaExceeded,
+        errors.NoLease,
+        errors.ChangeRefused,
+        errors.WaitTimeout,
+        errors.ClusterReset,
+        errors.HistoryCompacted,
     ),
     ExitCode.LOST: (errors.LockLost,),
     ExitCode.USAGE: (errors.BadArguments, Code.INVALID_ACL, errors.MarshallingError, errors.InvalidRecord),
     ExitCode.UNREACHABLE: (
-        *(errors.ConnectionLost, errors.ClientClosed, errors.SessionExpired, errors.SessionMoved),
-        *(errors.NotReadOnly, errors.ThrottledOp, errors.NotLeader, errors.StaleState),
+        errors.ConnectionLost,
+        errors.ClientClosed,
+        errors.SessionExpired,
+        errors.SessionMoved,
+        errors.NotReadOnly,
+        errors.ThrottledOp,
+        errors.NotLeader,
+        errors.StaleState,
     ),
     ExitCode.NOT_PERMITTED: (errors.NoAuth, errors.AuthFailed),
 }
@@ -77,8 +91,11 @@ _KINDS: Final[dict[ExitCode, tuple[type[CoordError] | Code, ...]]] = {
 AS_SUPERUSER: Final = (
     "use the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile"
 )
-"""Advice for a user without the needed rights. `--profile` turns the variables off, and a profile may have the TLS
-files."""
+"""Advice for a user who lacks permission.
+
+It mentions COORD_PROFILE because `--profile` disables the environment variables, but the user may still need the
+profile's TLS files.
+"""
 
 AUTH_PLACES: Final = "the profile's `auth`, or in COORD_AUTH, with COORD_PROFILE in place of --profile"
 
@@ -101,15 +118,19 @@ def exit_code_of(error: CoordError) -> ExitCode:
     >>> exit_code_of(errors.ClusterReset("?")), exit_code_of(errors.ProofUnavailable("?"))
     (<ExitCode.NO: 1>, <ExitCode.CANNOT: 5>)
     """
-    own = {error.code, *type(error).__mro__}
-    return next((code for code, kinds in _KINDS.items() if own.intersection(kinds)), ExitCode.CANNOT)
+    code_and_classes = {error.code, *type(error).__mro__}
+    for exit_code, kinds in _ERRORS_BY_EXIT_CODE.items():
+        if code_and_classes.intersection(kinds):
+            return exit_code
+    return ExitCode.CANNOT
 
 
 class Failure(click.ClickException):
     """An error that ends the command with a message on stderr and an exit code, usually an `ExitCode`."""
 
     def __init__(self, message: str, code: int) -> None:
-        super().__init__("\n".join(map(printable, message.split("\n"))))
+        lines = [printable(line) for line in message.split("\n")]
+        super().__init__("\n".join(lines))
         self.exit_code = code  # type: ignore[misc]  # a ClassVar in click, which reads it from the instance
 
 
@@ -129,10 +150,9 @@ def errors_as_exit_codes(*others: type[Exception], writes: bool = False) -> Iter
         # A `TimeoutError` is an `OSError`, which commands expect only for their own files.
         is_client_timeout = isinstance(cause, CoordError) and isinstance(cause, TimeoutError)
         if isinstance(cause, others) and not is_client_timeout:
-            text = f"{cause.filename or 'the disk'}: {cause.strerror}" if isinstance(cause, OSError) else str(cause)
-            raise Failure(text, ExitCode.NO) from None
+            raise Failure(_describe_expected_error(cause), ExitCode.NO) from None
         if isinstance(cause, CoordError):
-            raise _failure_of(cause, writes=writes) from None
+            raise _build_failure(cause, writes=writes) from None
         if isinstance(cause, click.ClickException):
             raise cause from None
         raise  # an unexpected error: the traceback shows all exceptions of the group
@@ -157,13 +177,20 @@ def first_leaf(error: BaseException) -> BaseException:
     return error
 
 
-def _failure_of(error: CoordError, *, writes: bool) -> Failure:
+def _describe_expected_error(error: Exception) -> str:
+    if isinstance(error, OSError):
+        return f"{error.filename or 'the disk'}: {error.strerror}"
+    return str(error)
+
+
+def _build_failure(error: CoordError, *, writes: bool) -> Failure:
     code = exit_code_of(error)
     message = str(error) or type(error).__name__
     if code is ExitCode.UNREACHABLE and writes:
-        message += (
-            " (it did not happen)" if error.definite else " (outcome unknown: all or part of it may have happened)"
-        )
+        if error.definite:
+            message += " (it did not happen)"
+        else:
+            message += " (outcome unknown: all or part of it may have happened)"
     if isinstance(error, errors.OperationTimeout) and error.definite:
         message += "; `coord doctor` checks the servers and the TLS settings"
     if remedy := _REMEDIES.get(error.code):

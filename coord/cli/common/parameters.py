@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 is_zxid: Final = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]+").fullmatch
-_NEGATIVE_NUMBER: Final = re.compile(r"-[0-9]+(\.[0-9]+)?").fullmatch
+_is_negative_number: Final = re.compile(r"-[0-9]+(\.[0-9]+)?").fullmatch
 
 VERSION: Final = click.IntRange(0, 2**31 - 1)
 """Type of a znode's version."""
@@ -32,14 +32,23 @@ class TakesNegativeValue(click.Command):
 
     def reordered(self, args: list[str]) -> list[str]:
         """Return the arguments with negative numbers moved behind `--`, unless they are the values of options."""
-        options = [one for one in self.params if isinstance(one, click.Option) and not one.is_flag]
-        with_value = {name for option in options for name in option.opts}
-        end = args.index("--") if "--" in args else len(args)
-        numbers = [at for at in range(1, end) if _NEGATIVE_NUMBER(args[at]) and args[at - 1] not in with_value]
+        options_with_value = set()
+        for parameter in self.params:
+            if isinstance(parameter, click.Option) and not parameter.is_flag:
+                options_with_value.update(parameter.opts)
+
+        separator_index = args.index("--") if "--" in args else len(args)
+        numbers = []
+        other_words = []
+        for index, word in enumerate(args[:separator_index]):
+            if index > 0 and _is_negative_number(word) and args[index - 1] not in options_with_value:
+                numbers.append(word)
+            else:
+                other_words.append(word)
+
         if not numbers:
             return args
-        others = [word for at, word in enumerate(args[:end]) if at not in numbers]
-        return [*others, "--", *(args[at] for at in numbers), *args[end + 1 :]]
+        return [*other_words, "--", *numbers, *args[separator_index + 1 :]]
 
 
 class Duration(click.FloatRange):
@@ -76,7 +85,9 @@ def parse_zxid(text: str) -> int:
     """
     if not is_zxid(text):
         raise ValueError(f"{text!r}: expected a zxid, such as the mzxid of `coord get --stat`")
-    if (zxid := int(text, 16 if "x" in text.lower() else 10)) >= 2**63:
+    base = 16 if "x" in text.lower() else 10
+    zxid = int(text, base)
+    if zxid >= 2**63:
         raise ValueError(f"{text!r}: a zxid has at most 63 bits")
     return zxid
 

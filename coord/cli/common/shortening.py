@@ -1,4 +1,4 @@
-"""Shortens the texts and names of clients to a width on the screen."""
+"""Truncate text and names that come from clients, so that they fit a width on the screen."""
 
 import re
 from typing import Final
@@ -25,11 +25,25 @@ def truncate(text: str, width: int, *, is_name: bool = False) -> str:
         return set_cell_size(text, max(width, 0))
     if not is_name:
         return set_cell_size(text, width - 1).rstrip() + CUT
+
+    tail = _choose_tail(text, width)
+    head = set_cell_size(text, width - 1 - cell_len(tail)).rstrip()
+    return head + CUT + tail
+
+
+def _choose_tail(name: str, width: int) -> str:
+    """Return the end of `name` that is kept when the name is cut in the middle. It starts at a word if possible."""
     # The beginning of a name says what it is, such as the deployment of a pod. The beginning of a path says less.
-    separator, for_tail = ("/", min(width * 3 // 4, width - 2)) if text.startswith("/") else ("[-./_]", width // 2)
-    tail = text[len(text) - for_tail :]
-    while cell_len(tail) > for_tail:
+    if name.startswith("/"):
+        separator_pattern = "/"
+        max_tail_width = min(width * 3 // 4, width - 2)
+    else:
+        separator_pattern = "[-./_]"
+        max_tail_width = width // 2
+
+    tail = name[len(name) - max_tail_width :]
+    while cell_len(tail) > max_tail_width:  # some characters take two cells
         tail = tail[1:]
-    if word := re.search(separator, tail):
-        tail = tail[word.start() :]
-    return set_cell_size(text, width - 1 - cell_len(tail)).rstrip() + CUT + tail
+    if separator := re.search(separator_pattern, tail):
+        tail = tail[separator.start() :]
+    return tail

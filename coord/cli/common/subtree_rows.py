@@ -22,46 +22,58 @@ class SubtreeRow(NamedTuple):
 
 
 def list_subtrees(statuses: Sequence[ServerStatus], chroot: str) -> tuple[list[SubtreeRow], int]:
-    """Return a row for each subtree of the chroot in the newest status, and the number of further subtrees that the
-    status leaves out."""
+    """Return a row for each subtree within the chroot, and the number of subtrees that the newest status leaves out."""
     newest = max(statuses, key=lambda status: (not status.is_filtered, status.applied_index), default=None)
     if newest is None:
         return [], 0
-    chain = _chain(statuses)
+
+    chain_state, chain_has_trouble = _describe_chain(statuses)
     rows = []
     for subtree in newest.subtrees:
+        visible_paths = within_chroot([subtree.path], chroot)
+        if not visible_paths:
+            continue
+        path = visible_paths[0]
         if subtree.policy == "kind=chain":
-            rows.append(SubtreeRow(subtree.path, subtree.policy, *chain))
+            rows.append(SubtreeRow(path, subtree.policy, chain_state, chain_has_trouble))
         elif subtree.policy.startswith("kind=crdt"):
-            unmerged = {
-                status.member: known.unmerged
-                for status in statuses
-                for known in status.subtrees
-                if known.path == subtree.path
-            }
-            rows.append(SubtreeRow(subtree.path, subtree.policy, _counted("unmerged", unmerged)))
+            rows.append(SubtreeRow(path, subtree.policy, _describe_unmerged(statuses, subtree.path)))
         else:
-            rows.append(SubtreeRow(subtree.path, subtree.policy, ""))
-    return [row._replace(path=path) for row in rows for path in within_chroot([row.path], chroot)], newest.more_subtrees
+            rows.append(SubtreeRow(path, subtree.policy, ""))
+    return rows, newest.more_subtrees
 
 
-def _chain(statuses: Sequence[ServerStatus]) -> tuple[str, bool]:
-    """Return a description of the chain, and whether there is trouble: no chain yet, or a member without a read
-    lease."""
-    parts = {status.member: status.chain for status in statuses if status.chain is not None}
-    if not parts:
+def _describe_unmerged(statuses: Sequence[ServerStatus], path: str) -> str:
+    """Return how many unmerged writes each member has in the CRDT subtree `path`."""
+    unmerged = {}
+    for status in statuses:
+        for subtree in status.subtrees:
+            if subtree.path == path:
+                unmerged[status.member] = subtree.unmerged
+    return _format_counts("unmerged", unmerged)
+
+
+def _describe_chain(statuses: Sequence[ServerStatus]) -> tuple[str, bool]:
+    """Return a description of the chain, and whether it is in trouble: it is missing, or a member has no read lease."""
+    chains = {status.member: status.chain for status in statuses if status.chain is not None}
+    if not chains:
         return "no chain yet", True
-    newest = max(parts.values(), key=lambda part: part.version)
+
+    newest = max(chains.values(), key=lambda chain: chain.version)
     order = " ".join(map(str, newest.members)) or "none"
-    text = f"members {order}; {_counted('dirty', {member: part.dirty for member, part in parts.items()})}"
-    idle = [str(member) for member, part in sorted(parts.items()) if not part.is_serving]
-    return (f"no read lease: {', '.join(idle)}; {text}" if idle else text), bool(idle)
+    dirty_counts = {member: chain.dirty for member, chain in chains.items()}
+    description = f"members {order}; {_format_counts('dirty', dirty_counts)}"
+
+    without_lease = [str(member) for member, chain in sorted(chains.items()) if not chain.is_serving]
+    if without_lease:
+        return f"no read lease: {', '.join(without_lease)}; {description}", True
+    return description, False
 
 
-def _counted(what: str, numbers: Mapping[int, int]) -> str:
+def _format_counts(what: str, numbers: Mapping[int, int]) -> str:
     """Format the counts of `what` by member id, without the members whose count is 0.
 
-    >>> _counted("dirty", {1: 0, 2: 5}), _counted("dirty", {1: 0})
+    >>> _format_counts("dirty", {1: 0, 2: 5}), _format_counts("dirty", {1: 0})
     ('dirty 5 at member 2', 'dirty 0')
     """
     counted = [f"{number} at member {member}" for member, number in sorted(numbers.items()) if number]

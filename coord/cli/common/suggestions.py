@@ -15,7 +15,7 @@ MAX_CHILDREN: Final = 1000  # a mistyped path must not make the server list a ve
 MAX_COMPARED_LENGTH: Final = 100  # characters; comparing names takes at least quadratic time, and cannot be cancelled
 
 
-async def similar_path(client: Client, path: str) -> str | None:
+async def find_similar_path(client: Client, path: str) -> str | None:
     """Return an existing path that is similar to `path`, or to an ancestor of `path`; None if no name is similar."""
     if not is_valid_path(path):  # such as the prefix of a sequential znode
         return None
@@ -24,17 +24,24 @@ async def similar_path(client: Client, path: str) -> str | None:
         parent = path
         while await client.exists(parent) is None and parent != "/":
             parent = parent_of(parent)
-        for name in filter(None, path.removeprefix(parent).split("/")):
-            if (child := await _similar_child(client, parent, name)) is None:
+
+        missing_names = [name for name in path.removeprefix(parent).split("/") if name]
+        for name in missing_names:
+            child = await _find_similar_child(client, parent, name)
+            if child is None:
                 break
-            similar = parent = join(parent, child)
+            similar = join(parent, child)
+            parent = similar
     return similar
 
 
-async def _similar_child(client: Client, parent: str, name: str) -> str | None:
+async def _find_similar_child(client: Client, parent: str, name: str) -> str | None:
     if await client.exists(join(parent, name)):
         return name
     stat = await client.exists(parent)
     if stat is None or stat.num_children > MAX_CHILDREN or len(name) > MAX_COMPARED_LENGTH:
         return None
-    return next(iter(get_close_matches(name, await client.get_children(parent, in_pages=True), n=1)), None)
+
+    children = await client.get_children(parent, in_pages=True)
+    matches = get_close_matches(name, children, n=1)
+    return matches[0] if matches else None

@@ -63,31 +63,41 @@ class StatusAnswer:
 
 async def ask_cluster(addresses: Sequence[Address], read_status: StatusReader) -> list[StatusAnswer]:
     """Ask the servers at `addresses`, and then the other members that they know. Return the answers in that order."""
-    named = await _ask_servers(addresses, read_status)
-    cluster_id = main_cluster_id(statuses_of(named))
-    named = [check_cluster(answer, cluster_id) for answer in named]
-    others = await _ask_servers(members_to_ask(statuses_of(named), addresses), read_status)
-    return _mark_former([*named, *(check_cluster(answer, cluster_id) for answer in others)], addresses)
+    first_answers = await _ask_servers(addresses, read_status)
+    cluster_id = main_cluster_id(statuses_of(first_answers))
+    answers = [check_cluster(answer, cluster_id) for answer in first_answers]
+
+    other_addresses = members_to_ask(statuses_of(answers), addresses)
+    other_answers = await _ask_servers(other_addresses, read_status)
+    answers += [check_cluster(answer, cluster_id) for answer in other_answers]
+    return _mark_former_members(answers, addresses)
 
 
-def _mark_former(answers: list[StatusAnswer], named: Collection[Address]) -> list[StatusAnswer]:
-    """Mark the silent addresses that no member has, as after `coord member replace`.
+def _mark_former_members(answers: list[StatusAnswer], named: Collection[Address]) -> list[StatusAnswer]:
+    """Mark the silent addresses that belong to no member, for example after `coord member replace`.
 
-    A silent address may be another name of a silent member. So each member must have answered, or be among `named`.
+    A silent address may be another name for a silent member, so nothing is marked unless every member has answered or
+    is among `named`.
     """
     statuses = statuses_of(answers)
-    leader = next((status for status in statuses if status.member == status.leader), None)
-    if leader is None:
+    leaders = [status for status in statuses if status.member == status.leader]
+    if not leaders:
         return answers
-    addresses, answered = member_addresses([leader]), {status.member for status in statuses}
+
+    leader = leaders[0]
+    addresses = member_addresses([leader])
+    answered = {status.member for status in statuses}
     if not all(member in answered or addresses.get(member) in named for member in leader.members):
         return answers
-    return [
-        replace(answer, why_no_status=NO_MEMBER, problem=f"{answer.problem}; {NO_MEMBER_REMEDY}")
-        if isinstance(answer.error, OperationTimeout) and answer.address not in addresses.values()
-        else answer
-        for answer in answers
-    ]
+
+    marked = []
+    for answer in answers:
+        is_silent = isinstance(answer.error, OperationTimeout)
+        if is_silent and answer.address not in addresses.values():
+            marked.append(replace(answer, why_no_status=NO_MEMBER, problem=f"{answer.problem}; {NO_MEMBER_REMEDY}"))
+        else:
+            marked.append(answer)
+    return marked
 
 
 async def _ask_servers(addresses: Sequence[Address], read_status: StatusReader) -> list[StatusAnswer]:
@@ -131,10 +141,11 @@ def main_cluster_id(statuses: Sequence[ServerStatus]) -> str | None:
 
     In a tie, the cluster with more members wins, and then the cluster of the first server.
     """
-    servers: Counter[str | None] = Counter(status.cluster_id for status in statuses if status.cluster_id is not None)
-    if not servers:
+    votes: Counter[str | None] = Counter(status.cluster_id for status in statuses if status.cluster_id is not None)
+    if not votes:
         return None
-    return max(statuses, key=lambda status: (servers[status.cluster_id], len(status.members))).cluster_id
+    winner = max(statuses, key=lambda status: (votes[status.cluster_id], len(status.members)))
+    return winner.cluster_id
 
 
 def check_cluster(answer: StatusAnswer, cluster_id: str | None) -> StatusAnswer:
@@ -158,9 +169,14 @@ def describe_problems(answers: Iterable[StatusAnswer]) -> list[str]:
 
 
 def exit_code_without_status(answers: Iterable[StatusAnswer]) -> ExitCode:
-    """Return the exit code of a command that has got no status. A server's refusal takes precedence over silence."""
-    codes = (exit_code_of(answer.error) for answer in answers if answer.error is not None)
-    return next((code for code in codes if code is not ExitCode.UNREACHABLE), ExitCode.UNREACHABLE)
+    """Return the exit code of a command that received no status. A server's refusal takes precedence over silence."""
+    for answer in answers:
+        if answer.error is None:
+            continue
+        exit_code = exit_code_of(answer.error)
+        if exit_code is not ExitCode.UNREACHABLE:
+            return exit_code
+    return ExitCode.UNREACHABLE
 
 
 def member_addresses(statuses: Iterable[ServerStatus]) -> dict[int, Address]:
@@ -176,10 +192,14 @@ def member_addresses(statuses: Iterable[ServerStatus]) -> dict[int, Address]:
     return addresses
 
 
-def clone_problem(status: ServerStatus) -> str:
-    """Return why a server may be a clone of its member, with the remedy; "" for any other server."""
-    problems = (known.link_problem for known in status.members.values() if status.leader is None)
-    return next((problem for problem in problems if DIALS_NO_MEMBER in problem), "")
+def find_clone_problem(status: ServerStatus) -> str | None:
+    """Return why a server may be a clone of its member, with the remedy; None for any other server."""
+    if status.leader is not None:
+        return None
+    for member in status.members.values():
+        if DIALS_NO_MEMBER in member.link_problem:
+            return member.link_problem
+    return None
 
 
 def members_to_ask(statuses: Collection[ServerStatus], asked: Collection[Address]) -> list[Address]:
@@ -189,11 +209,15 @@ def members_to_ask(statuses: Collection[ServerStatus], asked: Collection[Address
     127.0.0.1. The members that a clone lists are not returned, because they belong to the original cluster.
     """
     answered = {status.member for status in statuses}
-    known = member_addresses(status for status in statuses if not clone_problem(status))
+    known = member_addresses(status for status in statuses if not find_clone_problem(status))
     return [address for member, address in known.items() if member not in answered and address not in asked]
 
 
 def member_ids(statuses: Mapping[str, ServerStatus]) -> dict[str, int]:
-    """Return the member ids by client address, also of silent members. `statuses` are by the address that was asked."""
-    reported = {str(address): member for member, address in member_addresses(statuses.values()).items()}
-    return reported | {address: status.member for address, status in statuses.items()}
+    """Return the member id for each client address, including those of silent members.
+
+    The keys of `statuses` are the addresses that were asked.
+    """
+    advertised = {str(address): member for member, address in member_addresses(statuses.values()).items()}
+    asked = {address: status.member for address, status in statuses.items()}
+    return advertised | asked

@@ -35,16 +35,21 @@ class PlainTable:
             self._table.add_column(heading, justify="right")
 
     def add_row(self, *cells: RenderableType) -> None:
-        self._table.add_row(*(Text(printable(cell)) if isinstance(cell, str) else cell for cell in cells))
+        plain_cells = [Text(printable(cell)) if isinstance(cell, str) else cell for cell in cells]
+        self._table.add_row(*plain_cells)
 
     def print(self) -> None:
         """Print the table on stdout. A long or wide table is printed as lines whose cells are separated by tabs."""
-        lengths = (len(str(cell)) for column in self._table.columns for cell in column.cells)
-        if self._table.row_count > MAX_LAID_OUT_ROWS or max(lengths, default=0) > MAX_LAID_OUT_CHARACTERS:
-            rows = zip(*([column.header, *column.cells] for column in self._table.columns), strict=True)
-            click.echo("\n".join("\t".join(map(str, row)) for row in rows))
-            return
-        print_table(self._table)
+        cell_lengths = (len(str(cell)) for column in self._table.columns for cell in column.cells)
+        if self._table.row_count > MAX_LAID_OUT_ROWS or max(cell_lengths, default=0) > MAX_LAID_OUT_CHARACTERS:
+            self._print_tab_separated()
+        else:
+            print_table(self._table)
+
+    def _print_tab_separated(self) -> None:
+        columns = [[column.header, *column.cells] for column in self._table.columns]
+        lines = ["\t".join(map(str, row)) for row in zip(*columns, strict=True)]
+        click.echo("\n".join(lines))
 
 
 def print_table(table: Table) -> None:

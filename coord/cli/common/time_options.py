@@ -1,4 +1,4 @@
-"""Moments of the past as the values of options: a zxid, a time, or a duration."""
+"""Options that name a moment in the past, such as --at. Their value is a zxid, a time, or a duration."""
 
 import re
 from contextlib import suppress
@@ -23,7 +23,7 @@ FORMS: Final = "a zxid, a time such as 14:30 or 2025-03-01T14:30Z, or a duration
 TypedMoment = int | datetime | time | timedelta
 """A moment as the user has typed it. A time of day and a duration depend on the cluster's present time."""
 
-_TIME_OF_DAY: Final = re.compile(r"[0-9]{1,2}:[0-9]{2}").match
+_is_time_of_day: Final = re.compile(r"[0-9]{1,2}:[0-9]{2}").match
 
 
 def parse_moment(text: str) -> TypedMoment:
@@ -36,8 +36,9 @@ def parse_moment(text: str) -> TypedMoment:
         return parse_zxid(text)
     iso = re.sub(" UTC$", "Z", text)
     with suppress(ValueError, OverflowError):
-        if _TIME_OF_DAY(iso):
-            return time.fromisoformat(iso if iso[2] == ":" else f"0{iso}")
+        if _is_time_of_day(iso):
+            has_two_digit_hour = iso[2] == ":"
+            return time.fromisoformat(iso if has_two_digit_hour else f"0{iso}")
         if iso[-1:].isalpha():
             with suppress(ValueError):
                 return timedelta(seconds=parse_duration(iso.removesuffix(" ago")))
@@ -54,9 +55,14 @@ def time_at(moment: datetime | time | timedelta, now: datetime) -> datetime:
         return now - moment
     latest = now + CLOCK_TOLERANCE  # the time may have been printed from another member's estimate
     if isinstance(moment, time):
-        today = datetime.combine(latest.astimezone(moment.tzinfo).date(), moment)
-        moment = today if today.astimezone(UTC) <= latest else today - timedelta(days=1)
-    first, second = (moment.replace(fold=fold).astimezone(UTC) for fold in (0, 1))
+        today = latest.astimezone(moment.tzinfo).date()
+        moment = datetime.combine(today, moment)
+        if moment.astimezone(UTC) > latest:
+            moment -= timedelta(days=1)
+
+    # The two folds of a local time differ only while the clocks change for daylight saving time.
+    first = moment.replace(fold=0).astimezone(UTC)
+    second = moment.replace(fold=1).astimezone(UTC)
     if first > second:
         raise ValueError(f"the clocks have skipped {moment}; add the offset of the zone, as in 02:30+01")
     if first < second <= latest:
@@ -65,7 +71,7 @@ def time_at(moment: datetime | time | timedelta, now: datetime) -> datetime:
 
 
 moment_type: Final = Parsed("MOMENT", parse_moment)
-at_option: Final = click.option("--at", type=moment_type, help=f"Read the past, at {FORMS}.")
+at_option: Final = click.option("--at", type=moment_type, help=f"Read the state at a past moment: {FORMS}.")
 
 
 @overload
@@ -79,13 +85,13 @@ async def resolve(client: Client, path: str, option: str, moment: TypedMoment | 
     """
     if moment is None:
         return None
-    found = await _zxid_or_time(client, option, moment)
+    found = await _convert_to_zxid_or_time(client, option, moment)
     with checking_arguments():
         await HistoryReader(client).bound(path, option, found, may_be_future=option == "--until")
     return found
 
 
-async def _zxid_or_time(client: Client, option: str, moment: TypedMoment) -> int | datetime:
+async def _convert_to_zxid_or_time(client: Client, option: str, moment: TypedMoment) -> int | datetime:
     """Return the zxid or the time for an option's value.
 
     A relative time counts from the cluster's clock, because this machine's clock may differ from the printed times.
@@ -93,14 +99,21 @@ async def _zxid_or_time(client: Client, option: str, moment: TypedMoment) -> int
     if isinstance(moment, int):
         click.echo(f"note: {option} is zxid {moment}", err=True)
         return moment
-    now = time_of((await Admin(client).status()).history.now_ms)
+
+    status = await Admin(client).status()
+    now = time_of(status.history.now_ms)
     try:
         found = time_at(moment, now)
     except (ValueError, OverflowError) as error:
         raise Failure(f"{option}: {error}", ExitCode.USAGE) from None
-    if not isinstance(moment, datetime) or moment.tzinfo is None:
-        age = f", {duration((now - found).total_seconds())} ago" if found <= now else ""
-        click.echo(f"note: {option} is {format_time(found)}{age}", err=True)
+
+    is_unambiguous = isinstance(moment, datetime) and moment.tzinfo is not None
+    if not is_unambiguous:
+        note = f"note: {option} is {format_time(found)}"
+        if found <= now:
+            age = now - found
+            note += f", {duration(age.total_seconds())} ago"
+        click.echo(note, err=True)
     return found
 
 

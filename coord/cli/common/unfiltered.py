@@ -17,17 +17,18 @@ HIDDEN_BY_ACLS: Final = f"note: ACLs hide some paths or names; to see all, {AS_S
 async def read_unfiltered(
     client: Client, read: Callable[[Client], Awaitable[T]], is_filtered: Callable[[T], bool]
 ) -> T:
-    """Return the result of `read`. If `is_filtered` says that ACLs have hidden a part of it, repeat the read as an
-    operator.
+    """Return the result of `read`, repeating the read as an operator if ACLs have hidden a part of it.
 
-    If this process cannot get operator rights, the filtered result is returned.
+    `is_filtered` tells whether a result is incomplete. If this process cannot get operator rights, the filtered result
+    is returned.
     """
     results: list[T] = []
 
     async def read_all(reader: Client) -> None:
-        results.append(await read(reader))
-        if is_filtered(results[-1]):
-            raise NotOperator
+        result = await read(reader)
+        results.append(result)
+        if is_filtered(result):
+            raise NotOperator  # makes `as_operator` try again
 
     with suppress(NotOperator):
         await as_operator(client, read_all)

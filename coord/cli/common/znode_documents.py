@@ -35,7 +35,7 @@ def format_id(lease_id: int) -> str:
     >>> format_id(26), format_id(-1)
     ('0x1a', '0xffffffffffffffff')
     """
-    return f"{lease_id & (1 << 64) - 1:#x}"
+    return f"{lease_id % 2**64:#x}"
 
 
 def stat_document(stat: Stat) -> dict[str, Any]:

@@ -1,7 +1,7 @@
 """Znode paths as arguments: validated, and completed by the shell from the cluster's znodes.
 
-The user waits for the completion after each Tab. So a server has only `COMPLETION_TIMEOUT` to accept the session, and
-the same time again to answer. After any error, the shell gets no candidates.
+The user is waiting after each Tab, so a server gets only `COMPLETION_TIMEOUT` to accept the session, and the same time
+again to answer. After any error, the shell gets no candidates.
 """
 
 import os
@@ -14,7 +14,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from coord.admin.recognition import split_item
-from coord.cli.common.cluster import cluster_of
+from coord.cli.common.cluster import read_cluster_options
 from coord.cli.common.exit_codes import Failure
 from coord.cli.common.parameters import Parsed
 from coord_client import Client
@@ -32,10 +32,10 @@ def parse_path(text: str) -> str:
     return path
 
 
-def item_name(queue: str, text: str) -> str:
+def parse_item_name(queue: str, text: str) -> str:
     """Return the name of an item of `queue`, given as a name or as a path. Raises `click.UsageError`.
 
-    >>> item_name("/jobs", "/jobs/dead/item-100-0000000007")
+    >>> parse_item_name("/jobs", "/jobs/dead/item-100-0000000007")
     'item-100-0000000007'
     """
     if is_item_name(text):
@@ -68,33 +68,38 @@ def path_variable(path: str) -> str:
 
 def _complete(context: click.Context, incomplete: str) -> list[CompletionItem]:
     try:
-        cluster = replace(cluster_of(context), timeout=COMPLETION_TIMEOUT)
-        paths = cluster.read(partial(paths_like, incomplete=incomplete))
+        cluster = replace(read_cluster_options(context), timeout=COMPLETION_TIMEOUT)
+        paths = cluster.read(partial(find_matching_paths, incomplete=incomplete))
     except Failure:
         return []
     return [CompletionItem(path) for path in paths]
 
 
-async def paths_like(client: Client, incomplete: str) -> list[str]:
+async def find_matching_paths(client: Client, incomplete: str) -> list[str]:
     """Return the existing paths that complete the last component of `incomplete`.
 
     If only one path matches, its children are returned as well. With several candidates, the shell does not append a
     space, so the user can go on with the next component.
     """
+    if not incomplete:
+        return ["/", *await _list_children(client, "/", "")]
     if not incomplete.startswith("/"):
-        return [] if incomplete else ["/", *await _children(client, "/", "")]
-    cut = incomplete.rfind("/")
-    if not is_valid_path(parent := incomplete[:cut] or "/"):
         return []
-    matches = await _children(client, parent, incomplete[cut + 1 :])
+
+    parent, _, name_prefix = incomplete.rpartition("/")
+    parent = parent or "/"
+    if not is_valid_path(parent):
+        return []
+
+    matches = await _list_children(client, parent, name_prefix)
     if len(matches) == 1:
-        matches += await _children(client, matches[0], "")
+        matches += await _list_children(client, matches[0], "")
     return matches[:MAX_COMPLETIONS]
 
 
-async def _children(client: Client, path: str, beginning: str) -> list[str]:
+async def _list_children(client: Client, path: str, name_prefix: str) -> list[str]:
     names = await client.get_children(path, in_pages=True)
-    return [join(path, name) for name in sorted(names) if name.startswith(beginning)]
+    return [join(path, name) for name in sorted(names) if name.startswith(name_prefix)]
 
 
 path_argument = click.argument("path", type=znode_path())

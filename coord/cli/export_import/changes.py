@@ -34,40 +34,63 @@ class Difference(NamedTuple):
 
     @property
     def action(self) -> str:
-        return "create" if self.old is None else "delete" if self.new is None else "change"
+        if self.old is None:
+            return "create"
+        if self.new is None:
+            return "delete"
+        return "change"
 
     @property
     def new_acl(self) -> tuple[ACL, ...] | None:
         """The ACL that the file gives to the znode; None if the file has none, or the znode has that ACL already."""
-        acl = self.new.acl if self.new else None
-        return None if self.old and set(acl or ()) == set(self.old.acl or ()) else acl
+        if self.new is None or self.new.acl is None:
+            return None
+        if self.old is not None and set(self.new.acl) == set(self.old.acl or ()):
+            return None
+        return self.new.acl
+
+    @property
+    def old_data(self) -> bytes:
+        """The data before the change; empty for null data, and for a znode that does not exist yet."""
+        return self.old.data if self.old and self.old.data else b""
+
+    @property
+    def new_data(self) -> bytes:
+        """The data after the change; empty for null data, and for a znode that is deleted."""
+        return self.new.data if self.new and self.new.data else b""
 
     @property
     def only_forbids_writes(self) -> bool:
         """Whether the new ACL of an existing znode grants nothing new, and keeps all readers."""
         assert self.old is not None
-        old, new = _grants(self.old.acl or ()), _grants(self.new_acl or ())
-        return new <= old and all(letter != "r" for *_, letter in old - new)
+        old_permissions = _expand_permissions(self.old.acl or ())
+        new_permissions = _expand_permissions(self.new_acl or ())
+        granted = new_permissions - old_permissions
+        revoked_letters = {letter for _scheme, _id, letter in old_permissions - new_permissions}
+        return not granted and "r" not in revoked_letters
 
     @property
     def needs_transaction(self) -> bool:
         """Whether anything but the ACL differs, outside of CRDT subtrees."""
         if self.is_crdt:
             return False
-        return self.old is None or self.new is None or self.old.data != self.new.data or self.creates is not None
+        if self.old is None or self.new is None:
+            return True
+        return self.old.data != self.new.data or self.creates is not None
 
 
-def _grants(acl: Sequence[ACL]) -> set[tuple[str, str, str]]:
-    return {(each.scheme, each.id, letter) for each in acl for letter, bit in LETTERS.items() if each.perms & bit}
+def _expand_permissions(acl: Sequence[ACL]) -> set[tuple[str, str, str]]:
+    """Return one (scheme, id, letter) for each single permission that the ACL grants."""
+    return {(entry.scheme, entry.id, letter) for entry in acl for letter, bit in LETTERS.items() if entry.perms & bit}
 
 
 def find_changes(
-    stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content], sequences: Mapping[str, int]
+    stored: Mapping[str, StoredZnode], desired: Mapping[str, Content], sequences: Mapping[str, int]
 ) -> list[Difference]:
-    """Return the creations and changes, parents first. Raises `Failure` if a wanted znode is ephemeral."""
+    """Return the creations and changes, parents first. Raises `Failure` if a desired znode is ephemeral."""
     changes = []
-    for path in sorted(wanted, key=tree_order):
-        change = Difference(path, stored.get(path), wanted[path], sequences.get(path))
+    for path in sorted(desired, key=tree_order):
+        change = Difference(path, stored.get(path), desired[path], sequences.get(path))
         if change.old is not None and change.old.stat.ephemeral_owner:
             message = f"{path}: is ephemeral in the cluster; end its session, or remove it from the file"
             raise Failure(message, ExitCode.NO)
@@ -76,13 +99,14 @@ def find_changes(
     return changes
 
 
-def find_deletions(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content]) -> list[Difference]:
-    """Return the deletions of the unwanted znodes, children first.
+def find_deletions(stored: Mapping[str, StoredZnode], desired: Mapping[str, Content]) -> list[Difference]:
+    """Return the deletions of the znodes that are not in the file, children first.
 
     Ephemeral znodes and their ancestors stay. They belong to running programs, and may be locks.
     """
-    deletions, in_use = [], set()
-    for path in sorted(stored.keys() - wanted.keys(), key=tree_order, reverse=True):
+    deletions = []
+    in_use = set()
+    for path in sorted(stored.keys() - desired.keys(), key=tree_order, reverse=True):
         if stored[path].stat.ephemeral_owner or path in in_use:
             in_use.add(parent_of(path))
         else:
@@ -90,16 +114,23 @@ def find_deletions(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Conte
     return deletions
 
 
-def lines_of(change: Difference, *, with_details: bool) -> Iterator[str]:
+def format_change(change: Difference, *, with_details: bool) -> Iterator[str]:
     """Yield the line that names a change. `with_details` adds the differences of the ACL and of the data."""
     yield f"{change.action} {change.path}"
     if not with_details:
         return
-    old, new = change.old, change.new
+
     if change.new_acl:
-        before = "" if old is None else " ".join(map(format_acl, old.acl or ())) + " -> "
-        yield f"  acl: {before}{' '.join(map(format_acl, change.new_acl))}"
-    if new and change.creates is not None:
-        yield f"  next_sequence: {new.next_sequence}"
-    old_data, new_data = (each.data if each and each.data else b"" for each in (old, new))
-    yield from (f"  {line}" for line in diff_lines(old_data, new_data))
+        new_acl = _format_entries(change.new_acl)
+        if change.old is None:
+            yield f"  acl: {new_acl}"
+        else:
+            yield f"  acl: {_format_entries(change.old.acl or ())} -> {new_acl}"
+    if change.new and change.creates is not None:
+        yield f"  next_sequence: {change.new.next_sequence}"
+    for line in diff_lines(change.old_data, change.new_data):
+        yield f"  {line}"
+
+
+def _format_entries(acl: Sequence[ACL]) -> str:
+    return " ".join(map(format_acl, acl))

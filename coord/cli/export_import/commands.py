@@ -1,24 +1,24 @@
 """`coord export` and `coord import`: save a subtree as JSON, and make a subtree equal to such a file."""
 
 import json
-from itertools import chain
-from typing import IO
+from collections.abc import Sequence
+from typing import IO, NamedTuple
 
 import click
 
-from coord.admin.policies import crdt_subtrees
+from coord.admin.policies import find_crdt_subtrees
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.common.time_options import TypedMoment, at_option, did_not_exist, resolve
 from coord.cli.common.znode_paths import path_argument, znode_path
-from coord.cli.export_import.changes import Difference, find_changes, find_deletions, lines_of
-from coord.cli.export_import.crdts import with_crdt_writes
+from coord.cli.export_import.changes import Difference, find_changes, find_deletions, format_change
+from coord.cli.export_import.crdts import add_crdt_writes
 from coord.cli.export_import.document import Content, Document, format_document, parse_document
-from coord.cli.export_import.live import MAX_ATTEMPTS, LivePlan, append_items, plan_live
+from coord.cli.export_import.live import MAX_ATTEMPTS, Item, LivePlan, append_items, plan_live
 from coord.cli.export_import.reading import StoredZnode, read_moment, read_subtree
-from coord.cli.export_import.sequences import exported_contents, find_sequences
+from coord.cli.export_import.sequences import build_exported_contents, find_sequences
 from coord.cli.export_import.writing import check_changes, check_creation, write_changes
 from coord.core.state.znodes.znode import APPS_PATH
 from coord_client import OPEN_ACL_UNSAFE, Client
@@ -39,13 +39,14 @@ acls_option = click.option("--acls/--no-acls", default=True, show_default=True, 
 def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: bool) -> None:
     """Print a subtree as JSON, for version control or for `coord import`.
 
-    The output has one line for each znode, with its data, and with its ACL unless that is world:anyone:cdrwa. Ephemeral
+    The output has one line per znode with its data, and with its ACL unless that is world:anyone:cdrwa. Ephemeral
     znodes and /zookeeper are left out. Containers and znodes with a TTL appear as ordinary znodes.
 
-    The output is the state of one moment, with the sequence numbers that queues need. On ZooKeeper, the export fails
-    if the subtree keeps changing.
+    The output is a consistent view of one moment, and includes the sequence numbers that queues need. On ZooKeeper, the
+    export fails if the subtree keeps changing.
 
-    With --at, the output is the state of a past moment. To return to that state, preview the changes, and import them:
+    With --at, the output is the state at a past moment. To roll back to that state, preview the changes with --dry-run,
+    and then import them:
 
     \b
         coord export /config --at 2h > before.json
@@ -57,7 +58,8 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
     tally = Tally()
 
     async def read(client: Client) -> dict[str, StoredZnode]:
-        found = await read_moment(client, path, tally, with_acls=acls, at=await resolve(client, path, "--at", at))
+        moment = await resolve(client, path, "--at", at)
+        found = await read_moment(client, path, tally, with_acls=acls, at=moment)
         if not found:
             raise NoNode(path) if at is None else did_not_exist(path)
         return found
@@ -66,7 +68,11 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
         stored = cluster.read(read, is_list=True)
     if stored[path].stat.ephemeral_owner:
         raise Failure(f"{path}: is ephemeral, so it cannot be exported; `coord get` prints its data", ExitCode.NO)
-    znodes = {each.removeprefix(path.rstrip("/")) or "/": znode for each, znode in exported_contents(stored).items()}
+
+    znodes = {}
+    for full_path, content in build_exported_contents(stored).items():
+        relative_path = full_path.removeprefix(path.rstrip("/")) or "/"
+        znodes[relative_path] = content
     document = Document(path, znodes, is_chroot=path == "/" and bool(cluster.chroot))
     click.echo(format_document(document).encode())  # JSON is UTF-8 in every locale
     if len(znodes) < len(stored):
@@ -76,8 +82,8 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
 @click.command("import")
 @click.argument("file", type=click.File("rb"))
 @click.argument("path", type=znode_path(), required=False)
-@click.option("--dry-run", is_flag=True, help="Show the differences, and change nothing.")
-@click.option("--prune", is_flag=True, help="Also delete the znodes that FILE lacks, except ephemeral znodes.")
+@click.option("--dry-run", is_flag=True, help="Show the differences without changing anything.")
+@click.option("--prune", is_flag=True, help="Also delete znodes that are not in FILE, except ephemeral ones.")
 @click.option("--live", is_flag=True, help="Import while programs use the subtree, to undo its deletion.")
 @acls_option
 @click.option("--reset-acls", is_flag=True, help="Give world:anyone:cdrwa to the znodes for which FILE has no ACL.")
@@ -95,22 +101,22 @@ def import_(
     reset_acls: bool,
     as_json: bool,
 ) -> None:
-    """Create and change znodes until a subtree is equal to FILE, and print each change.
+    """Create and update znodes so that a subtree matches FILE, and print each change.
 
-    FILE is the output of `coord export`; - is stdin. PATH is the root of the subtree, by default the exported path.
-    Its missing parents are created. A znode that is equal already is not written, so its watches do not fire.
+    FILE is the output of `coord export`, or - for stdin. PATH is the root of the subtree, and defaults to the exported
+    path. Missing parents are created. Znodes that already match are not written, so their watches do not fire.
 
     If FILE has no ACL for a znode, an existing znode keeps its ACL, and a new znode gets --default-acl. With
-    --reset-acls, both get the open ACL that they had in the export. Do not combine it with a file from --no-acls.
+    --reset-acls, both get the open ACL that they had in the export. Do not use it on a file exported with --no-acls.
 
-    Changed ACLs are written first, or last if they only forbid writes. All other changes are one transaction, unless
-    they have more than about 0.5 MB. If a larger import is interrupted, run it again.
+    Changed ACLs are written first, or last if they only forbid writes. All other changes are made in one transaction,
+    unless they exceed about 0.5 MB. If a larger import is interrupted, run it again.
 
     To copy CRDT znodes, set their policy on the target first. They are written one by one, after the transaction.
 
-    Queues continue with their order. If that is impossible, the import exits with 1 and changes nothing.
+    Queues keep the order of their items. If that is impossible, the import exits with 1 and changes nothing.
 
-    With --live, the file's values replace those that programs write meanwhile. The file's items are appended to their
+    With --live, the file's values overwrite those that programs write meanwhile. The file's items are appended to their
     queues, so each run adds them again.
 
     Exits with 2 if FILE is invalid, and with 1 if another client changes one of the znodes meanwhile.
@@ -119,67 +125,115 @@ def import_(
         raise click.UsageError("give --reset-acls or --no-acls, not both")
     if live and prune:
         raise click.UsageError("--prune would delete what the programs have written; give --live or --prune, not both")
-    root, wanted = _read_file(file, path, cluster.chroot, with_acls=acls)
+
+    root, desired = _read_file(file, path, cluster.chroot, with_acls=acls)
     if dry_run and cluster.chroot:
         target = cluster.chroot + root.rstrip("/")
         note = f"note: the import writes to {target}; the paths below are relative to the chroot {cluster.chroot}"
         click.echo(printable(note), err=True)
     if reset_acls:
-        wanted = {each: content._replace(acl=content.acl or OPEN_ACL_UNSAFE) for each, content in wanted.items()}
-    for attempts_left in reversed(range(MAX_ATTEMPTS if live else 1)):
-        changes, unwanted, plan = _compare(cluster, root, wanted, prune=prune, live=live)
-        try:
-            if changes and not dry_run:
-                _write(cluster, changes, root)
-            break
-        except Failure as error:
-            if not attempts_left or error.exit_code != ExitCode.NO:
-                raise
-    if plan.items and not dry_run:
-        try:
-            cluster.write(lambda client: append_items(client, plan.items), is_list=True)
-        except Failure as error:
-            state = "the other znodes are written, and some items may be appended; another run appends all items again"
-            raise Failure(f"{error.message}\n{state}", error.exit_code) from None
-    actions = [("append", item[0][0]) for item in plan.items]
-    if as_json:
-        actions[:0] = [(change.action, change.path) for change in changes]
-        click.echo(json.dumps([{"action": action, "path": each} for action, each in actions]))
+        for full_path, content in desired.items():
+            desired[full_path] = content._replace(acl=content.acl or OPEN_ACL_UNSAFE)
+
+    if dry_run:
+        comparison = _compare(cluster, root, desired, prune=prune, live=live)
     else:
-        print_lines(line for change in changes for line in lines_of(change, with_details=dry_run))
-        print_lines(map(" ".join, actions))
-    if unwanted and not (prune or live):
-        click.echo(f"note: {unwanted:,} znodes are not in the file; --prune deletes them", err=True)
+        comparison = _compare_and_write(cluster, root, desired, prune=prune, live=live)
+        if comparison.items:
+            _append(cluster, comparison.items)
+
+    _print_changes(comparison, as_json=as_json, with_details=dry_run)
+    if comparison.extra_count and not prune and not live:
+        click.echo(f"note: {comparison.extra_count:,} znodes are not in the file; --prune deletes them", err=True)
+
+
+class _Comparison(NamedTuple):
+    """What an import has to do."""
+
+    changes: list[Difference]
+
+    items: Sequence[Item]
+    """Queue items that --live appends after the changes."""
+
+    extra_count: int
+    """Number of znodes that --prune deletes, or would delete."""
+
+
+def _compare_and_write(
+    cluster: ClusterOptions, root: str, desired: dict[str, Content], *, prune: bool, live: bool
+) -> _Comparison:
+    """Find the changes and write them. With `live`, start again if another client's write gets in the way."""
+    attempts_left = MAX_ATTEMPTS if live else 1
+    while True:
+        attempts_left -= 1
+        comparison = _compare(cluster, root, desired, prune=prune, live=live)
+        try:
+            if comparison.changes:
+                _write(cluster, comparison.changes, root)
+            return comparison
+        except Failure as error:
+            if attempts_left == 0 or error.exit_code != ExitCode.NO:
+                raise
+
+
+def _append(cluster: ClusterOptions, items: Sequence[Item]) -> None:
+    try:
+        cluster.write(lambda client: append_items(client, items), is_list=True)
+    except Failure as error:
+        state = "the other znodes are written, and some items may be appended; another run appends all items again"
+        raise Failure(f"{error.message}\n{state}", error.exit_code) from None
+
+
+def _print_changes(comparison: _Comparison, *, as_json: bool, with_details: bool) -> None:
+    changes = comparison.changes
+    if as_json:
+        documents = [{"action": change.action, "path": change.path} for change in changes]
+        documents += [{"action": "append", "path": item.path} for item in comparison.items]
+        click.echo(json.dumps(documents))
+    else:
+        print_lines(line for change in changes for line in format_change(change, with_details=with_details))
+        print_lines(f"append {item.path}" for item in comparison.items)
 
 
 def _compare(
-    cluster: ClusterOptions, root: str, wanted: dict[str, Content], *, prune: bool, live: bool
-) -> tuple[list[Difference], int, LivePlan]:
-    """Return the checked changes, the number of znodes that the file lacks, and the plan for --live."""
-    reading = Tally()
+    cluster: ClusterOptions, root: str, desired: dict[str, Content], *, prune: bool, live: bool
+) -> _Comparison:
+    """Compare the subtree with the file, and check that the resulting changes can be written."""
+    tally = Tally()
+    file_has_acls = any(content.acl for content in desired.values())
 
     async def read(client: Client) -> tuple[dict[str, StoredZnode], dict[str, DataType], bool]:
-        found = await read_subtree(client, root, reading, with_acls=any(each.acl for each in wanted.values()))
-        return found, await crdt_subtrees(client, root), client.session.has_extensions
+        found = await read_subtree(client, root, tally, with_acls=file_has_acls)
+        crdt_types = await find_crdt_subtrees(client, root)
+        return found, crdt_types, client.session.has_extensions
 
-    with progress_bar("comparing", reading.read):
-        stored, types, is_coord = cluster.read(read, is_list=True)
-    plan = plan_live(stored, wanted) if live else LivePlan(wanted)
-    sequences = find_sequences(stored, plan.wanted, prunes=prune, can_raise=is_coord)
-    deletions = find_deletions(stored, wanted)
+    with progress_bar("comparing", tally.read):
+        stored, crdt_types, is_coord = cluster.read(read, is_list=True)
+
+    plan = plan_live(stored, desired) if live else LivePlan(desired)
+    sequences = find_sequences(stored, plan.desired, prunes=prune, can_raise=is_coord)
+    deletions = find_deletions(stored, desired)
     if live:  # a check of the version would always fail for a busy counter
-        stored = {each: old._replace(stat=old.stat._replace(version=ANY_VERSION)) for each, old in stored.items()}
-    changes = find_changes(stored, plan.wanted, sequences) + (deletions if prune else [])
-    changes = list(with_crdt_writes(changes, wanted, types))
+        stored = {path: _with_any_version(znode) for path, znode in stored.items()}
+    changes = find_changes(stored, plan.desired, sequences)
+    if prune:
+        changes += deletions
+    changes = list(add_crdt_writes(changes, desired, crdt_types))
 
     async def check(client: Client) -> None:
         await check_changes(client, changes)
-        for path, content in chain.from_iterable(plan.items):
-            check_creation(client, path, content)
+        for item in plan.items:
+            check_creation(client, item.path, item.content)
+            for path, content in item.descendants:
+                check_creation(client, path, content)
 
     if changes or plan.items:
         cluster.read(check, is_list=True)
-    return changes, len(deletions), plan
+    return _Comparison(changes, plan.items, len(deletions))
+
+
+def _with_any_version(znode: StoredZnode) -> StoredZnode:
+    return znode._replace(stat=znode.stat._replace(version=ANY_VERSION))
 
 
 def _read_file(file: IO[bytes], path: str | None, chroot: str, *, with_acls: bool) -> tuple[str, dict[str, Content]]:
@@ -187,26 +241,28 @@ def _read_file(file: IO[bytes], path: str | None, chroot: str, *, with_acls: boo
     name = getattr(file, "name", "stdin")
     try:
         document = parse_document(file.read())
-        root, wanted = path or document.path, {}
-        for relative, content in document.znodes.items():
-            full = root if relative == "/" else root.rstrip("/") + relative
-            validate_path(full)  # it may have become too long
-            if is_within(chroot + full, APPS_PATH):  # an old record would admit a leaked certificate again
+        root = path or document.path
+        desired = {}
+        for relative_path, content in document.znodes.items():
+            full_path = root if relative_path == "/" else root.rstrip("/") + relative_path
+            validate_path(full_path)  # it may have become too long
+            if is_within(chroot + full_path, APPS_PATH):  # an old record would admit a leaked certificate again
                 raise Failure(
                     f"{name}: has {APPS_PATH}, which only `coord app` changes; remove it from the file", ExitCode.USAGE
                 )
-            wanted[full] = content if with_acls else content._replace(acl=None)
+            desired[full_path] = content if with_acls else content._replace(acl=None)
     except ValueError as error:
         message = f"{name}: {error}; `coord export` shows the form of this file"
         raise Failure(message, ExitCode.USAGE) from None
-    if document.is_chroot and not (path or chroot):  # --prune would delete the data of all other applications
+
+    if document.is_chroot and not path and not chroot:  # --prune would delete the data of all other applications
         message = f"{name}: was exported from a chroot, and would be imported into the cluster's root; give PATH"
         raise Failure(message, ExitCode.USAGE)
     if chroot and not path and is_within(root, chroot):  # probably exported without the chroot
-        meant = root.removeprefix(chroot) or "/"
+        intended_path = root.removeprefix(chroot) or "/"
         message = f"{name}: would be imported into {chroot}{root}, because of the chroot {chroot}"
-        raise Failure(f"{message}; to import it into {root}, give the PATH {meant}", ExitCode.USAGE)
-    return root, wanted
+        raise Failure(f"{message}; to import it into {root}, give the PATH {intended_path}", ExitCode.USAGE)
+    return root, desired
 
 
 def _write(cluster: ClusterOptions, changes: list[Difference], root: str) -> None:
@@ -214,7 +270,8 @@ def _write(cluster: ClusterOptions, changes: list[Difference], root: str) -> Non
     tally = Tally()
 
     async def write(client: Client) -> None:
-        if changes[0].path == root != "/" and changes[0].old is None:  # the parent of a chroot has no path
+        creates_root = changes[0].path == root and changes[0].old is None
+        if creates_root and root != "/":  # the parent of a chroot has no path
             await client.ensure_path(parent_of(root))
         await write_changes(client, changes, tally)
 

@@ -1,4 +1,4 @@
-"""Import znodes into CRDT subtrees, which have no transactions, and whose writes are not the new values."""
+"""Import znodes into CRDT subtrees. These have no transactions, and a write may be a delta instead of the value."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -15,21 +15,21 @@ from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType, subtrees_containing
 
 
-def with_crdt_writes(
-    changes: Iterable[Difference], wanted: Mapping[str, Content], types: Mapping[str, DataType]
+def add_crdt_writes(
+    changes: Iterable[Difference], desired: Mapping[str, Content], types: Mapping[str, DataType]
 ) -> Iterator[Difference]:
     """Yield the changes, and set `crdt_write` in those of CRDT znodes. `types` has the roots of the CRDT subtrees.
 
     Raises `Failure` if no write gives a CRDT znode the file's value.
     """
     for change in changes:
-        type_ = next((types[root] for root in subtrees_containing(change.path) if root in types), None)
+        type_ = _find_type(change.path, types)
         if type_ is None:
             yield change
             continue
         try:
-            write = _write_for(change, type_)
-            _check_acl(change, wanted)
+            write = _build_write(change, type_)
+            _check_acl(change, desired)
         except Unsupported as error:
             remedy = "correct the file, or run `coord policy clear` for the subtree"
             raise Failure(f"{change.path}: {error}; {remedy}", ExitCode.NO) from None
@@ -37,31 +37,52 @@ def with_crdt_writes(
             yield change._replace(creates=None, is_crdt=True, crdt_write=write)
 
 
-def _write_for(change: Difference, type_: DataType) -> bytes | None:
+def _find_type(path: str, types: Mapping[str, DataType]) -> DataType | None:
+    """Return the type of the CRDT subtree that contains `path`, or None if it is not in a CRDT subtree."""
+    for root in subtrees_containing(path):
+        if root in types:
+            return types[root]
+    return None
+
+
+def _build_write(change: Difference, type_: DataType) -> bytes | None:
     """Return the data of the create or setData that gives a znode its new value; None if it has that value."""
     if change.new is None:
         raise Unsupported("a CRDT znode cannot be deleted")
-    old, new = (each.data if each and each.data else b"" for each in (change.old, change.new))
-    write, is_equal = new, old == new
-    if type_ in (DataType.COUNTER, DataType.MAXIMUM):
-        if not is_value_of(type_, Value(new)):
-            raise Unsupported(f"the file's data is not a whole number, and the subtree has type={type_}")
-        growth = int(new or 0) - int(old or 0)
-        if type_ is DataType.COUNTER:
-            write, is_equal = b"%+d" % growth, not growth
-        elif old and growth < 0:
+    old = change.old_data
+    new = change.new_data
+
+    if type_ is DataType.COUNTER:
+        growth = _compute_growth(old, new, type_)
+        write = b"%+d" % growth
+        is_equal = growth == 0
+    elif type_ is DataType.MAXIMUM:
+        growth = _compute_growth(old, new, type_)
+        if old and growth < 0:
             raise Unsupported(f"its value {old.decode()} is higher than the file's value, and a maximum never falls")
-        else:
-            write, is_equal = new or b"0", is_equal or not new
+        write = new or b"0"
+        is_equal = old == new or not new
+    else:
+        write = new
+        is_equal = old == new
+
     if is_equal and change.old is not None:
         return None
     ENTRY_OF[type_].after(None, Write(write, writer="", serial=0, seen={}))  # the server's own check
     return write
 
 
-def _check_acl(change: Difference, wanted: Mapping[str, Content]) -> None:
-    parent = wanted.get(parent_of(change.path))
-    if change.old is None and change.new_acl and (parent is None or parent.acl != change.new_acl):
+def _compute_growth(old: bytes, new: bytes, type_: DataType) -> int:
+    """Return by how much the file's number exceeds the stored number. Empty data counts as 0."""
+    if not is_value_of(type_, Value(new)):
+        raise Unsupported(f"the file's data is not a whole number, and the subtree has type={type_}")
+    return int(new or 0) - int(old or 0)
+
+
+def _check_acl(change: Difference, desired: Mapping[str, Content]) -> None:
+    parent = desired.get(parent_of(change.path))
+    is_inherited = parent is not None and parent.acl == change.new_acl
+    if change.old is None and change.new_acl and not is_inherited:
         problem = "a new CRDT znode gets the ACL of its parent, and not the file's ACL"
         raise Failure(
             f"{change.path}: {problem}; run `coord put --if-absent` for it first, or add --no-acls", ExitCode.NO
@@ -93,10 +114,10 @@ async def check_default_acl(client: Client, changes: Sequence[Difference]) -> No
 
 async def _inherits_default_acl(client: Client, path: str) -> bool:
     """Ask the server with a read, because only the server knows which identities the scheme `auth` stands for."""
-    full = client.session.chroot.to_server(path)
+    server_path = client.session.chroot.to_server(path)
     try:
         with suppress(NoNode):
-            await send(client.session, CrdtRequest(full, None, None, 0, 0, None, None, client.default_acl))
+            await send(client.session, CrdtRequest(server_path, None, None, 0, 0, None, None, client.default_acl))
     except ExtensionError:
         return False
     return True

@@ -12,7 +12,7 @@
     }
 
 The paths of the znodes are relative to `path`. The file has one line for each znode, in a fixed order. It has no times,
-and only the sequence numbers that queues need (`sequences`). So two exports differ only in the lines of the znodes that
+and only the sequence numbers that queues need (`sequences`), so two exports differ only in the lines of the znodes that
 differ.
 
 The export of a whole chroot also has `"is_chroot": true`, because its path "/" is not the root of the cluster.
@@ -87,15 +87,19 @@ def tree_order(path: str) -> list[str]:
 
 def format_document(document: Document) -> str:
     """Return the text of the file, without a final newline."""
-    lines = [
-        f"    {_json(path)}: {_json(_fields_of(document.znodes[path]))}"
-        for path in sorted(document.znodes, key=tree_order)
-    ]
-    head = [f'  "path": {_json(document.path)},', *(['  "is_chroot": true,'] if document.is_chroot else [])]
-    return "\n".join(["{", *head, '  "znodes": {', ",\n".join(lines), "  }", "}"])
+    znode_lines = []
+    for path in sorted(document.znodes, key=tree_order):
+        fields = _encode_content(document.znodes[path])
+        znode_lines.append(f"    {_format_json(path)}: {_format_json(fields)}")
+
+    lines = ["{", f'  "path": {_format_json(document.path)},']
+    if document.is_chroot:
+        lines.append('  "is_chroot": true,')
+    lines += ['  "znodes": {', ",\n".join(znode_lines), "  }", "}"]
+    return "\n".join(lines)
 
 
-def _fields_of(content: Content) -> dict[str, Any]:
+def _encode_content(content: Content) -> dict[str, Any]:
     fields: dict[str, Any] = {"data": None} if content.data is None else data_document(content.data)
     if fields.get("encoding") == "utf-8":
         del fields["encoding"]
@@ -108,7 +112,8 @@ def _fields_of(content: Content) -> dict[str, Any]:
 
 def _format_entry(entry: ACL) -> str | dict[str, Any]:
     with suppress(ValueError):
-        if parse_acl(text := format_acl(entry)) == entry:
+        text = format_acl(entry)
+        if parse_acl(text) == entry:
             return text
     return entry._asdict()
 
@@ -117,16 +122,17 @@ def _parse_entry(entry: str | _AclFields) -> ACL:
     return parse_acl(entry) if isinstance(entry, str) else ACL(entry.perms, entry.scheme, entry.id)
 
 
-def _json(value: object) -> str:
-    """Keep letters of all alphabets readable. Text with a character that could mislead a terminal is escaped."""
+def _format_json(value: object) -> str:
+    """Format JSON with non-ASCII letters left readable, unless a character could mislead a terminal."""
     text = json.dumps(value, ensure_ascii=False)
     return text if text.isprintable() else json.dumps(value)
 
 
 def parse_document(text: bytes) -> Document:
-    """Parse and check a whole file. Raises `ValueError`, whose message names the wrong place."""
+    """Parse and check a whole file. Raises `ValueError`, whose message says where the mistake is."""
     try:
-        fields = msgspec.convert(json.loads(text, object_pairs_hook=_without_repeated_keys), _DocumentFields)
+        parsed = json.loads(text, object_pairs_hook=_reject_repeated_keys)
+        fields = msgspec.convert(parsed, _DocumentFields)
         validate_path(fields.path)
     except (msgspec.ValidationError, RecursionError) as error:
         raise ValueError(str(error)) from None
@@ -136,7 +142,7 @@ def parse_document(text: bytes) -> Document:
     for path, znode in fields.znodes.items():
         try:
             validate_path(path)
-            znodes[path] = _content_of(msgspec.convert(znode, _ZnodeFields))
+            znodes[path] = _decode_content(msgspec.convert(znode, _ZnodeFields))
         except (ValueError, msgspec.ValidationError) as error:
             raise ValueError(f"znode {path!r}: {error}") from None
         if path != "/" and parent_of(path) not in fields.znodes:
@@ -144,20 +150,25 @@ def parse_document(text: bytes) -> Document:
     return Document(fields.path, znodes, fields.is_chroot)
 
 
-def _content_of(fields: _ZnodeFields) -> Content:
+def _decode_content(fields: _ZnodeFields) -> Content:
     if fields.acl == []:
         raise ValueError("an ACL needs an entry")
-    data = None
-    if fields.data is not None:
-        data = base64.b64decode(fields.data, validate=True) if fields.encoding == "base64" else fields.data.encode()
+
+    if fields.data is None:
+        data = None
+    elif fields.encoding == "base64":
+        data = base64.b64decode(fields.data, validate=True)
+    else:
+        data = fields.data.encode()
     acl = None if fields.acl is None else tuple(map(_parse_entry, fields.acl))
     return Content(data, acl, fields.next_sequence)
 
 
-def _without_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """A careless merge can leave two lines for one znode, and `json` would silently use the second line."""
+def _reject_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object. A careless merge can leave two lines for one znode, and `json` would silently drop one."""
     fields = dict(pairs)
     if len(fields) < len(pairs):
-        ((key, _),) = Counter(key for key, _ in pairs).most_common(1)
-        raise ValueError(f"{key!r} appears twice")
+        key_counts = Counter(key for key, _ in pairs)
+        repeated_key, _ = key_counts.most_common(1)[0]
+        raise ValueError(f"{repeated_key!r} appears twice")
     return fields

@@ -1,7 +1,7 @@
-"""Adapts an import to a subtree in which programs keep running, and have created parts of it again.
+"""`coord import --live`: import into a subtree that programs are still using, and have partly recreated.
 
-The sequence numbers of a new queue begin again, so the file's items are appended with new numbers. Recipes keep
-their own state, such as an assignment.
+A recreated queue starts its sequence numbers from the beginning, so the file's items are appended with new numbers.
+Recipes keep their current state, such as an assignment.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from coord.admin.recognition import RecipeKind, recognize_persistent
 from coord.cli.export_import.document import Content, tree_order
 from coord.cli.export_import.reading import StoredZnode
-from coord.cli.export_import.writing import creation, in_batches
+from coord.cli.export_import.writing import build_creation, in_batches
 from coord_client import Client, Create, Delete, EventType
 from coord_protocol.errors import NodeExists, NoNode
 from coord_protocol.paths import SEQUENCE_DIGITS, is_within, join, parent_of, split
@@ -20,60 +20,82 @@ from coord_protocol.queues import DEAD, ITEMS
 MAX_ATTEMPTS: Final = 5
 """Attempts to write. An attempt fails if a program creates or deletes one of the znodes after the comparison."""
 
-Item = list[tuple[str, Content]]
-"""An item of a queue, followed by its descendants."""
+
+class Item(NamedTuple):
+    """An item of a queue, as the file describes it."""
+
+    path: str
+    content: Content
+
+    descendants: list[tuple[str, Content]]
+    """Path and content of the znodes below the item, parents first."""
 
 
 class LivePlan(NamedTuple):
-    """The parts of a file."""
+    """The znodes of a file, divided into queue items and all other znodes."""
 
-    wanted: dict[str, Content]
+    desired: dict[str, Content]
     """Znodes that are imported as usual."""
 
     items: Sequence[Item] = ()
 
 
-def plan_live(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content]) -> LivePlan:
+def plan_live(stored: Mapping[str, StoredZnode], desired: Mapping[str, Content]) -> LivePlan:
     """Divide the file's znodes, given the znodes that exist."""
     usual: dict[str, Content] = {}
     items: list[Item] = []
-    for path in sorted(wanted, key=tree_order):
-        content = wanted[path]
+    for path in sorted(desired, key=tree_order):
+        content = desired[path]
         recipe = recognize_persistent(path, EventType.CREATED, content.data or b"")
-        if items and is_within(path, items[-1][0][0]):
-            items[-1].append((path, content))
-        elif recipe and recipe.kind is RecipeKind.QUEUE and (parent := parent_of(path)) in usual:
-            items.append([(path, content)])
-            usual[parent] = usual[parent]._replace(next_sequence=None)
+        is_queue_item = recipe is not None and recipe.kind is RecipeKind.QUEUE
+        if items and is_within(path, items[-1].path):
+            items[-1].descendants.append((path, content))
+        elif is_queue_item and parent_of(path) in usual:
+            items.append(Item(path, content, []))
+            directory = parent_of(path)
+            usual[directory] = usual[directory]._replace(next_sequence=None)
+        elif recipe and path in stored:  # a running recipe keeps its current state
+            usual[path] = content._replace(data=stored[path].data)
         else:
-            usual[path] = content._replace(data=stored[path].data) if recipe and path in stored else content
+            usual[path] = content
     return LivePlan(usual, items)
 
 
 async def append_items(client: Client, items: Sequence[Item]) -> None:
     """Add the items to their queues, in their order. A consumer may take an item before it has its descendants."""
-    for batch in in_batches(client, items, lambda item: creation(client, *item[0]).size):
-        numbered = await client.transaction(*(_numbering(*item[0]) for item in batch))
-        for ((old, own), *descendants), result in zip(batch, map(str, numbered), strict=True):
-            new = join(parent_of(old), split(result)[1])
-            if new != result:
-                await client.transaction(Delete(result), _create(new, own, sequence=False))
-            for path, content in descendants:
-                with suppress(NoNode, NodeExists):
-                    await client.transaction(_create(f"{new}{path.removeprefix(old)}", content, sequence=False))
+    for batch in in_batches(client, items, lambda item: build_creation(client, item.path, item.content).size):
+        creates = [_build_numbering_create(item.path, item.content) for item in batch]
+        created_paths = await client.transaction(*creates)
+        for item, created_path in zip(batch, created_paths, strict=True):
+            await _complete_item(client, item, str(created_path))
 
 
-def _numbering(path: str, content: Content) -> Create:
+async def _complete_item(client: Client, item: Item, created_path: str) -> None:
+    """Finish an item that got its new name from the znode `created_path`: put it in place, and add its descendants."""
+    _, new_name = split(created_path)
+    new_path = join(parent_of(item.path), new_name)
+    if new_path != created_path:  # a dead letter, whose number was reserved by a placeholder
+        await client.transaction(Delete(created_path), _build_create(new_path, item.content, sequence=False))
+
+    for old_path, content in item.descendants:
+        path = new_path + old_path.removeprefix(item.path)
+        with suppress(NoNode, NodeExists):
+            await client.transaction(_build_create(path, content, sequence=False))
+
+
+def _build_numbering_create(path: str, content: Content) -> Create:
     """Return the create that gives an item its new name.
 
-    A dead letter needs a name that no later item gets. So an ephemeral znode, which is no item, takes a number of the
-    queue's items.
+    A dead letter needs a name that no later item gets. An ephemeral placeholder, which does not count as an item,
+    therefore reserves a number among the queue's items.
     """
     directory, name = split(path[:-SEQUENCE_DIGITS])
-    if split(directory)[1] == DEAD:
-        return Create(join(join(parent_of(directory), ITEMS), name), sequence=True, ephemeral=True)
-    return _create(join(directory, name), content, sequence=True)
+    queue, directory_name = split(directory)
+    if directory_name == DEAD:
+        items_directory = join(queue, ITEMS)
+        return Create(join(items_directory, name), sequence=True, ephemeral=True)
+    return _build_create(join(directory, name), content, sequence=True)
 
 
-def _create(path: str, content: Content, *, sequence: bool) -> Create:
+def _build_create(path: str, content: Content, *, sequence: bool) -> Create:
     return Create(path, content.data or b"", acl=content.acl, sequence=sequence)

@@ -1,6 +1,6 @@
 """Read all znodes of a subtree, with a progress bar and with complete ACLs."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
 
@@ -11,11 +11,11 @@ from coord.admin.history.scanning import OnStep, all_paths, scan
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.progress import Tally
 from coord.core.state.znodes.acl import ADMIN, permits
-from coord_client import Client
+from coord_client import ACL, Client
 from coord_protocol.errors import NoAuth, NoNode
 
 MAX_SCANS: Final = 5
-"""Limit for the scans of a ZooKeeper. It has no history of changes, so two scans in a row must agree."""
+"""Maximum number of scans on ZooKeeper, which has no history of changes, so that two scans in a row must agree."""
 
 StoredZnode: TypeAlias = PastZnode
 
@@ -27,7 +27,7 @@ async def read_subtree(client: Client, root: str, tally: Tally, *, with_acls: bo
     own znodes in /zookeeper are left out, unless `root` is one of them.
     """
     await client.sync()
-    on_step = await _count_in(tally, client, root)
+    on_step = await _start_progress(tally, client, root)
     found = await scan(client, root, follows=all_paths, with_acls=with_acls, on_step=on_step)
     await _require_full_acls(client, found)
     return found
@@ -40,16 +40,17 @@ async def read_moment(
     await client.sync()
     if at is None and not client.session.has_extensions:
         return await _read_until_unchanged(client, root, tally, with_acls=with_acls)
-    on_step = await _count_in(tally, client, root)
+    on_step = await _start_progress(tally, client, root)
     found = await read_znodes(HistoryReader(client), root, at, recursive=True, with_acls=with_acls, on_step=on_step)
     await _require_full_acls(client, found)
     return found
 
 
-async def _count_in(tally: Tally, client: Client, root: str) -> OnStep:
+async def _start_progress(tally: Tally, client: Client, root: str) -> OnStep:
     """Set the total of `tally`, and return the function by which a scan reports its progress."""
     with suppress(NoNode):
-        tally.update(0, 1 + await client.count_descendants(root))
+        descendant_count = await client.count_descendants(root)
+        tally.update(0, 1 + descendant_count)
 
     async def on_step(count: int) -> None:
         tally.done = count
@@ -58,27 +59,37 @@ async def _count_in(tally: Tally, client: Client, root: str) -> OnStep:
 
 
 async def _read_until_unchanged(client: Client, root: str, tally: Tally, *, with_acls: bool) -> dict[str, StoredZnode]:
-    def writes(znodes: Mapping[str, StoredZnode]) -> set[tuple[str, int]]:
+    def list_last_writes(znodes: Mapping[str, StoredZnode]) -> set[tuple[str, int]]:
         return {(path, znode.stat.mzxid) for path, znode in znodes.items() if not znode.stat.ephemeral_owner}
 
-    found: dict[str, StoredZnode] = {}
+    previous: dict[str, StoredZnode] = {}
     for _ in range(MAX_SCANS):
-        previous, found = found, await read_subtree(client, root, tally, with_acls=with_acls)
-        if not (changed := writes(previous) ^ writes(found)):
-            return found
-    message = f"{min(changed)[0]}: keeps changing, and ZooKeeper cannot show the state of one moment; stop its writers"
+        current = await read_subtree(client, root, tally, with_acls=with_acls)
+        changed = list_last_writes(previous) ^ list_last_writes(current)
+        if not changed:
+            return current
+        previous = current
+
+    changed_path, _ = min(changed)
+    message = f"{changed_path}: keeps changing, and ZooKeeper cannot show the state of one moment; stop its writers"
     raise Failure(message, ExitCode.NO)
 
 
 async def _require_full_acls(client: Client, znodes: Mapping[str, StoredZnode]) -> None:
     """Raise `NoAuth` if the server has hidden the hashes in an ACL."""
     # Servers replace all hashes by "x" for a client without the permission ADMIN. But a client can also store an "x".
-    suspects = {
-        path: acl
-        for path, (_, _, acl) in znodes.items()
-        if acl and {entry.id.partition(":")[2] for entry in acl if entry.scheme == "digest"} == {"x"}
-    }
+    suspects = {path: znode.acl for path, znode in znodes.items() if znode.acl and _has_only_masked_hashes(znode.acl)}
     identities = tuple(await client.who_am_i()) if suspects else ()
     for path, acl in suspects.items():
         if not permits(acl, ADMIN, identities):
             raise NoAuth(path, "its ACL is shown in full only with the permission `a`; --no-acls leaves ACLs out")
+
+
+def _has_only_masked_hashes(acl: Sequence[ACL]) -> bool:
+    """Return whether the ACL has digest entries, and all of them have "x" in place of the hash."""
+    hashes = set()
+    for entry in acl:
+        if entry.scheme == "digest":
+            _user, _, password_hash = entry.id.partition(":")
+            hashes.add(password_hash)
+    return hashes == {"x"}

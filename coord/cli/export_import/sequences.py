@@ -3,7 +3,7 @@
 A queue needs a next sequence number above the numbers of its items. The numbers of other znodes are not exported,
 because they would make the files of equal configurations differ.
 
-Each created child advances its parent's counter. So an import first raises that counter to the file's value minus the
+Each created child advances its parent's counter, so an import first raises that counter to the file's value minus the
 number of missing children. An interrupted import then leaves a state from which the next import continues.
 """
 
@@ -25,65 +25,94 @@ MAX_LEAD: Final = 1_000_000
 distance, the name is taken to end with another kind of number, such as a time."""
 
 
-def exported_contents(stored: Mapping[str, StoredZnode]) -> dict[str, Content]:
+def build_exported_contents(stored: Mapping[str, StoredZnode]) -> dict[str, Content]:
     """Return the persistent znodes as a file describes them."""
-    children = _by_parent(persistent := _persistent(stored))
+    persistent = _list_persistent(stored)
+    children = _group_by_parent(persistent)
     contents = {}
     for path in persistent:
         data, stat, acl = stored[path]
-        creates = _creates(stat, children[path])
-        is_emptied = not children[path] and stat.pzxid != stat.czxid and path != "/"
-        is_numbered = is_emptied or _numbered(children[path], creates)
+        creates = _count_creates(stat, children[path])
+        once_had_children = stat.pzxid != stat.czxid
+        may_be_empty_queue = once_had_children and not children[path] and path != "/"
+        needs_sequence = may_be_empty_queue or bool(_find_numbered(children[path], creates))
         contents[path] = Content(
-            data, acl=None if acl == OPEN_ACL_UNSAFE else acl, next_sequence=creates if is_numbered else None
+            data,
+            acl=None if acl == OPEN_ACL_UNSAFE else acl,
+            next_sequence=creates if needs_sequence else None,
         )
     return contents
 
 
 def find_sequences(
-    stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content], *, prunes: bool, can_raise: bool
+    stored: Mapping[str, StoredZnode], desired: Mapping[str, Content], *, prunes: bool, can_raise: bool
 ) -> dict[str, int]:
     """Return the counts of created children that an import must raise. Raises `Failure` if a queue would be wrong."""
-    old_children, new_children = _by_parent(_persistent(stored)), _by_parent(wanted)
+    old_children = _group_by_parent(_list_persistent(stored))
+    new_children = _group_by_parent(desired)
     raised = {}
-    for path, new in wanted.items():
+    for path, new in desired.items():
         if new.next_sequence is None:
             continue
-        others = [each for each in old_children[path] if each not in wanted or wanted[each].data != stored[each].data]
-        if not prunes and new_children[path] and (rivals := _numbered(others, new.next_sequence)):
-            problem = "is not the file's sequential znode with this number, so items would be lost or out of order"
-            raise Failure(f"{min(rivals)}: {problem}; import into another path, or add --prune or --live", ExitCode.NO)
-        missing = sum(child not in stored for child in new_children[path])
-        reached = missing + (_creates(stored[path].stat, old_children[path]) if path in stored else 0)
-        if reached >= new.next_sequence:
+
+        if not prunes and new_children[path]:
+            foreign = [child for child in old_children[path] if not _matches_file(child, stored, desired)]
+            if conflicts := _find_numbered(foreign, new.next_sequence):
+                problem = "is not the file's sequential znode with this number, so items would be lost or out of order"
+                remedy = "import into another path, or add --prune or --live"
+                raise Failure(f"{min(conflicts)}: {problem}; {remedy}", ExitCode.NO)
+
+        missing_count = len([child for child in new_children[path] if child not in stored])
+        creates_before = _count_creates(stored[path].stat, old_children[path]) if path in stored else 0
+        creates_after = creates_before + missing_count
+        if creates_after >= new.next_sequence:
             continue
         if can_raise:
-            raised[path] = new.next_sequence - missing
-        elif reached <= max(_numbered(new_children[path], new.next_sequence).values(), default=-1):
+            raised[path] = new.next_sequence - missing_count
+            continue
+
+        used_numbers = _find_numbered(new_children[path], new.next_sequence).values()
+        if any(number >= creates_after for number in used_numbers):
             problem = "needs its sequence numbers, which ZooKeeper cannot set"
             raise Failure(f"{path}: {problem}; import the file into a coord cluster", ExitCode.NO)
     return raised
 
 
-def _creates(stat: Stat, children: Sequence[str]) -> int:
+def _matches_file(path: str, stored: Mapping[str, StoredZnode], desired: Mapping[str, Content]) -> bool:
+    return path in desired and desired[path].data == stored[path].data
+
+
+def _count_creates(stat: Stat, children: Sequence[str]) -> int:
     """Return the number of children that were ever created below a znode."""
     creates = (stat.cversion + stat.num_children) // 2 % STAT_RANGE  # `cversion` counts creates and deletes
+
+    # The counter may have wrapped around in the `Stat`. The highest number in a child's name restores its full value.
     highest = max((sequence_of(child) or 0 for child in children), default=0)
     lead = (creates - highest) % STAT_RANGE
-    return max(min(highest + lead, MAX_SEQUENCE) if lead < MAX_LEAD else creates, len(children))
+    if lead < MAX_LEAD:
+        creates = min(highest + lead, MAX_SEQUENCE)
+    return max(creates, len(children))
 
 
-def _numbered(children: Iterable[str], creates: int) -> dict[str, int]:
+def _find_numbered(children: Iterable[str], creates: int) -> dict[str, int]:
     """Return the children whose names end with a sequence number that their parent has used, and those numbers."""
-    end = creates + (creates >= STAT_RANGE)  # one number is skipped: see `with_sequence`
-    return {child: number for child in children if (number := sequence_of(child)) is not None and number < end}
+    next_number = creates
+    if creates >= STAT_RANGE:
+        next_number += 1  # one number is skipped: see `with_sequence`
+
+    numbered = {}
+    for child in children:
+        number = sequence_of(child)
+        if number is not None and number < next_number:
+            numbered[child] = number
+    return numbered
 
 
-def _persistent(stored: Mapping[str, StoredZnode]) -> list[str]:
+def _list_persistent(stored: Mapping[str, StoredZnode]) -> list[str]:
     return [path for path, znode in stored.items() if not znode.stat.ephemeral_owner]
 
 
-def _by_parent(paths: Iterable[str]) -> defaultdict[str, list[str]]:
+def _group_by_parent(paths: Iterable[str]) -> defaultdict[str, list[str]]:
     children = defaultdict(list)
     for path in paths:
         if path != "/":

@@ -44,7 +44,7 @@ async def check_changes(client: Client, changes: Sequence[Difference]) -> None:
     await check_default_acl(client, changes)
     for change in changes:
         _check_acl(client, change.path, change.new_acl)
-    for batch in _batches(client, changes):
+    for batch in _build_batches(client, changes):
         _check_size(client, batch)
         with suppress(NoNode, NoAuth):  # a server refuses a transaction with a CRDT znode before it applies any check
             await client.transaction(*(Check(write.path) for write in batch))
@@ -53,7 +53,7 @@ async def check_changes(client: Client, changes: Sequence[Difference]) -> None:
 def check_creation(client: Client, path: str, content: Content) -> None:
     """Raise an error if a znode has an invalid ACL, or is too large to be created by one transaction."""
     _check_acl(client, path, content.acl)
-    _check_size(client, [creation(client, path, content)])
+    _check_size(client, [build_creation(client, path, content)])
 
 
 def _check_acl(client: Client, path: str, acl: Sequence[ACL] | None) -> None:
@@ -62,7 +62,8 @@ def _check_acl(client: Client, path: str, acl: Sequence[ACL] | None) -> None:
 
 
 def _check_size(client: Client, batch: Sequence[_Write]) -> None:
-    if (size := request_size(_operations(batch))) > client.session.max_request_bytes:
+    size = request_size(_list_operations(batch))
+    if size > client.session.max_request_bytes:
         raise RequestTooLarge(batch[0].path, size, client.session.max_request_bytes)
 
 
@@ -74,18 +75,20 @@ async def write_changes(client: Client, changes: Sequence[Difference], tally: Ta
     whose new children inherit its ACL.
     """
     tally.update(0, len(changes))
-    with_acls = [change for change in changes if change.old and change.new_acl]
-    for change in with_acls:
+    acl_changes = [change for change in changes if change.old and change.new_acl]
+    for change in acl_changes:
         if change.is_crdt or not change.only_forbids_writes:
             await _set_acl(client, change, tally)
-    for batch in _batches(client, changes):
-        await commit_operations(client, _operations(batch), [write.path for write in batch for _ in write.operations])
-        tally.done += sum(write.is_last for write in batch)
+    for batch in _build_batches(client, changes):
+        paths = [write.path for write in batch for _ in write.operations]  # one for each operation
+        await commit_operations(client, _list_operations(batch), paths)
+        finished = [write for write in batch if write.is_last]
+        tally.done += len(finished)
     for change in changes:
         if change.crdt_write is not None:
             await _write_crdt(client, change, change.crdt_write)
             tally.done += 1
-    for change in with_acls:
+    for change in acl_changes:
         if change.only_forbids_writes and not change.is_crdt:
             await _set_acl(client, change, tally)
 
@@ -101,56 +104,77 @@ async def _set_acl(client: Client, change: Difference, tally: Tally) -> None:
     assert change.old is not None
     assert change.new_acl is not None
     await client.set_acl(change.path, change.new_acl, change.old.stat.aversion)
-    tally.done += not change.needs_transaction and change.crdt_write is None  # otherwise the data is still missing
+    has_data_to_write = change.needs_transaction or change.crdt_write is not None
+    if not has_data_to_write:
+        tally.done += 1
 
 
-def _operations(batch: Sequence[_Write]) -> list[Operation]:
+def _list_operations(batch: Sequence[_Write]) -> list[Operation]:
     return [operation for write in batch for operation in write.operations]
 
 
-def _batches(client: Client, changes: Iterable[Difference]) -> Iterator[list[_Write]]:
+def _build_batches(client: Client, changes: Iterable[Difference]) -> Iterator[list[_Write]]:
     """Return the writes of the changes, grouped into transactions."""
-    writes = (write for change in changes if change.needs_transaction for write in _writes(client, change))
+    writes = (write for change in changes if change.needs_transaction for write in _build_writes(client, change))
     return in_batches(client, writes, lambda write: write.size)
 
 
-def in_batches(client: Client, items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
-    """Group items into transactions of up to half the size that the server accepts. A larger item is alone."""
+def in_batches(client: Client, items: Iterable[T], measure: Callable[[T], int]) -> Iterator[list[T]]:
+    """Group items into transactions of up to half the size that the server accepts. A larger item is sent alone."""
+    max_batch_size = client.session.max_request_bytes // 2
     batch: list[T] = []
-    room = limit = client.session.max_request_bytes // 2
+    batch_size = 0
     for item in items:
-        size = size_of(item)
-        if batch and size > room:
+        size = measure(item)
+        if batch and batch_size + size > max_batch_size:
             yield batch
-            batch, room = [], limit
+            batch = []
+            batch_size = 0
         batch.append(item)
-        room -= size
+        batch_size += size
     if batch:
         yield batch
 
 
-def creation(client: Client, path: str, content: Content) -> _Write:
+def build_creation(client: Client, path: str, content: Content) -> _Write:
     """Return the write that creates a persistent znode."""
-    full, acl = client.session.chroot.to_server(path), content.acl or client.default_acl
-    return _Write(path, [(OpCode.CREATE, CreateRequest(full, content.data, acl, CreateMode.PERSISTENT))])
+    server_path = client.session.chroot.to_server(path)
+    acl = content.acl or client.default_acl
+    request = CreateRequest(server_path, content.data, acl, CreateMode.PERSISTENT)
+    return _Write(path, [(OpCode.CREATE, request)])
 
 
-def _writes(client: Client, change: Difference) -> Iterator[_Write]:
+def _build_writes(client: Client, change: Difference) -> Iterator[_Write]:
     """Yield the writes of a change. They fail if the znode has changed meanwhile."""
-    path, old, new, creates = change.path, change.old, change.new, change.creates
-    full, version = client.session.chroot.to_server(path), old.stat.version if old else 0
+    path = change.path
+    old = change.old
+    new = change.new
+    server_path = client.session.chroot.to_server(path)
+    version = old.stat.version if old else 0
     if new is None:
-        yield _Write(path, [(OpCode.DELETE, DeleteRequest(full, version))])
+        yield _Write(path, [(OpCode.DELETE, DeleteRequest(server_path, version))])
         return
-    setting: list[Operation] = [(OpCode.SET_DATA, SetDataRequest(full, new.data, version))]
-    raising: list[Operation] = [(OpCode.RAISE_SEQUENCE, RaiseSequenceRequest(full, creates))] if creates else []
-    storing = creation(client, path, new).operations if old is None else setting if old.data != new.data else []
-    if (whole := _Write(path, storing + raising)).size <= client.session.max_request_bytes:
+
+    set_data: Operation = (OpCode.SET_DATA, SetDataRequest(server_path, new.data, version))
+    data_operations: list[Operation] = []
+    if old is None:
+        data_operations = build_creation(client, path, new).operations
+    elif old.data != new.data:
+        data_operations = [set_data]
+
+    sequence_operations: list[Operation] = []
+    if change.creates:
+        sequence_operations = [(OpCode.RAISE_SEQUENCE, RaiseSequenceRequest(server_path, change.creates))]
+
+    whole = _Write(path, data_operations + sequence_operations)
+    if whole.size <= client.session.max_request_bytes:
         yield whole
         return
+
     # The largest data fits only into a setData of its own.
     if old is None:
-        yield creation(client, path, new._replace(data=b""))._replace(is_last=False)
-    yield _Write(path, setting, is_last=not raising)
-    if raising:
-        yield _Write(path, raising)
+        empty_creation = build_creation(client, path, new._replace(data=b""))
+        yield empty_creation._replace(is_last=False)
+    yield _Write(path, [set_data], is_last=not sequence_operations)
+    if sequence_operations:
+        yield _Write(path, sequence_operations)

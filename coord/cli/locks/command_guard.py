@@ -2,7 +2,7 @@
 
     coord lock ──socket── guard ──parent of── command and its process group
 
-The guard has its own copy of the deadline until which the command may run. So it stops the command's process group in
+The guard has its own copy of the deadline until which the command may run, so it stops the command's process group in
 time even if `coord lock` is frozen (SIGSTOP, swapped out). If `coord lock` dies (kill -9), the socket closes, and the
 guard stops the group at once. If the guard dies first, `coord lock` kills the group; on Linux, the kernel also kills
 the command.
@@ -31,7 +31,6 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from math import inf
 from typing import Final, NoReturn
 
 from coord.cli.common.exit_codes import ExitCode
@@ -42,9 +41,16 @@ SLACK: Final = 0.2  # seconds between SIGKILL and the deadline, to allow for a b
 GRACE_POLL: Final = 0.02  # seconds between checks whether a stopped group is empty
 RECEIVE_BYTES: Final = 1 << 16
 # The guard ignores these signals. They are meant for the command, or for `coord lock`, which forwards them.
-_IGNORED: Final = (
-    *(signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGTERM, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU),
-    *(signal.SIGUSR1, signal.SIGUSR2),
+_IGNORED_BY_GUARD: Final = (
+    signal.SIGINT,
+    signal.SIGQUIT,
+    signal.SIGHUP,
+    signal.SIGTERM,
+    signal.SIGTSTP,
+    signal.SIGTTIN,
+    signal.SIGTTOU,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
 )
 # Python ignores these signals when it starts. The command must get their default actions back.
 _IGNORED_BY_PYTHON: Final = (signal.SIGPIPE, signal.SIGXFSZ)
@@ -89,7 +95,7 @@ class CommandGuard:
     """Main loop of the guard process. It starts and stops the command for one `coord lock` process."""
 
     def __init__(self, link: socket.socket, command: Sequence[str], *, is_interactive: bool) -> None:
-        """Create the guard. For `is_interactive`, see `GuardedCommand.prepared`."""
+        """Create the guard. For `is_interactive`, see `GuardedCommand.start_guard`."""
         self._link = link
         self._command = command
         self._is_interactive = is_interactive
@@ -103,28 +109,39 @@ class CommandGuard:
         """Run until `coord lock` has ended and no process of the command is left."""
         os.setpgid(0, 0)  # a signal to the group of `coord lock` must not stop the guard
         adopt_orphans()  # so that the guard can reap the processes that the command leaves behind
-        self._was_ignored = {each for each in _IGNORED if signal.signal(each, signal.SIG_IGN) is signal.SIG_IGN}
+        self._ignore_signals()
+
+        # SIGCHLD wakes up `select` through this socket pair.
         wake_receiver, wake_sender = socket.socketpair()
         wake_sender.setblocking(False)
         wake_receiver.setblocking(False)
         signal.set_wakeup_fd(wake_sender.fileno(), warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda number, frame: None)
+
         sources = [wake_receiver, self._link]
         while self._link in sources or self._run is not None:
             ready, _, _ = select.select(sources, (), (), self._seconds_until_due())
             if wake_receiver in ready:
                 wake_receiver.recv(RECEIVE_BYTES)
-            if self._link in ready and self._read():
-                sources.remove(self._link)
-                if self._run is not None:
-                    self._stop(self._run)
+            if self._link in ready:
+                is_link_closed = self._read_messages()
+                if is_link_closed:
+                    sources.remove(self._link)
+                    if self._run is not None:
+                        self._stop(self._run)
             self._reap()
             if self._run is not None:
                 self._advance(self._run, time.monotonic())
 
+    def _ignore_signals(self) -> None:
+        for number in _IGNORED_BY_GUARD:
+            previous_handler = signal.signal(number, signal.SIG_IGN)
+            if previous_handler is signal.SIG_IGN:
+                self._was_ignored.add(number)
+
     # Messages from `coord lock`.
 
-    def _read(self) -> bool:
+    def _read_messages(self) -> bool:
         """Read and carry out messages. Returns True at the end of the stream."""
         try:
             data = self._link.recv(RECEIVE_BYTES)
@@ -146,8 +163,9 @@ class CommandGuard:
         elif word == "deadline":
             run.deadline = float(argument)
         elif word == "signal":
-            signal_group(run.pid, int(argument))
-            if int(argument) != signal.SIGCONT:
+            number = int(argument)
+            signal_group(run.pid, number)
+            if number != signal.SIGCONT:
                 run.was_signalled = True
                 signal_group(run.pid, signal.SIGCONT)  # a suspended process cannot handle the signal
         elif word == "suspended":
@@ -180,21 +198,22 @@ class CommandGuard:
         """
         guard = os.getpid()
         signals = {*SUSPENDING_SIGNALS, signal.SIGTERM}
-        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signals)  # the sentinel must not ignore an early signal
+        # Block the signals during the fork, or the sentinel would ignore an early one.
+        previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signals)
         pid = os.fork()
         if pid == 0:
             try:
                 self._link.close()
                 die_with_parent()
                 os.setpgid(0, group)
-                for each in signals:
-                    signal.signal(each, signal.SIG_DFL)
+                for number in signals:
+                    signal.signal(number, signal.SIG_DFL)
                 signal.pthread_sigmask(signal.SIG_UNBLOCK, signals)
                 while os.getppid() == guard:
                     signal.pause()
             finally:
                 os._exit(0)
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
         with suppress(OSError):
             os.setpgid(pid, group)
         return pid
@@ -209,11 +228,13 @@ class CommandGuard:
             if self._is_interactive:
                 self._jobs.offer_terminal(os.getpid())
             elif not os.isatty(0):
-                os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+                null_device = os.open(os.devnull, os.O_RDONLY)
+                os.dup2(null_device, 0)
+
             signal.set_wakeup_fd(-1)
-            for each in (*_IGNORED, *_IGNORED_BY_PYTHON, signal.SIGCHLD):
-                signal.signal(each, signal.SIG_IGN if each in self._was_ignored else signal.SIG_DFL)
-            os.execvpe(self._command[0], [*self._command], environment)
+            for number in (*_IGNORED_BY_GUARD, *_IGNORED_BY_PYTHON, signal.SIGCHLD):
+                signal.signal(number, signal.SIG_IGN if number in self._was_ignored else signal.SIG_DFL)
+            os.execvpe(self._command[0], list(self._command), environment)
         except OSError as error:
             is_missing = isinstance(error, FileNotFoundError)
             signal.signal(signal.SIGPIPE, signal.SIG_IGN)  # a closed stderr must not change the exit code
@@ -276,7 +297,11 @@ class CommandGuard:
             return None
         if run.kill_at is not None:
             return GRACE_POLL
-        return max(0.0, min(run.deadline - run.margin, self._jobs.due_at or inf) - time.monotonic())
+
+        due_at = run.deadline - run.margin
+        if self._jobs.due_at is not None:
+            due_at = min(due_at, self._jobs.due_at)
+        return max(0.0, due_at - time.monotonic())
 
 
 def has_processes(group: int) -> bool:

@@ -26,36 +26,37 @@ RETRY_DELAY: Final = 1.0  # seconds before the next attempt after a lost session
 @path_argument
 @click.option(
     "--restart-delay", type=Duration(min=0), default=1.0, show_default=True,
-    help="Seconds until an ended command is restarted; doubled each time it ends soon, up to 60.",
+    help="Seconds to wait before restarting the command, with exponential backoff up to 60 s if it keeps exiting.",
 )  # fmt: skip
 @click.option("--once", is_flag=True, help="When the command ends, resign and exit with its exit code.")
 @lock_options
 @command_argument
 def elect(options: LockOptions, *, path: str, restart_delay: float, once: bool, command: tuple[str, ...]) -> None:
-    """Keep a command running on one machine at a time, among all machines that run this with the same PATH.
+    """Keep a command running on one machine at a time, elected among all machines that use the same PATH.
 
     \b
         coord elect /services/scheduler -- ./scheduler
 
-    The elected leader runs the command, and restarts it when it ends. When its leadership is about to expire, the
+    The elected leader runs the command, and restarts it whenever it exits. If the leadership is about to expire, the
     command is stopped before another candidate can be elected, as `coord lock --help` describes. The process then
-    becomes a candidate again, for as long as it takes to reach the servers. Events are printed on stderr.
+    becomes a candidate again, and keeps trying until it reaches the servers. Events are printed on stderr.
 
-    The command's environment has COORD_LOCK_TOKEN, a fencing token that grows with each leader, as well as
-    COORD_LOCK_PATH, COORD_LOCK_ZNODE and COORD_SERVERS. Its stdin is empty, unless that is a terminal.
+    The command's environment contains COORD_LOCK_TOKEN, a fencing token that increases with each leader, as well as
+    COORD_LOCK_PATH, COORD_LOCK_ZNODE and COORD_SERVERS. Its stdin is empty, unless stdin is a terminal.
 
-    SIGTERM, SIGINT (Ctrl-C) and SIGHUP stop the command, resign, and exit with 0; other signals are passed on. Exits
-    with 4 if the servers refuse the credentials, with 75 if the process that guards the command was killed.
+    SIGTERM, SIGINT (Ctrl-C) and SIGHUP start a graceful shutdown: coord stops the command, resigns, and exits with 0.
+    Other signals are forwarded to the command.
+
+    Exits with 4 if the servers refuse the credentials, and with 75 if the process that guards the command was killed.
     """
     candidate = ElectionCandidate(options, path, restart_delay, once)
-    with GuardedCommand.prepared(command, is_interactive=False) as guarded, errors_as_exit_codes():
+    with GuardedCommand.start_guard(command, is_interactive=False) as guarded, errors_as_exit_codes():
         code = trio.run(candidate.run, guarded)
     raise SystemExit(code)
 
 
 class ElectionCandidate:
-    """The candidate of `coord elect`. It takes part in the election until a signal, or with --once the command, ends
-    it."""
+    """The candidate of `coord elect`. It runs until it gets a signal or, with --once, until the command exits."""
 
     def __init__(self, options: LockOptions, path: str, restart_delay: float, once: bool) -> None:
         self._options = options
@@ -63,7 +64,7 @@ class ElectionCandidate:
         self._restart_delay = restart_delay
         self._once = once
         self._is_ending = False
-        self._waiting = trio.CancelScope()
+        self._session_scope = trio.CancelScope()
         """Cancel scope of the current session. A signal cancels it only while the command does not run."""
 
     async def run(self, guarded: GuardedCommand) -> int:
@@ -78,11 +79,11 @@ class ElectionCandidate:
             if guarded.is_running:
                 guarded.stop()
             else:
-                self._waiting.cancel()
+                self._session_scope.cancel()
 
         async with on_signals(FORWARDED_SIGNALS, handle_signal):
             while not self._is_ending:
-                with trio.CancelScope() as self._waiting:
+                with trio.CancelScope() as self._session_scope:
                     try:
                         async with self._options.connect() as client:
                             ended = await self._lead(client, guarded)
@@ -121,7 +122,7 @@ class ElectionCandidate:
         """Run the command, and restart it whenever it ends. Returns the same as `_lead`."""
         delay = self._restart_delay
         while True:
-            began = trio.current_time()
+            started_at = trio.current_time()
             ended = await guarded.run(environment, remaining, kill_after=kill_after, margin=margin)
             if ended.is_late:
                 self._log("the session could not be confirmed in time; the command was stopped")
@@ -130,7 +131,7 @@ class ElectionCandidate:
                 return None
             if self._once:
                 return ended
-            if trio.current_time() - began >= STABLE_RUN_SECONDS:
+            if trio.current_time() - started_at >= STABLE_RUN_SECONDS:
                 delay = self._restart_delay
             self._log(f"the command ended with {ended.exit_code}; it starts again in {delay:g} s")
             await trio.sleep(delay)

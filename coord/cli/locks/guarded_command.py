@@ -1,9 +1,11 @@
 """Run a command only while a lock is held: the client side of the guard in `coord.cli.locks.command_guard`.
 
-with GuardedCommand.prepared(["rsync", "…"]) as command:     # before an event loop runs, as it forks
-    ...
-    async with client.lock("/lock") as held:
-        ended = await command.run({"TOKEN": "7"}, remaining, kill_after=2.0, margin=1.2)
+The guard is forked, so it must be created before an event loop runs:
+
+    with GuardedCommand.start_guard(["rsync", "…"], is_interactive=True) as command:
+        ...
+        async with client.lock("/lock") as held:
+            ended = await command.run({"TOKEN": "7"}, held.remaining, kill_after=2.0, margin=1.2)
 """
 
 import errno
@@ -59,13 +61,13 @@ class GuardedCommand:
         self._guard = guard
         self._received = b""
         self._deadline = 0.0
-        """Latest deadline that the guard has got, on the clock of `time.monotonic`."""
+        """Latest deadline that was sent to the guard, on the clock of `time.monotonic`."""
         self.is_running = False
-        """Whether the command runs, and so can get signals."""
+        """Whether the command is running and can receive signals."""
 
     @classmethod
     @contextmanager
-    def prepared(cls, command: Sequence[str], *, is_interactive: bool) -> Iterator["GuardedCommand"]:
+    def start_guard(cls, command: Sequence[str], *, is_interactive: bool) -> Iterator["GuardedCommand"]:
         """Fork the guard process. Call this before any other thread or an event loop has started.
 
         `is_interactive`: the command gets stdin, and the terminal from its start. Otherwise it gets the terminal when
@@ -102,25 +104,29 @@ class GuardedCommand:
         the command as planned. An earlier cancellation kills the command at once.
         """
         self._deadline = time.monotonic() + remaining()
-        order = {
+        run_arguments = {
             "environment": os.environ | dict(environment),
             "deadline": self._deadline,
             "kill_after": kill_after,
             "margin": margin,
         }
         with trio.CancelScope(shield=True):  # a cancellation must wait for the pid, or it could not kill the command
-            await self._send_all(f"run {json.dumps(order)}\n".encode())
-            pid = int((await self._receive())[1])
+            await self._send_all(f"run {json.dumps(run_arguments)}\n".encode())
+            _, pid_text = await self._receive()  # started PID
+            pid = int(pid_text)
             self.is_running = True
+
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_deadline, pid, remaining, margin)
+            nursery.start_soon(self._keep_renewing_deadline, pid, remaining, margin)
             nursery.start_soon(self._report_suspensions)
             try:
                 ended = await self._receive()
             except trio.Cancelled:  # the lock is lost
-                left = self._deadline - time.monotonic()
+                seconds_left = self._deadline - time.monotonic()
+                is_already_stopping = seconds_left <= margin
+                grace_period = seconds_left - FALLBACK_SLACK if is_already_stopping else 0.0
                 with trio.CancelScope(shield=True):
-                    await self._end_within(pid, left - FALLBACK_SLACK if left <= margin else 0.0)
+                    await self._end_within(pid, grace_period)
                 raise
             except GuardDied:
                 with trio.CancelScope(shield=True):
@@ -129,7 +135,8 @@ class GuardedCommand:
             finally:
                 self.is_running = False
             nursery.cancel_scope.cancel()
-        _, code, is_late = ended
+
+        _, code, is_late = ended  # ended EXITCODE ISLATE
         return CommandEnded(int(code), is_late == "1")
 
     def signal(self, number: int) -> None:
@@ -149,21 +156,26 @@ class GuardedCommand:
         self._kill(pid)
         await self._receive()
 
-    async def _keep_deadline(self, pid: int, remaining: Callable[[], float], margin: float) -> None:
+    async def _keep_renewing_deadline(self, pid: int, remaining: Callable[[], float], margin: float) -> None:
         """Keep sending the lock's current deadline to the guard. Kill the group if the deadline is nearly reached."""
         while True:
             # Read the clock first: the deadline may then be too early, but never too late.
             now = time.monotonic()
-            left = remaining()
-            self._deadline = now + left
+            seconds_left = remaining()
+            self._deadline = now + seconds_left
             self._send(f"deadline {self._deadline!r}")
-            if left <= FALLBACK_SLACK:
+            if seconds_left <= FALLBACK_SLACK:
                 self._kill(pid)
                 return
-            if left > margin:  # a confirmation at the last moment must still reach the guard before SIGTERM
-                await trio.sleep(max((left - margin) * RENEWAL_SHARE, MIN_RENEWAL_PAUSE))
+
+            if seconds_left > margin:
+                # Update more often as SIGTERM approaches, so that a last-moment heartbeat still reaches the guard.
+                seconds_until_sigterm = seconds_left - margin
+                pause = max(seconds_until_sigterm * RENEWAL_SHARE, MIN_RENEWAL_PAUSE)
             else:
-                await trio.sleep(min(left - FALLBACK_SLACK, FALLBACK_SLACK))
+                seconds_until_kill = seconds_left - FALLBACK_SLACK
+                pause = min(seconds_until_kill, FALLBACK_SLACK)
+            await trio.sleep(pause)
 
     async def _report_suspensions(self) -> None:
         """Keep the terminal from suspending this process, which would lose the lock. The guard resumes the others."""

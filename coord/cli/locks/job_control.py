@@ -1,8 +1,9 @@
 """Job control for a command under a lock, which the guard process does in place of the user's shell.
 
 The command has its own process group, so that the guard can stop all of its processes. But only one group, the
-foreground group, may read the terminal. The kernel suspends any other group that tries it (SIGTTIN, SIGTTOU). So two
-groups take turns: the command's group, and the caller's group with `coord lock` and the rest of its pipeline.
+foreground group, may read the terminal. The kernel suspends any other group that tries it (SIGTTIN, SIGTTOU). The guard
+therefore passes the terminal back and forth between the command's group and the caller's group, which contains
+`coord lock` and the rest of its pipeline.
 
     a group is suspended, and the other group has the terminal  the suspended group gets the terminal, and is resumed
     a group is suspended, and the job is in the background      a message; the group is resumed after `fg`
@@ -44,26 +45,34 @@ class JobControl:
     def offer_terminal(self, command: int) -> None:
         """Give the terminal to a command that starts, unless another process of a pipeline may be using it."""
         with suppress(OSError):  # a stream is closed
-            if os.isatty(0) and not any(stat.S_ISFIFO(os.fstat(output).st_mode) for output in (1, 2)):
+            if not os.isatty(0):
+                return
+            writes_to_pipe = any(stat.S_ISFIFO(os.fstat(output).st_mode) for output in (1, 2))
+            if not writes_to_pipe:
                 self._pass_terminal(self.caller, command)
 
     def on_suspended(self, group: int, number: int, now: float) -> None:
         """Note that the signal `number` has suspended processes of `group`."""
         self._suspended[group] = number
-        self.due_at = self.due_at or now + RESUME_DELAY
+        if self.due_at is None:
+            self.due_at = now + RESUME_DELAY
 
     def advance(self, command: int, now: float) -> None:
         """Resume the suspended groups that can continue, and tell the user about the others."""
         if self.due_at is None or now < self.due_at:
             return
-        suspended, self._suspended, self.due_at = self._suspended, {}, None
+
+        suspended = self._suspended
+        self._suspended = {}
+        self.due_at = None
         for group, number in suspended.items():
+            other_group = command if group == self.caller else self.caller
             if number == signal.SIGSTOP:
                 self._tell(f"the command is suspended and still holds the lock; resume it with `kill -CONT -{group}`")
             elif number == signal.SIGTSTP:
                 self._tell("not suspended, because the lock would be lost")
                 signal_group(group, signal.SIGCONT)
-            elif self._pass_terminal(command if group == self.caller else self.caller, group):
+            elif self._pass_terminal(other_group, group):
                 self._has_told_to_use_fg = False
                 signal_group(group, signal.SIGCONT)
             else:
@@ -74,29 +83,39 @@ class JobControl:
 
     def finish(self, command: int) -> bool:
         """Return the terminal to the caller after the command has ended. Returns whether the command had it."""
-        had_terminal = self._foreground() == command
+        had_terminal = self._get_foreground_group() == command
         self._pass_terminal(command, self.caller)
         if self.caller in self._suspended:
             signal_group(self.caller, signal.SIGCONT)
-        self._suspended, self.due_at, self._has_told_to_use_fg = {}, None, False
+
+        self._suspended = {}
+        self.due_at = None
+        self._has_told_to_use_fg = False
         return had_terminal
 
-    def _foreground(self) -> int | None:
-        with suppress(OSError):
-            return None if self._terminal is None else os.tcgetpgrp(self._terminal)
-        return None
+    def _get_foreground_group(self) -> int | None:
+        if self._terminal is None:
+            return None
+        try:
+            return os.tcgetpgrp(self._terminal)
+        except OSError:
+            return None
 
     def _pass_terminal(self, owner: int, receiver: int) -> bool:
         """Give the terminal to `receiver` if `owner` has it. Returns whether `receiver` has it now."""
-        if self._terminal is not None and self._foreground() == owner:
+        if self._terminal is not None and self._get_foreground_group() == owner:
             with suppress(OSError):
                 os.tcsetpgrp(self._terminal, receiver)
-        return self._foreground() == receiver
+        return self._get_foreground_group() == receiver
 
     def _tell(self, text: str) -> None:
         """Write a message to stderr and to the terminal. A blocked stream is skipped, as the guard must never wait."""
-        outputs = [2] if self._terminal is None or os.isatty(2) else [2, self._terminal]
-        for output in select.select([], outputs, [], 0)[1]:
+        outputs = [2]
+        if self._terminal is not None and not os.isatty(2):
+            outputs.append(self._terminal)
+
+        _, writable, _ = select.select([], outputs, [], 0)
+        for output in writable:
             with suppress(OSError):
                 os.write(output, f"coord: {text}\n".encode())
 

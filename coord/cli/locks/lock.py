@@ -16,7 +16,7 @@ from coord.cli.locks.guarded_command import GuardedCommand
 from coord.cli.locks.options import (
     ENDING_SIGNALS,
     FORWARDED_SIGNALS,
-    MIN_CONNECT,
+    MIN_CONNECT_TIMEOUT,
     LockOptions,
     command_argument,
     lock_options,
@@ -34,8 +34,8 @@ Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
 @click.option("--shared", is_flag=True, help="Share the lock with other --shared holders; by default it is exclusive.")
 @click.option(
     "--timeout", type=Duration(min=0),
-    help="Seconds to wait for the lock; 0 to acquire it only if it is free. Also limits the time to find a server, but "
-    f"not below {MIN_CONNECT:g} s.",
+    help="Seconds to wait for the lock; 0 for a try-lock, which does not wait. Also limits the time to find a server, "
+    f"but not to less than {MIN_CONNECT_TIMEOUT:g} s.",
 )  # fmt: skip
 @click.option(
     "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=int(ExitCode.NO), show_default=True,
@@ -43,7 +43,7 @@ Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
 )  # fmt: skip
 @click.option(
     "--layout", type=click.Choice(get_args(Layout)), default="kazoo", show_default=True,
-    help="Names of the znodes. Use curator to share the lock with Curator's InterProcessMutex or go-zookeeper.",
+    help="Naming scheme of the znodes. Use curator to share the lock with Curator's InterProcessMutex or go-zookeeper.",
 )  # fmt: skip
 @lock_options
 @command_argument
@@ -62,27 +62,28 @@ def lock(
     \b
         coord lock /locks/report --timeout 30 -- ./report.sh
 
-    All contenders wait in one fair queue: this command on other machines, and programs that lock PATH with coord_client
-    or kazoo. kazoo's plain Lock ignores shared holders, so use its WriteLock together with --shared.
+    All contenders wait in one fair queue, whether they use this command or lock PATH with coord_client or kazoo.
+    kazoo's plain Lock ignores shared holders, so use its WriteLock together with --shared.
 
-    The command's environment has COORD_LOCK_TOKEN, a fencing token that grows with each holder of the lock: a store
-    that remembers the highest token it has seen can refuse writes of earlier holders. It also has COORD_LOCK_PATH,
-    COORD_LOCK_ZNODE and COORD_SERVERS.
+    The command's environment contains COORD_LOCK_TOKEN, a fencing token that increases with each holder of the lock. A
+    store that remembers the highest token it has seen can use it to reject writes from earlier holders. The environment
+    also contains COORD_LOCK_PATH, COORD_LOCK_ZNODE and COORD_SERVERS.
 
-    The command runs in its own process group, which is stopped before another client can hold the lock: by SIGTERM, and
-    --kill-after later by SIGKILL.
+    The command runs in its own process group, which is stopped before another client can acquire the lock: first with
+    SIGTERM, and after --kill-after seconds with SIGKILL.
 
-    This also works if the servers are unreachable, or if coord itself is frozen or killed. It does not work for
-    processes that leave the group (setsid) or run as another user (sudo), for the command's children if coord and its
-    guard are killed at the same moment, and while the whole machine is suspended: use the token for these cases.
+    This works even if the servers are unreachable, or if coord itself is frozen or killed. It cannot stop processes
+    that leave the group (setsid) or run as another user (sudo). It also misses the command's children if coord and its
+    guard are killed at the same moment, and cannot act while the whole machine is suspended. Use the fencing token for
+    these cases.
 
-    Processes that the command leaves in its group when it ends are stopped as well. Signals are passed on to the group,
-    and Ctrl-C reaches it; Ctrl-Z does not suspend it. The command can use the terminal, also in a pipeline. If it needs
-    the terminal while it is in the background, a message says so, and the lock stays held.
+    When the command exits, any processes left in its group are stopped as well. Signals, including Ctrl-C, are
+    forwarded to the group, but Ctrl-Z does not suspend it. The command can use the terminal, even in a pipeline. If it
+    needs the terminal while in the background, coord prints a message and keeps holding the lock.
 
     Exits with the command's exit code, or 128 plus the number of the signal that ended it. Otherwise exits with 1 if
-    the lock is not acquired in time, 3 if no server answers, 75 if the lock was lost and the command was therefore
-    stopped, 126 if the command cannot be run, 127 if it does not exist.
+    the lock is not acquired in time, 3 if no server answers, 75 if the command was stopped because the lock was lost,
+    126 if the command cannot be run, and 127 if it does not exist.
     """
     if shared and layout == "curator":
         raise click.UsageError("Curator's InterProcessMutex has no shared holders: leave out --shared or --layout")
@@ -90,23 +91,28 @@ def lock(
     def acquire(client: Client) -> AbstractAsyncContextManager[Held]:
         return client.lock(path, shared=shared, name=options.name, timeout=timeout, layout=layout)
 
-    raise SystemExit(run_holding(options, command, acquire, conflict_exit_code, timeout))
+    exit_code = run_with_lock(options, command, acquire, conflict_exit_code, timeout)
+    raise SystemExit(exit_code)
 
 
-def run_holding(
-    options: LockOptions, command: tuple[str, ...], acquire: Acquire, conflict: int, timeout: float | None = None
+def run_with_lock(
+    options: LockOptions,
+    command: tuple[str, ...],
+    acquire: Acquire,
+    conflict_exit_code: int,
+    timeout: float | None = None,
 ) -> int | None:
     """Acquire a lock and run the command. Returns the exit code, or None if `acquire` yields no lock.
 
-    If the lock is not acquired in time, this raises `Failure` with the exit code `conflict`. `timeout`: see
-    `LockOptions.connect`.
+    If the lock is not acquired in time, this raises `Failure` with `conflict_exit_code`. `timeout` also limits the time
+    to connect; see `LockOptions.connect`.
     """
-    with GuardedCommand.prepared(command, is_interactive=True) as guarded, errors_as_exit_codes():
-        return trio.run(_hold, options, acquire, conflict, guarded, timeout)
+    with GuardedCommand.start_guard(command, is_interactive=True) as guarded, errors_as_exit_codes():
+        return trio.run(_acquire_and_run, options, acquire, conflict_exit_code, guarded, timeout)
 
 
-async def _hold(
-    options: LockOptions, acquire: Acquire, conflict: int, guarded: GuardedCommand, timeout: float | None
+async def _acquire_and_run(
+    options: LockOptions, acquire: Acquire, conflict_exit_code: int, guarded: GuardedCommand, timeout: float | None
 ) -> int | None:
     ended_by: Signals | None = None
 
@@ -127,16 +133,13 @@ async def _hold(
                     if held is None:
                         return None
                     path = held.path
-                    ended = await guarded.run(
-                        options.environment(path, held.token, held.znode),
-                        held.remaining,
-                        kill_after=kill_after,
-                        margin=margin,
-                    )
+                    environment = options.environment(path, held.token, held.znode)
+                    ended = await guarded.run(environment, held.remaining, kill_after=kill_after, margin=margin)
             except WaitTimeout as error:
-                raise Failure(str(error), conflict) from None
+                raise Failure(str(error), conflict_exit_code) from None
             except LockLost as error:
                 raise Failure(f"{error}; the command was killed", ExitCode.LOST) from None
+
     if ended_by is not None:
         return 128 + ended_by
     if ended.is_late:

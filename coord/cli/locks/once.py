@@ -6,7 +6,7 @@ import click
 
 from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_paths import path_argument
-from coord.cli.locks.lock import run_holding
+from coord.cli.locks.lock import run_with_lock
 from coord.cli.locks.options import LockOptions, command_argument, lock_options
 from coord_client.recipes.once import MAX_INTERVAL, MIN_INTERVAL
 
@@ -29,20 +29,20 @@ from coord_client.recipes.once import MAX_INTERVAL, MIN_INTERVAL
 def once(
     options: LockOptions, *, path: str, every: float, wait: bool, conflict_exit_code: int, command: tuple[str, ...]
 ) -> None:
-    """Run a command, unless a machine has run it in this period or still runs it.
+    """Run a command, unless some machine has already run it in this period or is still running it.
 
     \b
-    In the crontab of each machine, or in a loop:
+    Put it in each machine's crontab, or run it in a loop:
         * * * * * coord once /jobs/report --every 60 -- ./report.sh
         while sleep 1; do coord once /jobs/report --every 60 --wait -- ./report.sh; done
 
-    Each tick of cron gives one run, if the machines' clocks and delays differ by less than half a period. Two runs are
-    at least half a period apart on the cluster's clock. A run that fails, or whose machine dies, is not repeated before
-    the next period. `coord get PATH` shows the last run, and `coord history PATH` shows the earlier runs.
+    Each cron tick results in one run, as long as the machines' clocks and delays differ by less than half a period. Two
+    runs are always at least half a period apart on the cluster's clock. If a run fails or its machine dies, the command
+    is not retried before the next period. `coord get PATH` shows the last run, and `coord history PATH` earlier runs.
 
-    The command holds a lock: see `coord lock --help` for its environment, signals and exit codes.
+    The command runs under a lock. See `coord lock --help` for its environment, signals and exit codes.
     """
-    code = run_holding(options, command, lambda client: client.once_per(path, every, wait=wait), conflict_exit_code)
+    code = run_with_lock(options, command, lambda client: client.once_per(path, every, wait=wait), conflict_exit_code)
     if code is None and sys.stderr.isatty():  # not under cron, which would send the message by mail
         click.echo(f"{path}: skipped: the command has run in this period, or still runs", err=True)
     raise SystemExit(conflict_exit_code if code is None else code)

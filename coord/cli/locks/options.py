@@ -22,16 +22,21 @@ from coord_client._session.options import DEFAULT_DRIFT, default_name
 T = TypeVar("T")
 
 DEFAULT_SESSION_TIMEOUT: Final = 10.0
-# Seconds for connecting, however short --timeout is. A healthy cluster may have servers that do not answer, and each
-# of those servers takes half a second.
-MIN_CONNECT: Final = 2.0
+# Seconds allowed for connecting, however short --timeout is. Even a healthy cluster may have servers that do not
+# answer, and each of them costs half a second.
+MIN_CONNECT_TIMEOUT: Final = 2.0
 DEFAULT_KILL_AFTER: Final = 2.0  # seconds; limited to KILL_AFTER_SHARE of a short session timeout
 KILL_AFTER_SHARE: Final = 0.2  # fraction of the session timeout
 # Fraction of the session timeout that a command gets by default to stop before its lock expires. The client cannot use
 # this time to replace a silent server, so it is well below the limit.
 EXPIRY_STOP_SHARE: Final = 0.1
 FORWARDED_SIGNALS: Final = (
-    *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2),
+    signal.SIGINT,
+    signal.SIGTERM,
+    signal.SIGHUP,
+    signal.SIGQUIT,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
     signal.SIGCONT,
 )
 ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
@@ -58,8 +63,13 @@ class LockOptions:
 
         This gives up after the session timeout, or earlier if the user waits only `timeout` seconds for the lock.
         """
+        connect_timeout = None
+        if timeout is not None:
+            connect_timeout = max(timeout, MIN_CONNECT_TIMEOUT)
+            connect_timeout = min(connect_timeout, self.session_timeout)
+
         connecting = self.cluster.connect(
-            connect_timeout=None if timeout is None else min(max(timeout, MIN_CONNECT), self.session_timeout),
+            connect_timeout=connect_timeout,
             session_timeout=self.session_timeout,
             name=self.name,
             default_acl=self.acl or self.cluster.default_acl,
@@ -82,7 +92,7 @@ class LockOptions:
         if stop_time is None:
             stop_time = min(DEFAULT_KILL_AFTER, granted_timeout * EXPIRY_STOP_SHARE)
         else:
-            _require_kill_after(stop_time, granted_timeout)
+            _check_kill_after(stop_time, granted_timeout)
         return max(stop_time + SLACK, least_margin(granted_timeout))
 
     def environment(self, path: str, token: int, znode: str) -> dict[str, str]:
@@ -95,7 +105,7 @@ class LockOptions:
         }
 
 
-def _require_kill_after(kill_after: float, granted_timeout: float) -> None:
+def _check_kill_after(kill_after: float, granted_timeout: float) -> None:
     needed_timeout = round((kill_after + SLACK) / max_margin_share(DEFAULT_DRIFT), 3)
     if needed_timeout > granted_timeout:
         raise click.UsageError(
@@ -107,7 +117,7 @@ def _require_kill_after(kill_after: float, granted_timeout: float) -> None:
 def lock_options(command: Callable[..., T]) -> Callable[..., T]:
     """Add the options for `LockOptions`. The command receives the `LockOptions` as its first argument."""
 
-    @click.option("--name", help="Name of the holder that other clients see.  [default: host:pid]")
+    @click.option("--name", help="Holder name to show to other clients.  [default: host:pid]")
     @click.option(
         "--session-timeout", type=Duration(0.1, MAX_SESSION_TIMEOUT), default=DEFAULT_SESSION_TIMEOUT,
         show_default=True,
@@ -130,8 +140,8 @@ def lock_options(command: Callable[..., T]) -> Callable[..., T]:
         kill_after: float | None,
         **kwargs: Any,
     ) -> T:
-        name = name or default_name()
-        return command(LockOptions(cluster, acl, name, session_timeout, kill_after), *args, **kwargs)
+        options = LockOptions(cluster, acl, name or default_name(), session_timeout, kill_after)
+        return command(options, *args, **kwargs)
 
     return with_options
 

@@ -19,10 +19,10 @@ from coord_protocol.requests import ANY_VERSION
 
 @click.group()
 def acl() -> None:
-    """Show or replace a znode's ACL, which says what each client may do with the znode.
+    """Show or replace a znode's ACL, which controls what each client may do with the znode.
 
-    Entries have ZooKeeper's form SCHEME:ID:PERMISSIONS. Permissions are letters of cdrwa: create and delete children,
-    read, write, administer the ACL. Examples:
+    Entries use ZooKeeper's form SCHEME:ID:PERMISSIONS. The permissions are any of the letters cdrwa: create children,
+    delete children, read, write, and administer the ACL. Examples:
 
     \b
         world:anyone:r            all clients may read
@@ -31,9 +31,9 @@ def acl() -> None:
         ip:10.0.0.0/8:rw          by address
         digest:ann:HASH:cdrwa     by password
 
-    Operators pass every ACL, so they can repair a wrong one. The server's user and root are operators on the server's
-    machine. Elsewhere, use the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place
-    of --profile.
+    Operators bypass all ACLs, so they can repair a wrong one. On a server's machine, root and the server's user are
+    operators. Elsewhere, use the operator's profile, or set COORD_AUTH=digest:super:PASSWORD and use COORD_PROFILE
+    instead of --profile.
     """
 
 
@@ -56,37 +56,42 @@ def get(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
 @click.option(
     "--version",
     type=VERSION,
-    help="Replace only if the ACL has this version (`aversion` of `coord get --stat`); else exit with 1.",
+    help="Replace only if the ACL has this version (`aversion` of `coord get --stat`); otherwise exit with 1.",
 )
 @json_option
 @cluster_options
 def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], version: int | None, as_json: bool) -> None:
     """Replace all entries and print the ACL's new version. The ACLs of children do not change."""
-    expected = ANY_VERSION if version is None else version
+    expected_version = ANY_VERSION if version is None else version
     digests = tuple((scheme, digest_of(text.encode())) for scheme, text in cluster.auth if scheme == "digest")
 
     async def write(client: Client) -> Stat:
         # The server replaces the scheme `auth` by the session's identities. A session on the operator socket has no
         # credentials, so this command makes the replacement itself.
         # Only a server knows the name that it gives to a SASL login.
-        replaced = None if client.session.handshake.credentials or cluster.logins else fix_up(entries, digests)
-        return await client.set_acl(path, replaced or entries, expected)
+        new_acl = entries
+        if not client.session.handshake.credentials and not cluster.logins:
+            new_acl = fix_up(entries, digests) or entries
+        return await client.set_acl(path, new_acl, expected_version)
 
     stat = cluster.write(or_as_operator(write))
-    click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.aversion)
+    if as_json:
+        click.echo(json.dumps({"path": path, **stat_document(stat)}))
+    else:
+        click.echo(stat.aversion)
 
 
 @acl.command(short_help="Print the digest of a password, for the super user or an ACL.")
 @click.argument("user")
 def digest(*, user: str) -> None:
-    """Print USER:DIGEST for a password, which is typed at the terminal, or is the first line of stdin.
+    """Print USER:DIGEST for a password that is typed at the terminal or read from the first line of stdin.
 
     \b
         (umask 077; coord acl digest super > FILE)               for `coord serve --super-digest-file FILE`
         coord acl set /app "digest:$(coord acl digest bob):r"    for an ACL
 
     Clients then authenticate with digest:USER:PASSWORD, in COORD_AUTH or in the `auth` of a profile. The digest is
-    ZooKeeper's, SHA-1 without a salt: use a long random password.
+    ZooKeeper's unsalted SHA-1, so use a long random password.
     """
     if not user or ":" in user or not user.isprintable():
         raise click.BadParameter("expected a name without a colon; the password is read from stdin", param_hint="USER")

@@ -28,10 +28,10 @@ BYTES_PER_LINE: Final = 16
 @json_option
 @click.option(
     "--reads", "consistency", type=click.Choice(get_args(ReadConsistency)),
-    help="Which state to read: any = what the server has, also without a quorum; linearizable = with all writes"
-    " committed before; leader = only the leader answers. By default session: never an older state than before.",
+    help="Read consistency: session (the default) never goes back in time; any returns what the server has, even"
+    " without a quorum; linearizable includes all earlier writes; leader is answered only by the leader.",
 )  # fmt: skip
-@click.option("--max-age", type=Duration(min=0), help="Highest accepted age of the server's state, in seconds.")
+@click.option("--max-age", type=Duration(min=0), help="Maximum accepted age of the server's state, in seconds.")
 @click.option("--at-least", type=Parsed("ZXID", parse_zxid), help="Read a state that is at least as new as this zxid.")
 @at_option
 @cluster_options
@@ -48,24 +48,26 @@ def get(
 ) -> None:
     """Write a znode's data to stdout, byte for byte. With --stat, show its metadata.
 
-    On a terminal and in `coord shell`, text gets a final newline, and other data is shown in hexadecimal.
+    On a terminal and in `coord shell`, text gets a final newline, and binary data is shown as a hex dump.
 
-    Exits with 1 if the znode does not exist, but a CRDT counter reads as 0 until the first addition. CRDT subtrees are
-    also read without a quorum.
+    Exits with 1 if the znode does not exist, except that a CRDT counter reads as 0 until it is first incremented. CRDT
+    subtrees can be read even without a quorum.
 
     With --reads or --max-age, --json also shows which server answered, and the age of its state. With --stat and
     --at, pzxid is only an upper bound if children were created or deleted later.
     """
-    is_default = consistency is None and max_age is None and at_least is None
-    if (only_stat or at is not None) and not is_default:
-        raise click.UsageError(f"{'--stat' if only_stat else '--at'} excludes --reads, --max-age and --at-least")
+    has_default_reads = consistency is None and max_age is None and at_least is None
+    if (only_stat or at is not None) and not has_default_reads:
+        option = "--stat" if only_stat else "--at"
+        raise click.UsageError(f"{option} excludes --reads, --max-age and --at-least")
     if only_stat:
         _show_stat(cluster, path, at, as_json=as_json)
         return
 
     async def read(client: Client) -> tuple[Znode, dict[str, object]]:
         if at is not None:
-            past = (await read_past(client, path, at, needs_data=True))[path]
+            past_znodes = await read_past(client, path, at, needs_data=True)
+            past = past_znodes[path]
             return Znode(past.data or b"", past.stat), {}
         if at_least is not None:
             with checking_arguments():
@@ -82,14 +84,19 @@ def get(
             if not await _is_counter(client, path):
                 raise
             return b"0", {"stat": None}
-        return data or (b"0" if await _is_counter(client, path) else b""), {"stat": stat_document(stat), **source}
+        if not data and await _is_counter(client, path):
+            data = b"0"
+        return data or b"", {"stat": stat_document(stat), **source}
 
     cluster = replace(cluster, needs_quorum=consistency != "any")
-    data, details = cluster.read(read_or_zero, is_list=at is not None, path=path if is_default and at is None else None)
+    # Only a plain read of the present may fall back to a server without a quorum, if the path is in a CRDT subtree.
+    crdt_candidate = path if has_default_reads and at is None else None
+    data, details = cluster.read(read_or_zero, is_list=at is not None, path=crdt_candidate)
+
     if as_json:
         click.echo(json.dumps({"path": path, **data_document(data), **details}))
     elif sys.stdout.isatty() or cluster.session is not None:
-        click.echo(for_terminal(data), nl=False)
+        click.echo(format_for_terminal(data), nl=False)
     else:
         sys.stdout.buffer.write(data)
 
@@ -98,24 +105,24 @@ async def _is_counter(client: Client, path: str) -> bool:
     return await crdt_type(client, path) is DataType.COUNTER
 
 
-def for_terminal(data: bytes) -> str:
+def format_for_terminal(data: bytes) -> str:
     r"""Return the data in a form that a terminal can show: as text if it is printable, and otherwise as a hex dump.
 
-    >>> for_terminal(b"on")
+    >>> format_for_terminal(b"on")
     'on\n'
-    >>> " ".join(for_terminal(b"\x1b\xff!").split())
+    >>> " ".join(format_for_terminal(b"\x1b\xff!").split())
     '00000000 1b ff 21 ..!'
     """
     try:
         text = data.decode()
     except UnicodeDecodeError:
-        return _hexadecimal(data)
+        return _format_hex_dump(data)
     if all(character.isprintable() or character in "\n\t" for character in text):
         return text if not text or text.endswith("\n") else f"{text}\n"
-    return _hexadecimal(data)
+    return _format_hex_dump(data)
 
 
-def _hexadecimal(data: bytes) -> str:
+def _format_hex_dump(data: bytes) -> str:
     lines = []
     for offset in range(0, len(data), BYTES_PER_LINE):
         part = data[offset : offset + BYTES_PER_LINE]
@@ -129,7 +136,8 @@ def _show_stat(cluster: ClusterOptions, path: str, at: TypedMoment | None, *, as
 
     async def read(client: Client) -> Stat:
         if at is not None:
-            return (await read_past(client, path, at))[path].stat
+            past_znodes = await read_past(client, path, at)
+            return past_znodes[path].stat
         if (found := await client.exists(path)) is None:
             raise NoNode(path)
         return found
@@ -138,13 +146,13 @@ def _show_stat(cluster: ClusterOptions, path: str, at: TypedMoment | None, *, as
     if as_json:
         click.echo(json.dumps({"path": path, **stat_document(found)}))
         return
-    shown = PlainTable("field", "value", "meaning")
-    for row in _explained(found):
-        shown.add_row(*row)
-    shown.print()
+    table = PlainTable("field", "value", "meaning")
+    for row in _explain_stat(found):
+        table.add_row(*row)
+    table.print()
 
 
-def _explained(stat: Stat) -> list[tuple[str, str, str]]:
+def _explain_stat(stat: Stat) -> list[tuple[str, str, str]]:
     """Return the rows of --stat: the name, the value and the meaning of each field."""
     owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "none"
     return [

@@ -48,7 +48,7 @@ id_argument = click.argument("lease_id", type=Parsed("ID", parse_id), metavar="I
 def lease() -> None:
     """List and show leases, and revoke any of them.
 
-    Requires coord servers: ZooKeeper has no leases. If --servers has a ROOT, only the znodes below it are named.
+    Requires coord servers, because ZooKeeper has no leases. If --servers has a ROOT, only znodes below it are shown.
     """
 
 
@@ -57,7 +57,7 @@ def lease() -> None:
 @cluster_options
 def list_leases(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List all leases, the oldest first."""
-    _list(cluster, "lease", as_json=as_json)
+    _read_and_print_all(cluster, "lease", as_json=as_json)
 
 
 @lease.command()
@@ -75,7 +75,7 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
         click.echo(HIDDEN_BY_ACLS, err=True)
     _apply_chroot([info], cluster.chroot)
     if as_json:
-        click.echo(json.dumps(_document(info)))
+        click.echo(json.dumps(_build_document(info)))
         return
     table = PlainTable("field", "value")
     table.add_row("id", format_id(info.lease_id))
@@ -98,15 +98,15 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
 @id_argument
 @cluster_options
 def revoke(cluster: ClusterOptions, *, lease_id: int) -> None:
-    """End any lease and delete its znodes.
+    """Revoke any client's lease, and delete its znodes.
 
-    The holder learns of this with its next keep-alive, up to a third of the TTL later. Exits with 1 if there is no such
+    The holder finds out at its next lease renewal, up to a third of the TTL later. Exits with 1 if there is no such
     lease.
 
-    Only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
+    Requires operator rights. On a server's machine, root and the server's user are operators. Elsewhere, use the
+    operator's profile, or set COORD_AUTH=digest:super:PASSWORD and use COORD_PROFILE instead of --profile.
     """
-    _end(cluster, lease_id, "lease")
+    _revoke(cluster, lease_id, "lease")
 
 
 @click.group()
@@ -122,7 +122,7 @@ def session() -> None:
 @cluster_options
 def list_sessions(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List all sessions except the command's own, the oldest first."""
-    _list(cluster, "session", as_json=as_json)
+    _read_and_print_all(cluster, "session", as_json=as_json)
 
 
 session.add_command(show)
@@ -132,17 +132,17 @@ session.add_command(show)
 @id_argument
 @cluster_options
 def revoke_session(cluster: ClusterOptions, *, lease_id: int) -> None:
-    """End any session and delete its ephemeral znodes.
+    """Revoke any client's session, and delete its ephemeral znodes.
 
-    The session's client learns that the session has expired. Exits with 1 if there is no such session.
+    The client is told that its session has expired. Exits with 1 if there is no such session.
 
-    Only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
+    Requires operator rights. On a server's machine, root and the server's user are operators. Elsewhere, use the
+    operator's profile, or set COORD_AUTH=digest:super:PASSWORD and use COORD_PROFILE instead of --profile.
     """
-    _end(cluster, lease_id, "session")
+    _revoke(cluster, lease_id, "session")
 
 
-def _list(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
+def _read_and_print_all(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
     """Print all leases or all sessions, except the command's own sessions.
 
     The paths of their znodes are read only for JSON. The table shows only how many znodes each has.
@@ -151,58 +151,64 @@ def _list(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
 
     async def read(client: Client) -> list[LeaseInfo]:
         own_sessions.add(client.session_id)
-        return [
-            info for info in await client.leases.list(kind, with_znodes=as_json) if info.lease_id not in own_sessions
-        ]
+        leases = await client.leases.list(kind, with_znodes=as_json)
+        return [info for info in leases if info.lease_id not in own_sessions]
 
-    infos = cluster.read(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
-    if _is_any_filtered(infos):
+    leases = cluster.read(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
+    if _is_any_filtered(leases):
         click.echo(HIDDEN_BY_ACLS, err=True)
-    _apply_chroot(infos, cluster.chroot)
-    _print_all(infos, kind, as_json=as_json)
+    _apply_chroot(leases, cluster.chroot)
+    _print_all(leases, kind, as_json=as_json)
 
 
-def _apply_chroot(infos: Sequence[LeaseInfo], chroot: str) -> None:
+def _apply_chroot(leases: Sequence[LeaseInfo], chroot: str) -> None:
     """Replace the paths on the server by the paths that the user can type. Warn if this leaves out a path."""
-    total = sum(len(info.znodes) for info in infos)
-    for info in infos:
-        info.znodes = within_chroot(info.znodes, chroot)
-    if outside := total - sum(len(info.znodes) for info in infos):
+    outside = 0
+    for info in leases:
+        visible = within_chroot(info.znodes, chroot)
+        outside += len(info.znodes) - len(visible)
+        info.znodes = visible
+    if outside:
         click.echo(f"warning: znodes outside of {chroot} are left out: {outside}", err=True)
 
 
-def _is_any_filtered(infos: Sequence[LeaseInfo]) -> bool:
-    return any(info.is_filtered for info in infos)
+def _is_any_filtered(leases: Sequence[LeaseInfo]) -> bool:
+    return any(info.is_filtered for info in leases)
 
 
-def _print_all(infos: Sequence[LeaseInfo], kind: Kind, *, as_json: bool) -> None:
+def _print_all(leases: Sequence[LeaseInfo], kind: Kind, *, as_json: bool) -> None:
     if as_json:
-        click.echo(json.dumps([_document(info) for info in infos]))
-    elif not infos:
+        click.echo(json.dumps([_build_document(info) for info in leases]))
+    elif not leases:
         click.echo(f"There are no {kind}s.", err=True)
     else:
-        has_applications = any(info.application for info in infos)
-        headings = [
-            "id",
-            "ttl",
-            "remaining",
-            "znodes",
-            *(["application"] if has_applications else []),
-            "name",
-            "address",
-        ]
-        if kind == "lease":
-            headings.pop()  # a lease has no address
-        table = PlainTable(*headings, numbers=4)
-        for info in infos:
-            times = [duration(info.ttl_ms / 1000), duration(info.remaining_ms / 1000)]
-            application = [info.application] if has_applications else []
-            cells = [format_id(info.lease_id), *times, str(info.znode_count), *application, info.name, info.address]
-            table.add_row(*cells[: len(headings)])
-        table.print()
+        _print_table(leases, kind)
 
 
-def _document(info: LeaseInfo) -> dict[str, Any]:
+def _print_table(leases: Sequence[LeaseInfo], kind: Kind) -> None:
+    headings = ["id", "ttl", "remaining", "znodes"]
+    if any(info.application for info in leases):
+        headings.append("application")
+    headings.append("name")
+    if kind == "session":  # a lease has no address
+        headings.append("address")
+
+    table = PlainTable(*headings, numbers=4)
+    for info in leases:
+        cells = {
+            "id": format_id(info.lease_id),
+            "ttl": duration(info.ttl_ms / 1000),
+            "remaining": duration(info.remaining_ms / 1000),
+            "znodes": str(info.znode_count),
+            "application": info.application,
+            "name": info.name,
+            "address": info.address,
+        }
+        table.add_row(*(cells[heading] for heading in headings))
+    table.print()
+
+
+def _build_document(info: LeaseInfo) -> dict[str, Any]:
     """Return a lease or session as `--json` prints it.
 
     The id is a string, because a JavaScript number cannot hold 64 bits.
@@ -228,17 +234,17 @@ async def _look_up(client: Client, lease_id: int, *, with_znodes: bool) -> Lease
         raise Failure(f"{format_id(lease_id)}: no such lease or session", ExitCode.NO) from None
 
 
-def _end(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
+def _revoke(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
     """End a lease or session as an operator.
 
     Raises `Failure` if the id is not of this `kind`, so that a mistyped lease id does not end a session.
     """
 
     async def end(client: Client) -> None:
-        found = (await _look_up(client, lease_id, with_znodes=False)).kind
-        if found != kind:
-            shown = format_id(lease_id)
-            raise Failure(f"{shown} is a {found}: to end it, use coord {found} revoke {shown}", ExitCode.NO)
+        info = await _look_up(client, lease_id, with_znodes=False)
+        if info.kind != kind:
+            hex_id = format_id(lease_id)
+            raise Failure(f"{hex_id} is a {info.kind}: to end it, use coord {info.kind} revoke {hex_id}", ExitCode.NO)
         await Admin(client).revoke_lease(lease_id)
 
     cluster.write(end)

@@ -19,10 +19,10 @@ from coord.cli.common.znode_paths import znode_path
 from coord_client import Client, Stat
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoNode
-from coord_protocol.paths import join, parent_of, split
+from coord_protocol.paths import join, split
 
 MAX_DEPTH: Final = 100  # levels of --tree; a deeper tree is unreadable, and Python's recursion depth is limited
-DEFAULT_MAX: Final = 1000  # znodes of --tree
+DEFAULT_MAX_ZNODES: Final = 1000  # znodes of --tree
 NOT_PERMITTED: Final = -1
 """Value of `Branch.hidden`, also in the output of `--json`, if the ACL forbids listing the znode's children."""
 
@@ -35,8 +35,8 @@ NOT_PERMITTED: Final = -1
 @click.option("--tree", is_flag=True, help="Draw the znode and its descendants, level by level until --max is reached.")
 @click.option("--depth", type=click.IntRange(1, MAX_DEPTH), help="With --tree: number of levels below PATH to show.")
 @click.option(
-    "-n", "--max", "most", type=click.IntRange(min=1),
-    help=f"With --tree: maximum number of znodes to show; the others are counted.  [default: {DEFAULT_MAX}]",
+    "-n", "--max", "max_znodes", type=click.IntRange(min=1),
+    help=f"With --tree: maximum number of znodes to show; the rest are counted.  [default: {DEFAULT_MAX_ZNODES}]",
 )  # fmt: skip
 @at_option
 @json_option
@@ -48,7 +48,7 @@ def ls(
     is_long: bool,
     tree: bool,
     depth: int | None,
-    most: int | None,
+    max_znodes: int | None,
     at: TypedMoment | None,
     as_json: bool,
 ) -> None:
@@ -58,33 +58,43 @@ def ls(
     """
     if tree and (is_long or at is not None):
         raise click.UsageError("--tree shows only the current names, and excludes --long and --at")
-    if not tree and (depth or most):
+    if not tree and (depth or max_znodes):
         raise click.UsageError("--depth and --max need --tree")
     read = partial(cluster.read, is_list=True, path=path if at is None else None)
 
     async def read_names(client: Client) -> list[str]:
         if at is None:
             return await client.get_children(path, in_pages=True)
-        return await Admin(client).history.children(path, at=await resolve(client, path, "--at", at))
+        moment = await resolve(client, path, "--at", at)
+        return await Admin(client).history.children(path, at=moment)
+
+    async def read_with_stats(client: Client) -> list[tuple[str, Stat | None]]:
+        if at is None:
+            return await _read_children_with_stats(client, path)
+        return await _read_past_children(client, path, at)
 
     if tree:
-        root = read(lambda client: read_tree(client, path, depth or MAX_DEPTH, most or DEFAULT_MAX))
-        print_lines([json.dumps(asdict(root))] if as_json else [root.path, *_lines(root, "")])
+        root = read(lambda client: read_tree(client, path, depth or MAX_DEPTH, max_znodes or DEFAULT_MAX_ZNODES))
+        print_lines([json.dumps(asdict(root))] if as_json else [root.path, *_draw_branch(root, "")])
         return
+
     if not is_long:
         names = sorted(read(read_names))
         print_lines([json.dumps(names)] if as_json else names)
         return
-    children = read(
-        lambda client: _children_with_stats(client, path) if at is None else _past_children(client, path, at)
-    )
+
+    children = read(read_with_stats)
     if as_json:
-        click.echo(json.dumps([{"name": name, **(stat_document(stat) if stat else {})} for name, stat in children]))
+        documents = []
+        for name, stat in children:
+            stat_fields = stat_document(stat) if stat else {}
+            documents.append({"name": name, **stat_fields})
+        click.echo(json.dumps(documents))
     else:
-        _table(children).print()
+        _build_table(children).print()
 
 
-async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Stat | None]]:
+async def _read_children_with_stats(client: Client, path: str) -> list[tuple[str, Stat | None]]:
     """Return the children by name. The `Stat` is None if the child's ACL forbids reading it."""
     found: dict[str, Stat | None] = {}
 
@@ -99,22 +109,27 @@ async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Sta
     return sorted(found.items())
 
 
-async def _past_children(client: Client, path: str, at: TypedMoment) -> list[tuple[str, Stat | None]]:
+async def _read_past_children(client: Client, path: str, at: TypedMoment) -> list[tuple[str, Stat | None]]:
     znodes = await read_past(client, path, at, recursive=True)
     del znodes[path]
-    return sorted((split(each)[1], znode.stat) for each, znode in znodes.items() if parent_of(each) == path)
+    children: list[tuple[str, Stat | None]] = []
+    for descendant, znode in znodes.items():
+        parent, name = split(descendant)
+        if parent == path:
+            children.append((name, znode.stat))
+    return sorted(children)
 
 
-def _table(children: list[tuple[str, Stat | None]]) -> PlainTable:
-    shown = PlainTable("version", "bytes", "children", "owner", "modified", "name", numbers=3)
+def _build_table(children: list[tuple[str, Stat | None]]) -> PlainTable:
+    table = PlainTable("version", "bytes", "children", "owner", "modified", "name", numbers=3)
     for name, stat in children:
         if stat is None:
-            shown.add_row("?", "?", "?", "?", "(not permitted)", name)
+            table.add_row("?", "?", "?", "?", "(not permitted)", name)
             continue
         owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "-"
         numbers = (str(stat.version), str(stat.data_length), str(stat.num_children))
-        shown.add_row(*numbers, owner, local_time(stat.mtime), name)
-    return shown
+        table.add_row(*numbers, owner, local_time(stat.mtime), name)
+    return table
 
 
 @dataclass(slots=True)
@@ -128,30 +143,33 @@ class Branch:
     """Number of children that are not shown, because of --depth or --max; or `NOT_PERMITTED`."""
 
 
-async def read_tree(client: Client, path: str, depth: int, most: int) -> Branch:
+async def read_tree(client: Client, path: str, depth: int, max_znodes: int) -> Branch:
     """Return the tree below `path`. Raises `NoNode` if `path` does not exist.
 
-    The result has at most `depth` levels below `path`, and at most `most` znodes. The children of a znode are requested
-    only if some of them will be shown. Otherwise their number is taken from the znode's `Stat`.
+    The result has at most `depth` levels below `path`, and at most `max_znodes` znodes. The children of a znode are
+    requested only if some of them will be shown. Otherwise their number is taken from the znode's `Stat`.
     """
     stat = await client.exists(path)
     if stat is None:
         raise NoNode(path)
     root = Branch(path, path, hidden=stat.num_children)
-    level, left = [root], most - 1
+    level = [root]
+    znodes_left = max_znodes - 1
     for _ in range(depth):
-        shares = []
+        shares = []  # each branch, and how many of its children to show
         for branch in level:
-            if (share := min(branch.hidden, left)) > 0:
+            share = min(branch.hidden, znodes_left)
+            if share > 0:
                 shares.append((branch, share))
-                left -= share
-        await for_each(shares, lambda pair: _add_children(client, *pair))
+                znodes_left -= share
+        await for_each(shares, lambda branch_and_share: _add_children(client, *branch_and_share))
+
         level = [child for branch in level for child in branch.children]
         await for_each(level, partial(_count_children, client))
     return root
 
 
-async def _add_children(client: Client, branch: Branch, most: int) -> None:
+async def _add_children(client: Client, branch: Branch, max_znodes: int) -> None:
     names = []
     try:
         with suppress(NoNode):
@@ -159,7 +177,7 @@ async def _add_children(client: Client, branch: Branch, most: int) -> None:
     except NoAuth:  # older ZooKeepers return the `Stat` without checking the ACL, so the refusal comes here
         branch.hidden = NOT_PERMITTED
         return
-    branch.children = [Branch(name, join(branch.path, name)) for name in names[:most]]
+    branch.children = [Branch(name, join(branch.path, name)) for name in names[:max_znodes]]
     branch.hidden = len(names) - len(branch.children)
 
 
@@ -171,13 +189,19 @@ async def _count_children(client: Client, branch: Branch) -> None:
         branch.hidden = NOT_PERMITTED
 
 
-def _lines(branch: Branch, indent: str) -> Iterator[str]:
+def _draw_branch(branch: Branch, indent: str) -> Iterator[str]:
     """Yield the lines that draw the descendants of `branch`, each beginning with `indent`."""
-    more = {0: [], NOT_PERMITTED: ["(not permitted)"]}.get(branch.hidden, [f"… {branch.hidden} more"])
-    count = len(branch.children) + len(more)
-    for position, child in enumerate(branch.children, 1):
-        is_last = position == count
-        yield f"{indent}{'└── ' if is_last else '├── '}{child.name}"
-        yield from _lines(child, indent + ("    " if is_last else "│   "))
-    for text in more:
-        yield f"{indent}└── {text}"
+    has_final_note = branch.hidden != 0
+    for child in branch.children:
+        is_last_line = child is branch.children[-1] and not has_final_note
+        if is_last_line:
+            yield f"{indent}└── {child.name}"
+            yield from _draw_branch(child, indent + "    ")
+        else:
+            yield f"{indent}├── {child.name}"
+            yield from _draw_branch(child, indent + "│   ")
+
+    if branch.hidden == NOT_PERMITTED:
+        yield f"{indent}└── (not permitted)"
+    elif has_final_note:
+        yield f"{indent}└── … {branch.hidden} more"

@@ -28,9 +28,9 @@ def policy() -> None:
         kind=crdt type=set       the same for the names of znodes, which cannot be deleted
         kind=chain               any server answers linearizable reads from memory; writes pass each server
 
-    The policy holds for all clients, also for those written for ZooKeeper. Linearizable reads need a majority of the
-    servers. When a server fails, writes to a chain subtree wait until its read lease has expired. Only clients with
-    ADMIN permission on PATH may change its policy.
+    The policy applies to all clients, including those written for ZooKeeper. Linearizable reads need a quorum. When a
+    server fails, writes to a chain subtree wait until that server's read lease has expired. Changing the policy of PATH
+    requires ADMIN permission on PATH.
 
     If several ancestors of a znode have a reads= policy, the policy of the nearest ancestor applies. A chain or CRDT
     policy covers all znodes below PATH. A CRDT subtree cannot be inside a chain or CRDT subtree, nor contain a chain or
@@ -69,10 +69,10 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
 def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the subtrees that have a policy."""
     root = cluster.chroot
-    whole = cluster.at(*cluster.addresses) if root else cluster  # the policy znodes are outside of the chroot
-    found = whole.read(or_as_operator(lambda client: _read_all(client, root)), is_list=True)
+    without_chroot = cluster.at(*cluster.addresses) if root else cluster  # the policy znodes are outside of the chroot
+    found = without_chroot.read(or_as_operator(lambda client: _read_policies(client, root)), is_list=True)
     if as_json:
-        click.echo(json.dumps([{"path": path, **_settings_of(text)} for path, text in found]))
+        click.echo(json.dumps([{"path": path, **_parse_settings(text)} for path, text in found]))
     elif found:
         table = PlainTable("subtree", "policy")
         for row in found:
@@ -92,39 +92,47 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
     """
 
     async def remove(client: Client) -> None:
-        if await Admin(client).clear_policy(path, timeout=cluster.timeout):
+        admin = Admin(client)
+        had_policy = await admin.clear_policy(path, timeout=cluster.timeout)
+        if had_policy:
             return
-        inherited = await Admin(client).get_policy(path, inherited=True)
-        for subtree in reversed(["/", *subtrees_containing(path)]) if inherited else ():
-            if await Admin(client).get_policy(subtree) == inherited:
-                raise Failure(f"{path}: has no policy of its own; it is inside {subtree} ({inherited})", ExitCode.NO)
+
+        inherited = await admin.get_policy(path, inherited=True)
+        if inherited:
+            for subtree in reversed(["/", *subtrees_containing(path)]):
+                if await admin.get_policy(subtree) == inherited:
+                    message = f"{path}: has no policy of its own; it is inside {subtree} ({inherited})"
+                    raise Failure(message, ExitCode.NO)
         raise Failure(f"{path}: has no policy of its own", ExitCode.NO)
 
     cluster.follow(or_as_operator(remove), writes=True)
 
 
-def _settings_of(text: str) -> dict[str, str]:
+def _parse_settings(text: str) -> dict[str, str]:
     """Return the settings of a policy by name."""
     return dict(setting.split("=", 1) for setting in text.split() if "=" in setting)
 
 
 def read_crdt_roots(cluster: ClusterOptions) -> list[str]:
     """Return the roots of the cluster's CRDT subtrees."""
-    policies = cluster.at(*cluster.addresses).read(or_as_operator(_read_all), is_list=True)
-    return [path for path, text in policies if _settings_of(text).get("kind") == "crdt"]
+    policies = cluster.at(*cluster.addresses).read(or_as_operator(_read_policies), is_list=True)
+    return [path for path, text in policies if _parse_settings(text).get("kind") == "crdt"]
 
 
-async def _read_all(client: Client, root: str = "") -> list[tuple[str, str]]:
+async def _read_policies(client: Client, root: str = "") -> list[tuple[str, str]]:
     """Return each subtree with a policy, relative to `root`, and the policy's text, in the order of the paths."""
     found: list[tuple[str, str]] = []
     paths = [POLICY_PATH + root]
     while paths:
         path = paths.pop()
         try:
-            data, names = (await client.get(path)).data, await client.get_children(path, in_pages=True)
+            data, _ = await client.get(path)
+            names = await client.get_children(path, in_pages=True)
         except NoNode:
             continue
         paths += [f"{path}/{name}" for name in names]
         if data and path != POLICY_PATH:
-            found.append((path.removeprefix(POLICY_PATH + root) or "/", data.decode(errors="replace").strip()))
+            subtree = path.removeprefix(POLICY_PATH + root) or "/"
+            text = data.decode(errors="replace").strip()
+            found.append((subtree, text))
     return sorted(found)

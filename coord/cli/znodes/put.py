@@ -34,15 +34,17 @@ def parse_new_path(text: str) -> str:
     return text
 
 
-def _value_of(value: str | None, file: IO[bytes] | None) -> bytes | None:
+def _read_value(value: str | None, file: IO[bytes] | None) -> bytes | None:
     """Return the data that the argument VALUE or the option --file gives, or None if neither is given."""
     if value is not None and file is not None:
         raise click.UsageError("give VALUE or --file, not both")
     if value == "-":
         file = sys.stdin.buffer
-    if file is None:
-        return None if value is None else value.encode(errors="surrogateescape")
-    return file.read()
+    if file is not None:
+        return file.read()
+    if value is not None:
+        return value.encode(errors="surrogateescape")
+    return None
 
 
 def _write(cluster: ClusterOptions, write: Work[T]) -> T:
@@ -64,13 +66,16 @@ def _write(cluster: ClusterOptions, write: Work[T]) -> T:
 async def _check_acl(cluster: ClusterOptions, client: Client, path: str, acl: tuple[ACL, ...]) -> None:
     """Raise `Failure` if the znode exists with another ACL than `acl`."""
     with suppress(NoNode):
-        stored = set((await client.get_acl(path))[0])
-        # Of a digest, the server reports only the user.
+        stored_acl, _ = await client.get_acl(path)
+        # For a digest identity, `who_am_i` reports only the user, so the digests are computed here.
         identities = [(scheme, digest_of(text.encode())) for scheme, text in cluster.auth if scheme == "digest"]
         if any(entry.scheme == "auth" for entry in acl):
-            identities += [identity for identity in await client.who_am_i() if identity[0] != "digest"]
-        wanted = fix_up(acl, tuple(identities)) or ()
-        if stored not in (set(wanted), set(shown_to(wanted, ()))):
+            reported = await client.who_am_i()
+            identities += [(scheme, name) for scheme, name in reported if scheme != "digest"]
+
+        expected = fix_up(acl, tuple(identities)) or ()
+        expected_with_masked_hashes = shown_to(expected, ())
+        if set(stored_acl) not in (set(expected), set(expected_with_masked_hashes)):
             remedy = "change it with `coord acl set`, or leave out --acl"
             raise Failure(f"{path} exists with another ACL, and was not written: {remedy}", ExitCode.NO)
 
@@ -88,17 +93,21 @@ def _check_kind(*, sequence: bool, ephemeral: bool, container: bool, ttl: float 
         raise click.UsageError("a container is deleted after its last child: it cannot have a --ttl or be sequential")
 
 
-def _first_given(options: Mapping[str, object]) -> str | None:
-    return next((name for name, value in options.items() if value), None)
+def _find_first_given(options: Mapping[str, object]) -> str | None:
+    """Return the name of the first option that was given, or None."""
+    for name, value in options.items():
+        if value:
+            return name
+    return None
 
 
 @click.command(cls=TakesNegativeValue)
 @click.argument("path", type=znode_path(parse_new_path))
 @click.argument("value", required=False)
-@click.option("--file", type=click.File("rb"), help="Read the value from this file; - is stdin, as for VALUE.")
+@click.option("--file", type=click.File("rb"), help="Read the value from this file, or from stdin if it is -.")
 @click.option("--if-absent", is_flag=True, help="Only create the znode; exit with 1 if it exists.")
-@click.option("--if-exists", is_flag=True, help="Only write to an existing znode; else exit with 1.")
-@click.option("--version", type=VERSION, help="Write only if the znode has this version; else exit with 1.")
+@click.option("--if-exists", is_flag=True, help="Only write to an existing znode; otherwise exit with 1.")
+@click.option("--version", type=VERSION, help="Write only if the znode has this version; otherwise exit with 1.")
 @click.option("-p", "--parents", is_flag=True, help="Also create missing parents, with the default ACL.")
 @click.option("-s", "--sequence", is_flag=True, help="Append an increasing number to the name, and print the path.")
 @click.option("-e", "--ephemeral", is_flag=True, help="Delete the znode when the session ends; only in `coord shell`.")
@@ -126,7 +135,7 @@ def put(
     acl: tuple[ACL, ...],
     as_json: bool,
 ) -> None:
-    """Write a znode's data, or create the znode with it. Print its new version, which is 0 for a new znode.
+    """Write a znode's data, creating the znode if needed. Print the new version, which is 0 for a new znode.
 
     \b
         coord put /app/mode fast                write or create
@@ -134,7 +143,7 @@ def put(
         coord put -p /app/jobs --if-absent      create an empty znode
         coord put /app/jobs/job- --sequence     create /app/jobs/job-0000000000
 
-    An existing znode keeps its ACL and its kind. So --sequence, --ephemeral, --container and --ttl imply --if-absent.
+    An existing znode keeps its ACL and its kind, so --sequence, --ephemeral, --container and --ttl imply --if-absent.
     With --acl, an existing znode is written only if it has that ACL. With --if-absent, VALUE may be left out.
 
     In a CRDT subtree, no version is printed, because the servers do not agree on one. For a CRDT counter, VALUE is
@@ -143,24 +152,29 @@ def put(
     Exits with 1 if the parent does not exist, or if a condition does not hold.
     """
     kinds = {"--sequence": sequence, "--ephemeral": ephemeral, "--container": container, "--ttl": ttl}
-    needs_new = _first_given({"--if-absent": if_absent, **kinds})
-    needs_old = _first_given({"--if-exists": if_exists, "--version": version is not None})
-    if needs_old and (for_new := needs_new or _first_given({"--parents": parents, "--acl": acl})):
-        raise click.UsageError(f"{needs_old} is for an existing znode, and {for_new} for a new one: give only one")
+    creating_option = _find_first_given({"--if-absent": if_absent, **kinds})
+    updating_option = _find_first_given({"--if-exists": if_exists, "--version": version is not None})
+    new_znode_option = creating_option or _find_first_given({"--parents": parents, "--acl": acl})
+    if updating_option and new_znode_option:
+        raise click.UsageError(
+            f"{updating_option} is for an existing znode, and {new_znode_option} for a new one: give only one"
+        )
     _check_kind(sequence=sequence, ephemeral=ephemeral, container=container, ttl=ttl, in_shell=bool(cluster.session))
-    given = _value_of(value, file)
-    if given is None and not needs_new:
+
+    given = _read_value(value, file)
+    if given is None and not creating_option:
         raise click.UsageError("give a VALUE, - for stdin, or --file; --if-absent creates an empty znode")
     data = given or b""
     if not sequence:
         path = path.rstrip("/") or "/"
 
     async def write(client: Client) -> tuple[str, Stat]:
-        if needs_old:
-            return path, await client.set(path, data, ANY_VERSION if version is None else version)
+        if updating_option:
+            expected_version = ANY_VERSION if version is None else version
+            return path, await client.set(path, data, expected_version)
         while True:
             try:
-                if not needs_new:
+                if not creating_option:
                     return path, await client.put(path, data, acl=acl or None)
                 return await client.create(
                     path, data, acl=acl or None, include_stat=True,
@@ -174,11 +188,17 @@ def put(
     async def write_and_describe(client: Client) -> list[str]:
         is_crdt = not sequence and await crdt_type(client, path) is not None
         # In a CRDT subtree, the open ACL only accepts the parent's ACL.
-        if acl and not needs_new and not (is_crdt and acl == OPEN_ACL_UNSAFE):
+        accepts_parent_acl = is_crdt and acl == OPEN_ACL_UNSAFE
+        if acl and not creating_option and not accepts_parent_acl:
             await _check_acl(cluster, client, path, acl)
+
         written, stat = await write(client)
         if as_json:
             return [json.dumps({"path": written, **stat_document(stat)})]
-        return [] if is_crdt else [written if sequence else str(stat.version)]
+        if is_crdt:
+            return []
+        if sequence:
+            return [written]
+        return [str(stat.version)]
 
     print_lines(_write(cluster, write_and_describe))

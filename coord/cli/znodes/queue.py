@@ -32,7 +32,7 @@ from coord.cli.common.formatting import count
 from coord.cli.common.queue_items import ITEM_HEADINGS, counts_line, item_cells
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document
-from coord.cli.common.znode_paths import item_name, path_argument
+from coord.cli.common.znode_paths import parse_item_name, path_argument
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.paths import join, split
@@ -59,13 +59,15 @@ def queue() -> None:
     help="List only the items in this state; can be repeated.",
 )  # fmt: skip
 @click.option(
-    "-n", "--max", "most", type=click.IntRange(0),
+    "-n", "--max", "max_items", type=click.IntRange(0),
     help=f"Maximum number of listed items in each state.  [default: {LISTED_BY_DEFAULT}; without --state, "
     f"{WAITING_BY_DEFAULT} for due and for delayed items]",
 )  # fmt: skip
 @json_option
 @cluster_options
-def list_items(cluster: ClusterOptions, *, path: str, states: tuple[str, ...], most: int | None, as_json: bool) -> None:
+def list_items(
+    cluster: ClusterOptions, *, path: str, states: tuple[str, ...], max_items: int | None, as_json: bool
+) -> None:
     """Count and list the items of a queue: first the held items and the dead letters, and then the waiting items.
 
     \b
@@ -73,23 +75,20 @@ def list_items(cluster: ClusterOptions, *, path: str, states: tuple[str, ...], m
         coord queue list /jobs --state dead --json
 
     `age` is the time since the item was added, retried, or moved to the dead letters. `attempt` is the number of times
-    that the item was taken. The list cuts long errors; --json has the whole error, and the data's first 200 bytes.
+    that the item was taken. Long errors are truncated; --json has the full error, and the first 200 bytes of the data.
 
-    The counts include all items. A line that begins with MORE says that the list leaves out items. With --json, see
-    `is_truncated`.
+    The counts always include all items. If the list leaves items out, a line that begins with MORE says so, and --json
+    sets `is_truncated`.
 
     Exits with 1 if PATH is not a queue.
     """
-    limits: dict[Section, int] = {
-        state: LISTED_BY_DEFAULT if most is None else most for state in SECTIONS if state in states or not states
-    }
-    if most is None and not states:
-        limits["delayed"] = limits["due"] = WAITING_BY_DEFAULT
+    limits = _choose_limits(states, max_items)
     listing = cluster.read(partial(read_queue, path=path, limits=limits), is_list=True)
     truncated = [state for state, limit in limits.items() if listing.counts[state] > limit]
     if as_json:
-        click.echo(json.dumps(_document(path, listing, is_truncated=bool(truncated))))
+        click.echo(json.dumps(_build_listing_document(path, listing, is_truncated=bool(truncated))))
         return
+
     click.echo(printable(f"{path}: {counts_line(listing)}"))
     if listing.items:
         _print_items(list(map(item_cells, listing.items)))
@@ -102,38 +101,67 @@ def list_items(cluster: ClusterOptions, *, path: str, states: tuple[str, ...], m
         click.echo(f"MORE: {left_out}; --state {state} --max {number} lists all")
 
 
+def _choose_limits(states: Sequence[str], max_items: int | None) -> dict[Section, int]:
+    """Return how many items to list in each state, given the values of --state and --max."""
+    limit = LISTED_BY_DEFAULT if max_items is None else max_items
+    if states:
+        return {state: limit for state in SECTIONS if state in states}
+
+    limits = dict.fromkeys(SECTIONS, limit)
+    if max_items is None:
+        limits["delayed"] = WAITING_BY_DEFAULT
+        limits["due"] = WAITING_BY_DEFAULT
+    return limits
+
+
 def _print_items(rows: Sequence[Sequence[str]]) -> None:
-    """Print a table. If the terminal is too narrow for it, each text of an item gets its own line."""
-    width = sum(max(map(cell_len, column)) + 2 for column in zip(ITEM_HEADINGS, *rows, strict=True)) + 1
-    if sys.stdout.isatty() and width > shutil.get_terminal_size().columns:
-        for name, state, age, attempt, *texts in rows:
-            click.echo(f"{name}  {state}" + (f"  age {age}  attempt {attempt}" if age else ""))
-            for heading, text in zip(ITEM_HEADINGS[-len(texts) :], texts, strict=True):
-                if text:
-                    click.echo(f"  {heading:<6}  {text}")
+    """Print a table. If the terminal is too narrow for it, print several lines for each item instead."""
+    columns = zip(ITEM_HEADINGS, *rows, strict=True)
+    column_widths = [max(map(cell_len, column)) for column in columns]
+    table_width = sum(column_widths) + 2 * len(column_widths) + 1  # with padding and separators
+    if sys.stdout.isatty() and table_width > shutil.get_terminal_size().columns:
+        for row in rows:
+            _print_item_as_lines(row)
         return
+
     table = PlainTable(*ITEM_HEADINGS)
     for row in rows:
         table.add_row(*row)
     table.print()
 
 
-def _document(path: str, listing: QueueListing, *, is_truncated: bool) -> dict[str, Any]:
+def _print_item_as_lines(row: Sequence[str]) -> None:
+    name, state, age, attempt, holder, error, data = row
+    first_line = f"{name}  {state}"
+    if age:
+        first_line += f"  age {age}  attempt {attempt}"
+    click.echo(first_line)
+
+    for heading, text in {"holder": holder, "error": error, "data": data}.items():
+        if text:
+            click.echo(f"  {heading:<6}  {text}")
+
+
+def _build_listing_document(path: str, listing: QueueListing, *, is_truncated: bool) -> dict[str, Any]:
     return {
         "path": path,
         "counts": listing.counts,
         "oldest_due_ms": listing.oldest_due_ms,
-        "items": list(map(_item_document, listing.items)),
+        "items": list(map(_build_item_document, listing.items)),
         "is_truncated": is_truncated,
     }
 
 
-def _item_document(item: ListedItem) -> dict[str, Any]:
-    info, start = item.info, item.info.data or b""
-    if info.data_length > len(start):
-        with suppress(UnicodeDecodeError):  # a text stays a text, although its last character may be cut
-            start = codecs.getincrementaldecoder("utf-8")().decode(start).encode()
-    data = data_document(start)
+def _build_item_document(item: ListedItem) -> dict[str, Any]:
+    info = item.info
+    data_start = info.data or b""
+    if info.data_length > len(data_start):
+        # Truncation may have split the last character. Drop that fragment, so that the text is not shown as binary.
+        with suppress(UnicodeDecodeError):
+            decoder = codecs.getincrementaldecoder("utf-8")()
+            data_start = decoder.decode(data_start).encode()
+
+    data = data_document(data_start)
     return {
         "name": info.name,
         "state": item.state,
@@ -150,12 +178,12 @@ def _item_document(item: ListedItem) -> dict[str, Any]:
     }
 
 
-def _choice_of_items(command: Callable[..., None]) -> Callable[..., None]:
+def _item_selection_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add the arguments and options that `retry` and `drop` share."""
     for decorator in (
         json_option,
-        click.option("--force", is_flag=True, help="Also take held items away from their holders."),
-        click.option("--dead", is_flag=True, help="Choose all dead letters."),
+        click.option("--force", is_flag=True, help="Also take away items that a consumer currently holds."),
+        click.option("--dead", is_flag=True, help="Select all dead letters."),
         click.argument("items", nargs=-1, metavar="[ITEM]…"),
         path_argument,
     ):  # fmt: skip
@@ -164,10 +192,10 @@ def _choice_of_items(command: Callable[..., None]) -> Callable[..., None]:
 
 
 @queue.command()
-@_choice_of_items
+@_item_selection_options
 @cluster_options
 def retry(cluster: ClusterOptions, *, path: str, items: Sequence[str], dead: bool, force: bool, as_json: bool) -> None:
-    """Move dead letters or other items to the end of their queue. They are due at once, and have all attempts again.
+    """Move dead letters or other items to the end of their queue. They are due at once, with their attempts reset.
 
     \b
         coord queue retry /jobs --dead
@@ -177,11 +205,12 @@ def retry(cluster: ClusterOptions, *, path: str, items: Sequence[str], dead: boo
     An ITEM is the name or the path of an item. Exits with 1 if an item does not exist, or is held; the other items are
     still retried.
     """
-    _settle(cluster, _choose(cluster, path, items, dead=dead), Settlement.TO_ITEMS, force=force, as_json=as_json)
+    choice = _choose_items(cluster, path, items, dead=dead)
+    _settle(cluster, choice, Settlement.TO_ITEMS, force=force, as_json=as_json)
 
 
 @queue.command()
-@_choice_of_items
+@_item_selection_options
 @yes_option
 @cluster_options
 def drop(
@@ -197,9 +226,9 @@ def drop(
     still dropped.
     """
     require_terminal_or_yes(yes)
-    choice = _choose(cluster, path, items, dead=dead)
+    choice = _choose_items(cluster, path, items, dead=dead)
     if choice.names and not yes:  # the user may take long to answer, so the session that deletes is opened afterwards
-        what = _number_of(choice.names, "dead letter" if dead else "item")
+        what = _format_count(choice.names, "dead letter" if dead else "item")
         click.confirm(printable(f"Drop {what} of {choice.queue}?"), abort=True, err=True)
     _settle(cluster, choice, Settlement.CONSUME, force=force, as_json=as_json)
 
@@ -214,21 +243,24 @@ class _Choice(NamedTuple):
     """Whether an item is skipped if it has left the dead letters since the choice."""
 
 
-def _choose(cluster: ClusterOptions, path: str, items: Sequence[str], *, dead: bool) -> _Choice:
+def _choose_items(cluster: ClusterOptions, path: str, items: Sequence[str], *, dead: bool) -> _Choice:
     """Return the items that the arguments name. Raises `Failure` if `path` is not a queue."""
     if (first := split_item(path)) is not None:
-        path, items = first.queue, [first.name, *items]
-    if bool(items) == dead:
+        path = first.queue
+        items = [first.name, *items]
+    if (items and dead) or (not items and not dead):
         raise click.UsageError("either name the items, or pass --dead for all dead letters")
-    named = list(dict.fromkeys(item_name(path, item) for item in items))
+    named = list(dict.fromkeys(parse_item_name(path, item) for item in items))
 
     async def read_names(client: Client) -> list[str]:
         listing = await read_queue(client, path, {})
-        if not (dead and listing.counts["dead"]):
+        if not dead or not listing.counts["dead"]:
             return named
-        return sorted(filter(is_item_name, await client.get_children(join(path, DEAD), in_pages=True)))
+        children = await client.get_children(join(path, DEAD), in_pages=True)
+        return sorted(name for name in children if is_item_name(name))
 
-    return _Choice(path, cluster.read(read_names, is_list=True), dead)
+    names = cluster.read(read_names, is_list=True)
+    return _Choice(path, names, only_dead=dead)
 
 
 def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force: bool, as_json: bool) -> None:
@@ -238,31 +270,39 @@ def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force:
     held = [name for name in choice.names if name in found and name not in done]
     missing = [name for name in choice.names if name not in found]
     holders = {name: found[name].holder for name in settled if found[name].claims}
+
     verb = "dropped" if how is Settlement.CONSUME else "retried"
     if as_json:
         document = {"path": choice.queue, verb: settled, "held": held, "missing": missing, "former_holders": holders}
         click.echo(json.dumps(document))
     else:
-        click.echo(printable(f"{choice.queue}: {verb} {_number_of(settled, 'item')}"))
+        click.echo(printable(f"{choice.queue}: {verb} {_format_count(settled, 'item')}"))
         for name, holder in holders.items():
             remedy = "restart that worker if its job hangs in a thread, which keeps running and keeps its locks"
             click.echo(printable(f"{name}: taken away from {holder or 'a worker without a name'}; {remedy}"))
-    is_held = "a consumer holds the item; --force takes it away"
-    has_changed = "another client has changed the item meanwhile; repeat the command"
-    refusals = [f"{name}: {is_held if found[name].claims and not force else has_changed}" for name in held]
+
+    refusals = []
+    for name in held:
+        if found[name].claims and not force:
+            refusals.append(f"{name}: a consumer holds the item; --force takes it away")
+        else:
+            refusals.append(f"{name}: another client has changed the item meanwhile; repeat the command")
     if not choice.only_dead:
         history = f"coord history {shlex.quote(choice.queue)}"
         refusals += [f"{name}: no such item; `{history} {name}` shows whether it is done" for name in missing]
     if refusals:
-        more = [f"and {count(len(refusals) - MAX_REFUSALS)} more"] if len(refusals) > MAX_REFUSALS else []
-        raise Failure("\n".join(refusals[:MAX_REFUSALS] + more), ExitCode.NO)
+        lines = refusals[:MAX_REFUSALS]
+        if len(refusals) > MAX_REFUSALS:
+            lines.append(f"and {count(len(refusals) - MAX_REFUSALS)} more")
+        raise Failure("\n".join(lines), ExitCode.NO)
 
 
 async def _settle_all(
     client: Client, choice: _Choice, how: Settlement, *, force: bool
 ) -> tuple[dict[str, FoundItem], set[str]]:
     """Try once to settle each item. Return the items that exist, and the names of the settled items."""
-    directories = [join(choice.queue, name) for name in ([DEAD] if choice.only_dead else [ITEMS, DEAD])]
+    directory_names = [DEAD] if choice.only_dead else [ITEMS, DEAD]
+    directories = [join(choice.queue, name) for name in directory_names]
     found: dict[str, FoundItem] = {}
 
     async def find(name: str) -> None:
@@ -271,9 +311,14 @@ async def _settle_all(
 
     await client.sync(choice.queue)
     await for_each(choice.names, find)
-    allowed = [found[name] for name in choice.names if name in found and (force or not found[name].claims)]
-    return found, {split(item.path)[1] for item in await settle_items(client, allowed, how)}
+
+    existing = [found[name] for name in choice.names if name in found]
+    allowed = [item for item in existing if force or not item.claims]
+    settled = await settle_items(client, allowed, how)
+    return found, {split(item.path)[1] for item in settled}
 
 
-def _number_of(names: Sequence[str], noun: str) -> str:
-    return f"{count(len(names))} {noun}{'' if len(names) == 1 else 's'}"
+def _format_count(names: Sequence[str], noun: str) -> str:
+    if len(names) != 1:
+        noun += "s"
+    return f"{count(len(names))} {noun}"

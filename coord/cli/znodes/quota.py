@@ -26,10 +26,16 @@ from coord_protocol.paths import parent_of
 LIMIT: Final = click.IntRange(0, MAX_LIMIT)
 SIZE: Final = Size(0, LIMIT.max)
 COLUMNS: Final = (
-    *("path", "percent"),
-    *("znodes", "warn_znodes", "max_znodes"),
-    *("bytes", "warn_bytes", "max_bytes"),
-    *("overhead", "max_overhead"),
+    "path",
+    "percent",
+    "znodes",
+    "warn_znodes",
+    "max_znodes",
+    "bytes",
+    "warn_bytes",
+    "max_bytes",
+    "overhead",
+    "max_overhead",
 )
 NO_LIMIT: Final = -1  # ZooKeeper's value for a limit that is not set
 NO_USAGE: Final = b"count=0,bytes=0"  # data of a new stats znode, which the server replaces
@@ -37,7 +43,7 @@ NO_USAGE: Final = b"count=0,bytes=0"  # data of a new stats znode, which the ser
 
 @click.group()
 def quota() -> None:
-    """Limit the number of znodes in a subtree, its root included, and the bytes of their data.
+    """Limit the number of znodes in a subtree, including its root, and the total size of their data.
 
     A quota with --max-znodes or --max-bytes also limits the memory for the subtree's paths, ACLs and znode records.
     That limit is 1 MiB, plus --max-bytes, plus 2 KiB times --max-znodes.
@@ -49,14 +55,14 @@ def quota() -> None:
 
 @quota.command(name="set")
 @path_argument
-@click.option("--max-znodes", type=LIMIT, metavar="N", help="Refuse to create more znodes.")
-@click.option("--max-bytes", type=SIZE, metavar="SIZE", help="Refuse to store more data.")
+@click.option("--max-znodes", type=LIMIT, metavar="N", help="Maximum number of znodes; further creates are refused.")
+@click.option("--max-bytes", type=SIZE, metavar="SIZE", help="Maximum size of the data; writes beyond it are refused.")
 @click.option("--warn-znodes", type=LIMIT, metavar="N", help="Log a warning above this number of znodes.")
 @click.option("--warn-bytes", type=SIZE, metavar="SIZE", help="Log a warning above this size of the data.")
 @cluster_options
 def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
-    """Set the quota of PATH. It replaces all earlier limits of PATH. Exits with 1 if PATH does not exist."""
-    directory = _directory_of(cluster, path)
+    """Set the quota of PATH, replacing all of its earlier limits. Exits with 1 if PATH does not exist."""
+    directory = _get_quota_directory(cluster, path)
     if all(limit is None for limit in limits.values()):
         raise click.UsageError("give a limit, such as --max-znodes 1000; `coord quota clear` removes a quota")
     text = limits_text(**{name: limit for name, limit in limits.items() if limit is not None})
@@ -65,13 +71,18 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
         if await client.exists(path) is None:
             raise NoNode(path)
         inherited = OPEN_ACL_UNSAFE  # with this ACL, a system znode inherits the ACL of its parent
-        with _needing_admin(path):
+        with _explaining_no_auth(path):
             await client.ensure_path(directory, acl=inherited)
-        znode = directory + LIMITS
-        changes: list[Op] = [Set(znode, text) if await client.exists(znode) else Create(znode, text, acl=inherited)]
+
+        limits_path = directory + LIMITS
+        changes: list[Op] = []
+        if await client.exists(limits_path):
+            changes.append(Set(limits_path, text))
+        else:
+            changes.append(Create(limits_path, text, acl=inherited))
         if await client.exists(directory + STATS) is None:
             changes.append(Create(directory + STATS, NO_USAGE, acl=inherited))
-        with _needing_admin(path):
+        with _explaining_no_auth(path):
             await client.transaction(*changes)
 
     cluster.write(or_as_operator(write))
@@ -81,10 +92,11 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
 @json_option
 @cluster_options
 def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
-    """List the subtrees that have a quota, with their use and their limits.
+    """List the subtrees that have a quota, with their usage and their limits.
 
-    `overhead` is the memory for paths, ACLs and znode records. `percent` is the use of the fullest maximum. With an
-    application's profile, the list has the quotas that apply to its subtree. Paths always begin at the cluster's root.
+    `overhead` is the memory for paths, ACLs and znode records. `percent` is the usage of the limit that is closest to
+    being reached. With an application's profile, the list shows the quotas that apply to that application's subtree.
+    Paths always begin at the cluster's root.
     """
 
     async def read(client: Client) -> QuotaListing:
@@ -94,7 +106,7 @@ def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
         return await _read_from_zookeeper(client)
 
     listing = cluster.read(lambda client: read_unfiltered(client, read, lambda found: found.is_filtered), is_list=True)
-    rows = [(use.path, _numbers_of(use)) for use in listing.quotas]
+    rows = [(use.path, _list_column_values(use)) for use in listing.quotas]
     if as_json:
         click.echo(json.dumps([dict(zip(COLUMNS, (path, *numbers), strict=True)) for path, numbers in rows]))
     elif rows:
@@ -111,19 +123,21 @@ def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
 @cluster_options
 def clear(cluster: ClusterOptions, *, path: str) -> None:
     """Remove the quota of PATH; quotas below it remain. Exits with 1 if it has none."""
-    directory = _directory_of(cluster, path)
+    directory = _get_quota_directory(cluster, path)
 
     async def remove(client: Client) -> None:
         znodes = [directory + name for name in (LIMITS, STATS) if await client.exists(directory + name)]
         if not znodes:
             raise Failure(f"{path}: has no quota of its own; see `coord quota list`", ExitCode.NO)
-        with _needing_admin(path):
+        with _explaining_no_auth(path):
             await client.transaction(*(Delete(znode) for znode in znodes))
-        empty = directory
+
+        # Delete the directories that have become empty.
+        current = directory
         with suppress(NotEmpty, NoNode, NoAuth):
-            while empty != QUOTA_PATH:
-                await client.delete(empty)
-                empty = parent_of(empty)
+            while current != QUOTA_PATH:
+                await client.delete(current)
+                current = parent_of(current)
 
     cluster.write(or_as_operator(remove))
 
@@ -141,7 +155,7 @@ def _refuse_chroot(cluster: ClusterOptions) -> None:
         raise click.UsageError(f"quotas belong to the whole cluster: {remedy}")
 
 
-def _directory_of(cluster: ClusterOptions, path: str) -> str:
+def _get_quota_directory(cluster: ClusterOptions, path: str) -> str:
     """Return the parent of the two znodes that hold the quota of `path`."""
     _refuse_chroot(cluster)
     names = [f"/{name}" for name in path.split("/")[1:]]
@@ -151,7 +165,7 @@ def _directory_of(cluster: ClusterOptions, path: str) -> str:
 
 
 @contextmanager
-def _needing_admin(path: str) -> Iterator[None]:
+def _explaining_no_auth(path: str) -> Iterator[None]:
     """Replace a `NoAuth` for a system znode by a `NoAuth` that names the subtree and the permission that is needed."""
     try:
         yield
@@ -160,23 +174,33 @@ def _needing_admin(path: str) -> Iterator[None]:
         raise NoAuth(path, needs) from None
 
 
-def _numbers_of(use: QuotaUse) -> list[int | None]:
-    """Return a quota's values for the `COLUMNS` after the path. None means that a limit is not set, or that the server
-    does not count the use."""
-    quota, used = use.quota, use.used
-    has_overhead = quota.is_hard and used.overhead_bytes >= 0
+def _list_column_values(use: QuotaUse) -> list[int | None]:
+    """Return a quota's values for the `COLUMNS` after the path.
+
+    None means that a limit is not set, or that the server does not count the usage.
+    """
+    quota = use.quota
+    used = use.used
+    percent = int(100 * use.fraction) if quota.is_hard and used.znodes >= 0 else NO_LIMIT
+    max_overhead = quota.max_overhead_bytes if quota.is_hard and used.overhead_bytes >= 0 else NO_LIMIT
     numbers = (
-        int(100 * use.fraction) if quota.is_hard and used.znodes >= 0 else NO_LIMIT,
-        *(used.znodes, quota.znodes, quota.hard_znodes),
-        *(used.data_bytes, quota.data_bytes, quota.hard_data_bytes),
-        *(used.overhead_bytes, quota.max_overhead_bytes if has_overhead else NO_LIMIT),
+        percent,
+        used.znodes,
+        quota.znodes,
+        quota.hard_znodes,
+        used.data_bytes,
+        quota.data_bytes,
+        quota.hard_data_bytes,
+        used.overhead_bytes,
+        max_overhead,
     )
     return [None if number < 0 else number for number in numbers]
 
 
 async def _read_from_zookeeper(client: Client) -> QuotaListing:
     """Read the quotas from the system znodes. A use that ZooKeeper does not count, such as the overhead, is -1."""
-    quotas, is_filtered = [], False
+    quotas = []
+    is_filtered = False
     directories = [QUOTA_PATH]
     while directories:
         directory = directories.pop()
@@ -185,13 +209,18 @@ async def _read_from_zookeeper(client: Client) -> QuotaListing:
             directories += [directory + name for name in names - {LIMITS, STATS}]
             if LIMITS not in names or directory == QUOTA_PATH:
                 continue
-            limits = parse_quota((await client.get(directory + LIMITS)).data)
-            stats = parse_quota((await client.get(directory + STATS)).data if STATS in names else None)
+            limits_data, _ = await client.get(directory + LIMITS)
+            stats_data = None
+            if STATS in names:
+                stats_data, _ = await client.get(directory + STATS)
         except NoNode:
             continue
         except NoAuth:
             is_filtered = True
             continue
+
+        limits = parse_quota(limits_data)
+        stats = parse_quota(stats_data)
         used = sizes.Size(stats.znodes, stats.data_bytes, overhead_bytes=-1)
         quotas.append(QuotaUse(directory.removeprefix(QUOTA_PATH), limits, used))
     return QuotaListing(sorted(quotas), is_filtered)

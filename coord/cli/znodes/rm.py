@@ -19,11 +19,11 @@ from coord_protocol.requests import ANY_VERSION
 @click.command()
 @click.argument("paths", type=znode_path(), nargs=-1, required=True, metavar="PATH…")
 @click.option(
-    "-r", "--recursive", is_flag=True, help="Also delete everything below; asks for confirmation on a terminal."
+    "-r", "--recursive", is_flag=True, help="Also delete all descendants; asks for confirmation on a terminal."
 )
-@click.option("-y", "--yes", is_flag=True, help="Do not ask; required for -r without a terminal.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation; required for -r without a terminal.")
 @click.option("-f", "--force", is_flag=True, help="Ignore znodes that do not exist.")
-@click.option("--version", type=VERSION, help="Delete only if the znode has this version; else exit with 1.")
+@click.option("--version", type=VERSION, help="Delete only if the znode has this version; otherwise exit with 1.")
 @json_option
 @cluster_options
 def rm(
@@ -48,9 +48,14 @@ def rm(
         raise click.UsageError("the root cannot be removed; name its children instead")
     if recursive and not yes and not sys.stdin.isatty():
         raise click.UsageError("-r requires --yes without a terminal")
-    total = _count(cluster, paths) if recursive and (not yes or sys.stderr.isatty()) else 0
-    if recursive and not yes:  # the user may take long to answer, so the session that deletes is opened afterwards
+
+    needs_confirmation = recursive and not yes
+    shows_progress = recursive and sys.stderr.isatty()
+    total = _count_znodes(cluster, paths) if needs_confirmation or shows_progress else 0
+    if needs_confirmation:  # the user may take long to answer, so the session that deletes is opened afterwards
         click.confirm(f"Remove {total:,} znodes?", abort=True, err=True)
+
+    expected_version = ANY_VERSION if version is None else version
     removed: list[str] = []
 
     async def remove(client: Client) -> None:
@@ -59,7 +64,7 @@ def rm(
                 if recursive:
                     await delete_subtree(client, path, ANY_VERSION, removed)
                 else:
-                    await client.delete(path, ANY_VERSION if version is None else version)
+                    await client.delete(path, expected_version)
                     removed.append(path)
             except NoNode:
                 if not force:
@@ -76,7 +81,7 @@ def rm(
             click.echo(json.dumps({"removed": removed}))
 
 
-def _count(cluster: ClusterOptions, paths: Sequence[str]) -> int:
+def _count_znodes(cluster: ClusterOptions, paths: Sequence[str]) -> int:
     """Return the number of znodes in the subtrees of `paths`."""
 
     async def count(client: Client) -> int:

@@ -56,7 +56,7 @@ def _parse_position(text: str) -> int | Literal["now"]:
 
 @click.command()
 @path_argument
-@click.option("-r", "--recursive", is_flag=True, help="Also watch everything below it, now and later.")
+@click.option("-r", "--recursive", is_flag=True, help="Also watch all descendants, including future ones.")
 @click.option(
     "--after",
     type=Parsed("ZXID|now", _parse_position),
@@ -64,8 +64,14 @@ def _parse_position(text: str) -> int | Literal["now"]:
     show_default=True,
     help="Begin with the changes after this zxid.",
 )
-@click.option("-n", "--max", "most", type=click.IntRange(min=1), help="Exit after this many events.  [default: Ctrl-C]")
-@click.option("--initial", is_flag=True, help="Begin with an event INITIAL, as soon as the watch is set.")
+@click.option(
+    "-n",
+    "--max",
+    "max_events",
+    type=click.IntRange(min=1),
+    help="Exit after this many events.  [default: run until Ctrl-C]",
+)
+@click.option("--initial", is_flag=True, help="Report an INITIAL event as soon as the watch is set.")
 @json_option
 @cluster_options
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="[-- COMMAND…]")
@@ -75,30 +81,30 @@ def watch(
     path: str,
     recursive: bool,
     after: int | Literal["now"],
-    most: int | None,
+    max_events: int | None,
     initial: bool,
     as_json: bool,
     command: tuple[str, ...],
 ) -> None:
-    """Print a line for each change of a znode, until Ctrl-C: time, type, path, zxid and data. Or run COMMAND.
+    """Print a line for each change of a znode (time, type, path, zxid and data), or run COMMAND for each, until Ctrl-C.
 
     \b
         coord watch /config --initial -- sh -c 'coord get /config > app.conf'
         coord watch /jobs --recursive
 
-    The znode need not exist. Without --recursive, the watch also reports the creation and deletion of its children. It
-    misses no change, also if it has to move to another server. It needs coord's servers.
+    The znode does not have to exist. Without --recursive, the watch also reports the creation and deletion of its
+    children. No change is missed, even if the watch has to move to another server. Requires coord servers.
 
-    All lines of a transaction have the same zxid, and --max lets the last transaction end. To continue later, pass the
-    last zxid to --after. After an interruption, pass that zxid minus 1, which repeats the last transaction. Exits with
-    1 if the server has forgotten the next change.
+    All lines of a transaction have the same zxid, and --max never stops in the middle of a transaction. To resume
+    later, pass the last zxid to --after. After an interruption, pass that zxid minus 1, which repeats the last
+    transaction. Exits with 1 if the next change is no longer in the server's history.
 
-    In place of a zxid, --after takes the `position` of --json, or COORD_EVENT_POSITION. A position is refused by
-    another cluster, and after a restore.
+    Instead of a zxid, --after also accepts the `position` of --json, or COORD_EVENT_POSITION. Unlike a zxid, a position
+    is rejected by a different cluster, and after a restore.
 
-    COMMAND runs once for each event, one run at a time. Its environment has COORD_EVENT_TYPE, COORD_EVENT_PATH,
-    COORD_EVENT_ZXID and COORD_SERVERS. Its stdin has the new data of the event's znode, and is empty for a deletion.
-    The watch continues if COMMAND fails. Exits with 126 if COMMAND cannot be run, 127 if it does not exist.
+    COMMAND runs once for each event, one run at a time. Its environment contains COORD_EVENT_TYPE, COORD_EVENT_PATH,
+    COORD_EVENT_ZXID and COORD_SERVERS. It gets the znode's new data on stdin, or nothing for a deletion. The watch
+    continues if COMMAND fails. Exits with 126 if COMMAND cannot be run, and with 127 if it does not exist.
     """
     if command and as_json:
         raise click.UsageError("give --json or a COMMAND, not both: with a COMMAND, events are not printed")
@@ -111,16 +117,26 @@ def watch(
     async def run(client: Client) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_report_states, client)
-            await _follow(after, client, path, recursive, initial, most or inf, report)
+            await _follow(
+                client, path, report, after=after, recursive=recursive, initial=initial, min_events=max_events or inf
+            )
             nursery.cancel_scope.cancel()
 
     cluster.follow(run, reports_waits=True)
 
 
 async def _follow(
-    after: int | Literal["now"], client: Client, path: str, recursive: bool, initial: bool, left: float, report: Report
+    client: Client,
+    path: str,
+    report: Report,
+    *,
+    after: int | Literal["now"],
+    recursive: bool,
+    initial: bool,
+    min_events: float,
 ) -> None:
-    """Report at least `left` events, in whole transactions. `left` may be infinite."""
+    """Report at least `min_events` events, in whole transactions. `min_events` may be infinite."""
+    events_left = min_events
     if after != "now":
         with checking_arguments():
             await client.sync(path, at_least=after)
@@ -132,14 +148,19 @@ async def _follow(
             znode = None
             with suppress(NoNode):  # without the data, a COMMAND that copies its stdin would empty its copy
                 znode = await client.get(path)
-            await report(_Event("INITIAL", path, start, znode, lineage.position(start), time.time_ns() // 1_000_000))
-            left -= 1
-        while left > 0 and (change_set := await anext(changes, None)) is not None:
+            now_ms = time.time_ns() // 1_000_000
+            await report(_Event("INITIAL", path, start, znode, lineage.position(start), now_ms))
+            events_left -= 1
+
+        while events_left > 0:
+            change_set = await anext(changes, None)
+            if change_set is None:
+                break
             zxid, events, time_ms = change_set
-            for event_type, changed, data, stat in events:
-                znode = stat and Znode(data or b"", stat)
-                await report(_Event(event_type.name, changed, zxid, znode, lineage.position(zxid), time_ms))
-            left -= len(events)
+            for event_type, changed_path, data, stat in events:
+                znode = None if stat is None else Znode(data or b"", stat)
+                await report(_Event(event_type.name, changed_path, zxid, znode, lineage.position(zxid), time_ms))
+            events_left -= len(events)
 
 
 async def _report_states(client: Client) -> None:
@@ -175,41 +196,44 @@ async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], event:
 
     Other clients choose the path, so it is passed in the environment, and never as a part of the command line.
     """
-    kind, path, zxid, znode, position, _ = event
-    named = {
-        "COORD_EVENT_TYPE": kind,
-        "COORD_EVENT_PATH": path_variable(path),
-        "COORD_EVENT_ZXID": str(zxid),
-        "COORD_EVENT_POSITION": str(position),
+    event_variables = {
+        "COORD_EVENT_TYPE": event.type,
+        "COORD_EVENT_PATH": path_variable(event.path),
+        "COORD_EVENT_ZXID": str(event.zxid),
+        "COORD_EVENT_POSITION": str(event.position),
     }
-    environment = {**os.environ, **cluster.environment, **named}
+    environment = {**os.environ, **cluster.environment, **event_variables}
+    stdin = event.znode.data if event.znode else b""
+
     # In `coord shell`, this is not the main thread, and the shell cancels the task after a signal.
-    async with cancelled_by_signals() if cluster.session is None else nullcontext():
+    signal_handling = cancelled_by_signals() if cluster.session is None else nullcontext()
+    async with signal_handling:
         try:
             ended = await trio.run_process(
-                command, stdin=znode.data if znode else b"", env=environment, check=False, deliver_cancel=_stop
+                command, stdin=stdin, env=environment, check=False, deliver_cancel=_stop_command
             )
         except OSError as error:
             code = ExitCode.NOT_FOUND if isinstance(error, FileNotFoundError) else ExitCode.CANNOT_RUN
             raise Failure(f"cannot run {command[0]}: {error.strerror}", code) from None
     if ended.returncode:
-        click.echo(printable(f"{command[0]} ended with {ended.returncode} after {kind} {path}"), err=True)
+        click.echo(printable(f"{command[0]} ended with {ended.returncode} after {event.type} {event.path}"), err=True)
 
 
-async def _stop(process: trio.Process) -> None:
+async def _stop_command(process: trio.Process) -> None:
     """Stop the command and its descendants. They share this process's group, so that they can use the terminal."""
     if not IS_UNIX:  # the descendants have got the Ctrl-C from their console
         process.kill()
         return
-    running = _signal_each(with_descendants(process.pid), signal.SIGTERM)
+    running = _signal_all(with_descendants(process.pid), signal.SIGTERM)
     # trio cancels this function when the command has ended, but a descendant may outlive the command.
     with trio.CancelScope(deadline=trio.current_time() + KILL_AFTER, shield=True):
-        while running := _signal_each(running, 0):
+        while running := _signal_all(running, 0):
             await trio.sleep(STOP_POLL)
-    _signal_each([each for pid in running for each in with_descendants(pid)], signal.SIGKILL)
+    survivors = [descendant for pid in running for descendant in with_descendants(pid)]
+    _signal_all(survivors, signal.SIGKILL)
 
 
-def _signal_each(pids: list[int], number: int) -> list[int]:
+def _signal_all(pids: list[int], number: int) -> list[int]:
     """Send a signal to processes, and return the processes that it has reached. Signal 0 has no effect on them."""
     reached = []
     for pid in pids:

@@ -11,7 +11,7 @@ from coord.admin.recognition import split_item
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.time_options import FORMS, TypedMoment, format_time, moment_type, resolve
-from coord.cli.common.znode_paths import item_name, path_argument
+from coord.cli.common.znode_paths import parse_item_name, path_argument
 from coord.cli.znodes.history.documents import report_document
 from coord.cli.znodes.history.reading import DEFAULT_MAX_ITEMS, DEFAULT_MAX_ROWS, Query, Report, read_report
 from coord.cli.znodes.history.text import print_report
@@ -28,7 +28,7 @@ from coord_protocol.queues import DEAD, ITEMS
 @click.option("--since", type=moment_type, help=f"Begin after this moment: {FORMS}.")
 @click.option("--until", type=moment_type, help="End at this moment.")
 @click.option("-r", "--recursive", is_flag=True, help="Summarize everything that is or was below PATH.")
-@click.option("-a", "--all", "lists_all", is_flag=True, help="List each change, also of the inner znodes of recipes.")
+@click.option("-a", "--all", "lists_all", is_flag=True, help="List every change, even inside of recipes.")
 @click.option(
     "-n",
     "--max",
@@ -50,22 +50,23 @@ def history(
     limit: int | None,
     as_json: bool,
 ) -> None:
-    """Show what has happened to a znode, the oldest event first. The znode need not exist any more.
+    """Show what happened to a znode, oldest event first. The znode does not have to exist any more.
 
     \b
         coord history /locks/report --since 22:00
         coord history /shop --recursive --since 2h
         coord history /jobs item-100-0000000007
 
-    For a lock or a similar recipe, the command lists the holders, how long each has waited, and why each holding has
-    ended. For other znodes, it lists the changes with time, zxid and author, and a diff for text. Values above 64 KiB
-    are left out.
+    For a lock or a similar recipe, the command lists the holders, how long each one waited, and why each hold ended.
+    For other znodes, it lists the changes with their time, zxid and author, and with a diff for text. Values above
+    64 KiB are left out.
 
     With an ITEM of the queue PATH, or with the path of an item, it lists the item's attempts and their errors.
 
     With --recursive, it lists the losses, the five locks with the longest holds, the five locks with the longest waits,
-    the rare changes, and the removals of subtrees. It only counts the other work of recipes, the changes of a znode
-    that has more than 10, and the changes below a directory that has more than 20 changed children.
+    infrequent changes, and the removals of subtrees. Everything else is only counted: the routine work of recipes, the
+    changes of a znode that changed more than 10 times, and the changes below a directory with more than 20 changed
+    children.
 
     If the result is incomplete, its first lines say so. GAP: the history does not reach back far enough. HIDDEN: ACLs
     hide changes. MORE: --max has left out items. With --json, see `gap`, `is_filtered` and `is_truncated`. Durations
@@ -74,7 +75,7 @@ def history(
     Exits with 1 if the znode neither exists nor is in the history.
     """
     if item is not None:
-        path = join(join(path, ITEMS), item_name(path, item))
+        path = join(join(path, ITEMS), parse_item_name(path, item))
 
     async def read(client: Client) -> tuple[Query, Report, bool]:
         start = await resolve(client, path, "--since", since)

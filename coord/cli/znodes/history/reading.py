@@ -11,7 +11,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 from coord.admin import Admin, DeletionReason, PastChange, RecipeKind, Tenure
-from coord.admin.history.items import ItemEvent, item_events
+from coord.admin.history.items import ItemEvent, find_item_events
 from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
 from coord.admin.history.results import time_of
 from coord.admin.history.tenures import BusyPeriodReader
@@ -259,7 +259,7 @@ async def _read_item(client: Client, query: Query, item: ItemId) -> Report:
     events: list[ItemEvent] = []
     if not query.lists_all:
         for _, transaction in groupby(changes, key=lambda change: change.zxid):
-            events += item_events(transaction)
+            events += find_item_events(transaction)
         changes = [change for change in changes if recognize_change(change) is None]
 
     omitted = _find_omitted(query.max_items, changes=changes, events=events)

@@ -12,7 +12,7 @@ from heapq import nlargest
 from typing import Final, NamedTuple
 
 from coord.admin import DeletionReason, PastChange, RecipeKind, Tenure
-from coord.admin.history.items import ItemEvent, ItemEventKind, item_events
+from coord.admin.history.items import ItemEvent, ItemEventKind, find_item_events
 from coord.admin.history.results import time_of
 from coord.admin.history.tenures import BusyPeriod, make_tenure
 from coord.admin.recognition import LOCK_KINDS, Recipe, is_entry, recognize_ephemeral, recognize_persistent
@@ -88,7 +88,7 @@ class QueueEvents:
 
     def flush(self) -> None:
         """Count the events of a transaction whose changes have all been added."""
-        for event in item_events(self._transaction):
+        for event in find_item_events(self._transaction):
             if event.kind in (ItemEventKind.TAKEN, ItemEventKind.LOST):
                 continue  # these are known from the holders
             self.counts[Recipe(event.item.queue, RecipeKind.QUEUE)][event.kind] += 1
