@@ -23,6 +23,17 @@ BLOCK = re.compile(r"^(?P<indent> *)```(?P<language>\w+)\n(?P<text>.*?)^(?P=inde
 GENERATED = re.compile(r"<!-- generated: (?P<name>[\w ]+) -->.*?<!-- end -->", re.DOTALL)
 PROGRAM = re.compile(r"^ {4}(?:from|import) .*\n(?: {4}.*\n|\n)*", re.MULTILINE)
 
+VARYING_VALUES = {
+    "<date>": r"\b\d{4}-\d\d-\d\d(?!\d)",
+    "<time>": r"(?<![\d:.])\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:?\d\d)?",
+    "<address>": r"\b\d+\.\d+\.\d+\.\d+(?::\d+)?",
+    "<duration>": r"\b\d+[dhm]\d\d[hms]\b|\b\d+(?:\.\d+)? (?:ms|s)\b",
+    "<size>": r"\b\d+(?:\.\d+)? (?:[KMG]i)?B\b",
+    "<id>": r"\b0x[0-9a-f]+\b|\b[0-9a-f]{8,}\b|\b\d{5,}\b",
+    r"\1 <id>": r"\b(token|zxid|term|index|pid) \d+\b",
+}
+"""Patterns of the values that differ from run to run. A page shows a real value, which matches any other of its kind."""
+
 Environment = dict[str, str]
 """Environment variables of a process."""
 
@@ -55,6 +66,13 @@ def is_endless(page: str, example: Example) -> bool:
 def needs_credentials(page: str, example: Example) -> bool:
     """Whether the example needs a profile, a certificate or a password. `test_connecting.py` runs such examples."""
     return page == CLIENT_GUIDE and "\nclient = connect(" in example.text
+
+
+def mask_varying_values(text: str) -> str:
+    """Replace each time, token, id and similar value by the name of its kind, so that two runs can be compared."""
+    for kind, pattern in VARYING_VALUES.items():
+        text = re.sub(pattern, kind, text)
+    return text
 
 
 def line_of(found: re.Match[str]) -> int:

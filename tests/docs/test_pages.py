@@ -1,7 +1,8 @@
 """Run every example of the pages twice in a row, against a server that is started as README.md says.
 
     ```python    a whole program, run with pytest if it has tests; or lines that await, and use a `client`
-    ```console   a shell command after each `$ `, then its expected output, in which `...` stands for anything
+    ```console   a shell command after each `$ `, then its output; times, tokens and ids match any value of the same
+                 kind (`reader.VARYING_VALUES`), and `...` stands for anything
     ```sh        commands that install or start something: the other modules of this package run them
 
 In the first run, only what the page's first `pip install` command names is installed; in the second, what the last one
@@ -30,6 +31,7 @@ from tests.docs.reader import (
     examples_in,
     installations,
     is_endless,
+    mask_varying_values,
     needs_credentials,
     run,
     run_script,
@@ -140,7 +142,7 @@ def run_console(text: str, scene: Scene, environment: Environment, directory: Pa
     for command, expected in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", text, re.MULTILINE):
         line = command.replace(*scene.stand_in) if scene.stand_in else command
         _, output = run(["sh", "-c", line], environment, directory)
-        if not shows(expected, output):
+        if not shows(mask_varying_values(expected), mask_varying_values(output)):
             complaints.append(f"$ {command}\nexpected:\n{expected}\nprinted:\n{output}")
     if scene.after:
         run_script(scene.after, environment, directory)
@@ -184,6 +186,20 @@ def test_failures_are_reported(install: Callable[[str], Environment], tmp_path: 
     assert run_python("x = 1\n", Scene(after="assert x == 2"), environment, tmp_path)
     assert run_python("print(1)\n", Scene(prints="2", is_endless=True), environment, tmp_path)
     assert not run_python("print(1)\nsleep(60)\n", endless("1", "from time import sleep"), environment, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("shown", "printed", "matches"),
+    [
+        ("2026-12-30 14:30:02.117  zxid 0x1a  released", "2027-01-02 09:00:59.003  zxid 0x2f0  released", True),
+        ("token 33, held for 0.2 s", "token 4294967301, held for 2m02s", True),
+        ("item-100-0000000000 at 127.0.0.1:2181", "item-100-0000000007 at 127.8.9.1:2181", True),
+        ("14:30:02  released", "14:30:02  expired", False),
+        ("version 1", "version 2", False),
+    ],
+)
+def test_only_varying_values_match_by_shape(shown: str, printed: str, matches: bool) -> None:
+    assert shows(mask_varying_values(shown), mask_varying_values(printed)) == matches
 
 
 @pytest.mark.parametrize("page", SCENES)
