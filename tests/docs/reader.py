@@ -32,7 +32,7 @@ VARYING_VALUES = {
     "<id>": r"\b0x[0-9a-f]+\b|\b[0-9a-f]{8,}\b|\b\d{5,}\b",
     r"\1 <id>": r"\b(token|zxid|term|index|pid) \d+\b",
 }
-"""Patterns of the values that differ from run to run. A page shows a real value, which matches any other of its kind."""
+"""Patterns of the values that differ from run to run. A real value on a page matches any other of its kind."""
 
 Environment = dict[str, str]
 """Environment variables of a process."""

@@ -98,7 +98,19 @@ SCENES: dict[str, dict[str, Scene]] = {
             """),
     },
     "coord/docs/guides/frameworks.md": {
-        "client_of": Scene(after="write_report()", prints="writing, with token"),
+        "get_client": Scene(
+            after="""
+            from concurrent.futures import ThreadPoolExecutor
+            barrier = threading.Barrier(8)
+            def first_request(_):
+                barrier.wait()
+                return get_client()
+            with ThreadPoolExecutor(8) as pool:
+                assert len({id(client) for client in pool.map(first_request, range(8))}) == 1
+            write_report()
+            """,
+            prints="writing, with token",
+        ),
         "lifespan": Scene(
             after="""
             async with lifespan(None) as state:
@@ -122,6 +134,22 @@ SCENES: dict[str, dict[str, Scene]] = {
             prints="skipped:...worker 7",
         ),
         "order_id": Scene('order_id = "2025/0042"'),
+        "lock_all": Scene(
+            after="""
+            import signal
+            async def transfer(**options):
+                steps = []
+                async with connect("127.0.0.1:2181") as worker, stop_on_signals(worker):
+                    async with worker.lock_all("/accounts/bob", "/accounts/ann", **options):
+                        steps.append("debit")
+                        signal.raise_signal(signal.SIGTERM)
+                        await anyio.sleep(1)
+                        steps.append("credit")
+                return steps
+            assert await transfer() == ["debit"]
+            assert await transfer(grace_period=10) == ["debit", "credit"]
+            """
+        ),
         "export_tables": Scene(
             """
             async def export_tables():

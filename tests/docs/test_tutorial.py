@@ -2,7 +2,8 @@
 
 ```python    a file, whose name the last "Save … as `NAME`" before the block gives
 ```sh        commands for the first terminal; the live `coord top` runs in a second terminal
-```text      lines that the commands before it print, in any order; `...` stands for anything
+```text      lines that the commands before it print, in any order; `...` stands for anything, and any worker may
+             get any job, or succeed ann as the leader
 """
 
 import codecs
@@ -27,12 +28,19 @@ STEP_TIMEOUT = 90.0  # seconds; the longest step takes about 12 on an idle machi
 END_OF_STEP = "end of the step"
 
 
+def mask_assignments(text: str) -> str:
+    """Hide what depends on timing: which worker gets which job, and whether bob or eve succeeds ann."""
+    text = re.sub(r"\b(?:ann|bob|eve) (has finished|repeats) job", r"a worker \1 job", text)
+    text = re.sub(r"repeats job \d+", "repeats a job", text)
+    return re.sub(r"\b(?:bob|eve) (is the leader|reports)", r"the successor \1", text)
+
+
 def missing_lines(shown: str, printed: str) -> list[str]:
     """Return the lines that the page shows, and that were not printed. The width of spaces does not matter."""
-    lines = "\n".join(" ".join(line.split()) for line in printed.splitlines())
+    lines = "\n".join(" ".join(line.split()) for line in mask_assignments(printed).splitlines())
     return [
         line
-        for line in shown.splitlines()
+        for line in mask_assignments(shown).splitlines()
         if not re.search("^" + re.escape(" ".join(line.split())).replace(r"\.\.\.", ".*") + "$", lines, re.MULTILINE)
     ]
 
@@ -131,3 +139,5 @@ def test_tutorial_prints_what_it_shows(install: Callable[[str], Environment], ne
 
 def test_missing_line_is_found() -> None:
     assert missing_lines("... leads\nann  works\nbob works\n", "ann works\neve leads\nbob works not\n") == ["bob works"]
+    assert missing_lines("ann has finished job 3\n", "eve has finished job 3\n") == []
+    assert missing_lines("ann has finished job 3\n", "ann has finished job 4\n") != []
