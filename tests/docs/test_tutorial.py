@@ -21,15 +21,17 @@ from threading import Thread
 
 import pytest
 
-from tests.docs.reader import ROOT, Environment, examples_in, installations
+from tests.docs.reader import ROOT, Environment, examples_in, installations, mask_varying_values
 
 PAGE = "coord/docs/tutorial.md"
 STEP_TIMEOUT = 90.0  # seconds; the longest step takes about 12 on an idle machine
 END_OF_STEP = "end of the step"
 
 
-def mask_assignments(text: str) -> str:
-    """Hide what depends on timing: which worker gets which job, and whether bob or eve succeeds ann."""
+def mask_timing(text: str) -> str:
+    """Hide what depends on timing: times, the cluster's leader, which worker gets a job, and ann's successor."""
+    text = mask_varying_values(text)
+    text = re.sub(r"member \d leads", "a member leads", text)
     text = re.sub(r"\b(?:ann|bob|eve) (has finished|repeats) job", r"a worker \1 job", text)
     text = re.sub(r"repeats job \d+", "repeats a job", text)
     return re.sub(r"\b(?:bob|eve) (is the leader|reports)", r"the successor \1", text)
@@ -37,10 +39,10 @@ def mask_assignments(text: str) -> str:
 
 def missing_lines(shown: str, printed: str) -> list[str]:
     """Return the lines that the page shows, and that were not printed. The width of spaces does not matter."""
-    lines = "\n".join(" ".join(line.split()) for line in mask_assignments(printed).splitlines())
+    lines = "\n".join(" ".join(line.split()) for line in mask_timing(printed).splitlines())
     return [
         line
-        for line in mask_assignments(shown).splitlines()
+        for line in mask_timing(shown).splitlines()
         if not re.search("^" + re.escape(" ".join(line.split())).replace(r"\.\.\.", ".*") + "$", lines, re.MULTILINE)
     ]
 
@@ -129,6 +131,7 @@ def test_tutorial_prints_what_it_shows(install: Callable[[str], Environment], ne
         assert top.process.wait(STEP_TIMEOUT) == 0
 
     assert sorted(map(int, re.findall(r"has finished job (\d+)", shell.printed))) == list(range(1, 18))
+    assert set(re.findall(r"(\w+) has finished job", shell.printed)) == {"ann", "bob", "eve"}
     before_stop, _, after_stop = shell.printed.partition("all 14 jobs are done")
     assert before_stop.count("is the leader") == 2, "ann, and one successor"
     assert (before_stop.count("repeats"), after_stop.count("repeats")) == (1, 0)
