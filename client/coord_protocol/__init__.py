@@ -1,18 +1,24 @@
-"""Wire protocol of ZooKeeper and coord's extensions, shared by server and client. No dependencies.
+"""ZooKeeper's wire protocol and coord's extensions, shared by the server and the client. It has no dependencies.
 
 This package is internal. Applications import its errors and records from `coord_client`.
 
-errors      error codes and exceptions, which say whether the request may have been applied
-paths       rules for the paths of znodes
-address     addresses of servers in the form HOST:PORT
-dns         look-ups of host names
-renewable   certificates and passwords that are read again; only this module and `dns` do I/O
-jute        encoding; codecs are compiled from the declarations of records
+errors      error codes, and exceptions that say whether the request may have been applied
+pickling    the base class that makes those exceptions picklable
+arguments   checks and error messages for arguments of the wrong type
+printable   escapes untrusted text for terminals and logs
+paths       rules for znode paths
+address     server addresses in the form HOST:PORT
+dns         host name lookups
+renewable   certificates and passwords that are reloaded; only this module and `dns` do I/O
+jute        the encoding; codecs are compiled from the declarations of records
 records     Stat, ACL, watch events
-requests    all opcodes and their records
-multi       encoding of transactions
-extensions  opcodes from 1000 on: status, leases, named sessions, requests of operators
+requests    all opcodes, and ZooKeeper's records
+multi       the encoding of transactions
+extensions  opcodes from 1000 on: status, leases, named sessions, operator requests
+locks       the rule that decides who holds a lock, and the requests for locks
+queues      the znodes of a queue, and the requests for queues
+numbering   numbered writes, which take effect exactly once
 frames      lengths, headers, special xids
-policies    policies of subtrees: read consistency, chain and CRDT
+policies    subtree policies: read consistency, chain and CRDT
 digest_md5  the SASL mechanism DIGEST-MD5
 """

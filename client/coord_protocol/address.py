@@ -12,10 +12,10 @@ from coord_protocol.paths import is_valid_path
 DEFAULT_PORT: Final = 2181
 MAX_PORT: Final = 65535
 
-_split: Final = re.compile(r"(?:\[(?P<ip>[^\[\]]+)\]|(?P<host>[^\[\]]+?))(?::(?P<port>[0-9]{1,5}))?").fullmatch
-_is_name: Final = re.compile(r"[\w-]{1,63}(?:\.[\w-]{1,63})*\.?").fullmatch
+_match_address: Final = re.compile(r"(?:\[(?P<ip>[^\[\]]+)\]|(?P<host>[^\[\]]+?))(?::(?P<port>[0-9]{1,5}))?").fullmatch
+_is_host_name: Final = re.compile(r"[\w-]{1,63}(?:\.[\w-]{1,63})*\.?").fullmatch
 _find_scheme: Final = re.compile(r"[A-Za-z0-9+.-]*://").search
-_names_server: Final = re.compile(r",|[;\s]\S+:[0-9]+(/|$)").search
+_contains_server: Final = re.compile(r",|[;\s]\S+:[0-9]+(/|$)").search
 _ends_with_port: Final = re.compile(r":[0-9]+$").search
 
 
@@ -39,11 +39,12 @@ class Address(NamedTuple):
         >>> Address.parse("db1:2181"), Address.parse("[::1]", default_port=2181), str(Address.parse("::1:2181"))
         (Address(host='db1', port=2181), Address(host='::1', port=2181), '[::1]:2181')
         """
-        if found := _split(text):
+        if found := _match_address(text):
             host = found["ip"] or found["host"]
             port = default_port if found["port"] is None else int(found["port"])
-            is_ipv6 = found["ip"] is not None or (":" in host and default_port is None)
-            is_valid = _is_ipv6(host) if is_ipv6 else _is_name(host)
+            has_brackets = found["ip"] is not None
+            must_be_ipv6 = has_brackets or (":" in host and default_port is None)
+            is_valid = _is_ipv6(host) if must_be_ipv6 else _is_host_name(host)
             if is_valid and port is not None and lowest_port <= port <= MAX_PORT:
                 return cls(host, port)
         raise ValueError(
@@ -53,9 +54,9 @@ class Address(NamedTuple):
 
 
 def parse_hosts(hosts: str) -> tuple[list[Address], str]:
-    """Return the servers of an address list in kazoo's format, and its chroot ("" if none).
+    """Parse a list of addresses in kazoo's format. Return the servers, and the chroot ("" if there is none).
 
-    Raises `ValueError`, also if the chroot contains a server or a port, as in "zk1/app,zk2/app".
+    Raises `ValueError` for an invalid list, including one whose chroot contains a server or a port: "zk1/app,zk2/app".
 
     >>> parse_hosts("zk1,zk2:2182,[::1]:2183/app")
     ([Address(host='zk1', port=2181), Address(host='zk2', port=2182), Address(host='::1', port=2183)], '/app')
@@ -67,20 +68,30 @@ def parse_hosts(hosts: str) -> tuple[list[Address], str]:
             f"{hosts!r}: servers are no URLs; remove {scheme[0]!r}, and give their ports for clients, as in"
             " zk1:2181,zk2:2181"
         )
-    servers, slash, chroot = hosts.strip().partition("/")
-    chroot = f"/{chroot}".rstrip("/") if slash else ""
-    # The two mistakes are "zk1:2181/app,zk2:2181/app" and "zk1/app:2181".
-    if _names_server(chroot) or (":" not in servers.rpartition(",")[2] and _ends_with_port(chroot)):
+
+    servers, _, chroot_tail = hosts.strip().partition("/")
+    chroot = f"/{chroot_tail}".rstrip("/")
+    _validate_chroot(hosts, servers, chroot)
+
+    entries = [entry.strip() for entry in servers.split(",")]
+    addresses = [Address.parse(entry, DEFAULT_PORT) for entry in entries if entry]
+    if not addresses:
+        raise ValueError(f"{hosts!r}: expected host:port, or a comma-separated list of them")
+    return addresses, chroot
+
+
+def _validate_chroot(hosts: str, servers: str, chroot: str) -> None:
+    """Raise `ValueError` if `chroot` is not a path, or has swallowed a part of the `servers` before it."""
+    _, _, last_server = servers.rpartition(",")
+    has_misplaced_server = _contains_server(chroot)  # as in "zk1:2181/app,zk2:2181/app"
+    has_misplaced_port = ":" not in last_server and _ends_with_port(chroot)  # as in "zk1/app:2181"
+    if has_misplaced_server or has_misplaced_port:
         raise ValueError(
             f"{hosts!r}: the chroot {chroot!r} contains a server or a port; write the chroot once, at the end, as in"
             " zk1:2181,zk2:2181/app"
         )
     if chroot and not is_valid_path(chroot):
         raise ValueError(f"{hosts!r}: {chroot!r} is not a path")
-    addresses = [Address.parse(server.strip(), DEFAULT_PORT) for server in servers.split(",") if server.strip()]
-    if not addresses:
-        raise ValueError(f"{hosts!r}: expected host:port, or a comma-separated list of them")
-    return addresses, chroot
 
 
 def _is_ipv6(host: str) -> bool:

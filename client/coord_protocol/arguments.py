@@ -1,12 +1,13 @@
-"""Checks and error messages for arguments of a wrong type.
+"""Checks and error messages for arguments of the wrong type.
 
-Requests are not checked in advance: `jute` and `paths` look for the wrong argument after they have failed to use it.
+Requests are not checked in advance: `jute` and `paths` look for the wrong argument only after they fail to use it.
 """
 
 
 def wrong_type(name: str, value: object, expected: str) -> TypeError:
-    """Return the error for an argument of a wrong type. The message does not show the value, which may be large or
-    secret.
+    """Return the error for an argument of the wrong type.
+
+    The message does not show the value, which may be large or secret.
 
     >>> wrong_type("data", "text", "bytes")
     TypeError('data must be bytes, not str: use data.encode()')
@@ -35,5 +36,6 @@ def require_optional_seconds(**durations: object) -> None:
 
 def require_type(name: str, value: object, *kinds: type, optional: bool = False) -> None:
     """Raise `TypeError` unless the argument has one of these types, or is `optional` and None."""
-    if not isinstance(value, kinds) and not (optional and value is None):
-        raise wrong_type(name, value, " or ".join(kind.__name__ for kind in kinds))
+    if isinstance(value, kinds) or (optional and value is None):
+        return
+    raise wrong_type(name, value, " or ".join(kind.__name__ for kind in kinds))

@@ -20,11 +20,13 @@ MAX_MESSAGE_BYTES: Final = 4096  # RFC 2831, section 2.1.2
 
 _URI: Final = f"zookeeper/{REALM}".encode()
 _FIRST_USE: Final = b"00000001"
+_CLIENT_PURPOSE: Final = b"AUTHENTICATE:"
+_SERVER_PURPOSE: Final = b":"
 _DIRECTIVE: Final = re.compile(rb'\s*([A-Za-z-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s",]+))\s*(?:,[\s,]*|$)', re.DOTALL)
 
 
 class InvalidProof(Exception):
-    """A message is invalid. The text gives the reason. A server does not send it, because it would help attackers."""
+    """A message is invalid. A server does not send the reason to the client, because it would help attackers."""
 
 
 def challenge(nonce: str) -> bytes:
@@ -38,8 +40,9 @@ def challenge(nonce: str) -> bytes:
 
 
 def respond(offer: bytes, name: str, password: str, cnonce: str) -> tuple[bytes, bytes]:
-    """Return the client's answer to the challenge `offer`, and the reply that proves that the server knows the
-    password. `cnonce` is the client's own nonce. Raises `InvalidProof`.
+    """Return the client's answer to the challenge `offer`, and the reply that the client expects from the server.
+
+    That reply proves that the server knows the password. `cnonce` is the client's own nonce. Raises `InvalidProof`.
 
     >>> answer, expected = respond(challenge("abc"), "ann", "secret", "xyz")
     >>> check(answer, "abc", {"ann": "secret"}) == ("ann", expected)
@@ -48,25 +51,37 @@ def respond(offer: bytes, name: str, password: str, cnonce: str) -> tuple[bytes,
     offered = parse(offer)
     if "nonce" not in offered:
         raise InvalidProof("the challenge has no nonce")
+
     realm = offered.get("realm", b"")
-    said = {"username": name.encode(), "realm": realm, "nonce": offered["nonce"], "cnonce": cnonce.encode()}
-    said["digest-uri"] = _URI
-    key = _key(_encodings(name)[0], realm, _encodings(password)[0])
-    quoted = [b'%s="%s"' % (word.encode(), re.sub(rb'["\\]', rb"\\\g<0>", value)) for word, value in said.items()]
-    plain = [b"charset=utf-8", b"qop=auth", b"nc=" + _FIRST_USE, b"response=" + _digest(key, said, b"AUTHENTICATE:")]
-    return b",".join(quoted + plain), b"rspauth=" + _digest(key, said, b":")
+    directives = {
+        "username": name.encode(),
+        "realm": realm,
+        "nonce": offered["nonce"],
+        "cnonce": cnonce.encode(),
+        "digest-uri": _URI,
+    }
+    key = _compute_key(_list_encodings(name)[0], realm, _list_encodings(password)[0])
+    client_proof = _compute_digest(key, directives, _CLIENT_PURPOSE)
+    server_proof = _compute_digest(key, directives, _SERVER_PURPOSE)
+
+    quoted = [_format_quoted(directive, value) for directive, value in directives.items()]
+    unquoted = [b"charset=utf-8", b"qop=auth", b"nc=" + _FIRST_USE, b"response=" + client_proof]
+    return b",".join(quoted + unquoted), b"rspauth=" + server_proof
 
 
 def check(response: bytes, nonce: str, users: Mapping[str, str]) -> tuple[str, bytes]:
-    """Check the answer to the challenge with this nonce. Return the user's name, and the proof for the client that the
-    server knows the password.
+    """Check a client's answer to the challenge with this nonce. Raises `InvalidProof`.
 
-    `users`: passwords by user name. Raises `InvalidProof`. As in ZooKeeper, an authorization id (`authzid`) is part of
-    the proof, but the client's identity is always the user whose password the client knows.
+    `users` maps user names to passwords. As in ZooKeeper, an authorization id (`authzid`) is part of the proof, but the
+    client's identity is always the user whose password it knows.
+
+    Returns the user's name, and the reply that proves to the client that the server knows the password.
     """
     directives = parse(response)
-    name, realm = _text(directives.get("username", b"")), directives.get("realm", b"")
-    is_valid = {
+    name = _decode_name(directives.get("username", b""))
+    realm = directives.get("realm", b"")
+
+    checks = {
         "nonce": directives.get("nonce") == nonce.encode(),
         "nc": directives.get("nc") == _FIRST_USE,
         "qop": directives.get("qop", b"auth") == b"auth",
@@ -74,20 +89,24 @@ def check(response: bytes, nonce: str, users: Mapping[str, str]) -> tuple[str, b
         "realm": realm in (REALM.encode(), b""),
         "cnonce": bool(directives.get("cnonce")),
     }
-    if wrong := [word for word in is_valid if not is_valid[word]]:
-        raise InvalidProof(f"the answer has a wrong or missing {', '.join(wrong)}")
+    invalid = [directive for directive, is_valid in checks.items() if not is_valid]
+    if invalid:
+        raise InvalidProof(f"the answer has a wrong or missing {', '.join(invalid)}")
     if name not in users:
         raise InvalidProof("unknown user")  # without the name, which may be a password in the wrong place
-    for name_bytes, password_bytes in product(_encodings(name), _encodings(users[name])):
-        key = _key(name_bytes, realm, password_bytes)
-        if hmac.compare_digest(_digest(key, directives, b"AUTHENTICATE:"), directives.get("response", b"")):
-            return name, b"rspauth=" + _digest(key, directives, b":")
+
+    for name_bytes, password_bytes in product(_list_encodings(name), _list_encodings(users[name])):
+        key = _compute_key(name_bytes, realm, password_bytes)
+        expected_proof = _compute_digest(key, directives, _CLIENT_PURPOSE)
+        if hmac.compare_digest(expected_proof, directives.get("response", b"")):
+            return name, b"rspauth=" + _compute_digest(key, directives, _SERVER_PURPOSE)
     raise InvalidProof(f"wrong password for user {name!r}")
 
 
 def parse(text: bytes) -> dict[str, bytes]:
-    """Parse the directives of a challenge or a response. Raises `InvalidProof` if the syntax is wrong or a directive is
-    repeated.
+    """Parse the directives of a challenge or a response.
+
+    Raises `InvalidProof` if the syntax is wrong, or if a directive is repeated.
 
     >>> parse(rb'username="a\\"b", qop=auth')
     {'username': b'a"b', 'qop': b'auth'}
@@ -109,28 +128,43 @@ def parse(text: bytes) -> dict[str, bytes]:
     return directives
 
 
-def _encodings(text: str) -> list[bytes]:
-    """Return the forms in which a name or a password may be hashed. RFC 2831 requires the first form, Latin-1, for each
-    text that Latin-1 can encode, but some clients always use UTF-8."""
-    is_latin = not text.isascii() and max(text) <= "\xff"
-    return [text.encode("latin-1"), text.encode()] if is_latin else [text.encode()]
+def _format_quoted(name: str, value: bytes) -> bytes:
+    escaped = re.sub(rb'["\\]', rb"\\\g<0>", value)
+    return b'%s="%s"' % (name.encode(), escaped)
 
 
-def _key(name: bytes, realm: bytes, password: bytes) -> bytes:
+def _list_encodings(text: str) -> list[bytes]:
+    """Return the forms in which a name or a password may have been hashed, starting with the standard one.
+
+    RFC 2831 requires Latin-1 for any text that Latin-1 can encode, but some clients always use UTF-8.
+    """
+    if not text.isascii() and max(text) <= "\xff":
+        return [text.encode("latin-1"), text.encode()]
+    return [text.encode()]
+
+
+def _compute_key(name: bytes, realm: bytes, password: bytes) -> bytes:
     return md5(b":".join((name, realm, password))).digest()
 
 
-def _digest(key: bytes, directives: Mapping[str, bytes], purpose: bytes) -> bytes:
-    """Compute the digest of RFC 2831, section 2.1.2.1. `purpose` is `AUTHENTICATE:` for the client's proof and `:` for
-    the server's proof."""
-    nonce, cnonce = directives["nonce"], directives["cnonce"]
-    authorization = [directives["authzid"]] if "authzid" in directives else []
-    session_key = md5(b":".join((key, nonce, cnonce, *authorization))).hexdigest().encode()
-    request_hash = md5(purpose + directives["digest-uri"]).hexdigest().encode()
-    return md5(b":".join((session_key, nonce, _FIRST_USE, cnonce, b"auth", request_hash))).hexdigest().encode()
+def _compute_digest(key: bytes, directives: Mapping[str, bytes], purpose: bytes) -> bytes:
+    """Compute the digest of RFC 2831, section 2.1.2.1. `purpose` is `_CLIENT_PURPOSE` or `_SERVER_PURPOSE`."""
+    nonce = directives["nonce"]
+    cnonce = directives["cnonce"]
+    session_parts = [key, nonce, cnonce]
+    if "authzid" in directives:
+        session_parts.append(directives["authzid"])
+
+    session_key = _md5_hex(b":".join(session_parts))
+    request_hash = _md5_hex(purpose + directives["digest-uri"])
+    return _md5_hex(b":".join((session_key, nonce, _FIRST_USE, cnonce, b"auth", request_hash)))
 
 
-def _text(name: bytes) -> str:
+def _md5_hex(data: bytes) -> bytes:
+    return md5(data).hexdigest().encode()
+
+
+def _decode_name(name: bytes) -> str:
     """Decode a user name as UTF-8, or as Latin-1 if it is not valid UTF-8."""
     try:
         return name.decode()

@@ -1,11 +1,12 @@
-"""Host name look-ups for servers, clients and commands. This is the only module of its package that does I/O.
+"""Host name lookups for servers, clients and commands.
 
-A look-up takes 5 s if the first name server is down, and cannot be cancelled. So it belongs to no connection attempt:
+A lookup takes 5 s if the first name server is down, and cannot be cancelled. Lookups are therefore independent of
+connection attempts:
 
-* Each name has at most one look-up at a time, in a daemon thread, which does not delay the exit of the process.
-* The process keeps the outcome, also if the caller has stopped waiting for it.
-* Each use of a name starts a new look-up, because a server may get a new address. While that look-up is slow or fails,
-  the caller gets the last known addresses.
+* Each name has at most one lookup at a time. It runs in a daemon thread, which does not delay the process's exit.
+* The process keeps the outcome, even if the caller has stopped waiting for it.
+* Each use of a name starts a new lookup, because a server may get a new address. If that lookup is slow or fails, the
+  caller gets the last known addresses.
 
 Callers poll for the outcome, which works in the same way on trio, on asyncio and in threads.
 """
@@ -29,7 +30,7 @@ from coord_protocol.address import Address
 T = TypeVar("T")
 
 LOOK_UP_TIMEOUT: Final = 30.0
-"""Seconds for the first look-up of a name. glibc waits 5 s for each dead name server, and for each search domain."""
+"""Seconds to wait for a name's first lookup. glibc waits 5 s for each dead name server, and for each search domain."""
 
 SHORT_LOOKUP_TIMEOUT: Final = 6.0
 """Short DNS timeout in seconds. This is enough if only the first name server is down."""
@@ -38,49 +39,54 @@ PROMPT_ANSWER: Final = 0.2
 """Seconds in which a healthy name server answers. An outcome is also reused for this long."""
 
 GRACE_PERIOD: Final = 300.0
-"""Seconds for which addresses are still used after the name server has denied that their name exists. Kubernetes does
-that while a pod is not ready. Later, the addresses may belong to the servers of another cluster."""
+"""Seconds for which addresses stay in use after the name server has reported that their name does not exist, as
+Kubernetes does while a pod is not ready. After that, the addresses may belong to the servers of another cluster."""
 
 POLL: Final = 0.005  # seconds between two checks whether a thread has finished
-MAX_NAMES: Final = 1024  # far more than the servers of a process; the name that was used least recently is forgotten
+MAX_NAMES: Final = 1024  # far more than the servers that a process uses; the least recently used name is forgotten
 
 
 class Answer(NamedTuple):
-    """Current knowledge about a host."""
+    """What is currently known about a host."""
 
     ips: tuple[str, ...]
     """Last known IP addresses, IPv4 first; empty if no address is known."""
 
     problem: str = ""
-    """Reason why the last look-up has failed, or that the first look-up is not finished; "" after a success."""
+    """Why the last lookup failed, or that the first lookup is still running; "" after a success."""
 
 
 class Name:
-    """A host name or IP address, with the outcome of its look-ups. Get it from `look_up`."""
+    """A host name or IP address, with the outcome of its lookups. `look_up` returns it."""
 
     def __init__(self, host: str) -> None:
         self._host = host
         self.answer = Answer((), f"cannot resolve {host}: the name server has not answered yet")
         self.is_new = True
-        """Whether the first look-up has not finished yet."""
-        self._began = -inf
-        self._ended = -inf
-        """Time at which the last look-up ended; infinite while a look-up runs, and for an IP address."""
+        """Whether the first lookup has not finished yet."""
+        self._began_at = -inf
+        self._ended_at = -inf
+        """Time at which the last lookup ended; infinite while a lookup is running, and for an IP address."""
         self._denied_since = inf
+
         with suppress(ValueError):
-            ip_address(host)
-            self.answer, self.is_new, self._ended = Answer((host,)), False, inf
+            ip_address(host)  # an IP address needs no lookup
+            self.answer = Answer((host,))
+            self.is_new = False
+            self._ended_at = inf
 
     def refresh(self) -> None:
-        """Start a look-up, unless a look-up runs or has just ended."""
-        if (now := time.monotonic()) > self._ended + PROMPT_ANSWER:
-            self._began, self._ended = now, inf
-            in_daemon_thread(self._ask)
+        """Start a lookup, unless one is running or has just ended."""
+        now = time.monotonic()
+        if now > self._ended_at + PROMPT_ANSWER:
+            self._began_at = now
+            self._ended_at = inf
+            in_daemon_thread(self._run_lookup)
 
     async def resolve(self, sleep: Callable[[float], Awaitable[object]], max_wait: float = 0.0) -> Answer:
-        """Return the addresses, after waiting briefly for the running look-up. `sleep`: the loop's function.
+        """Return the addresses, after waiting briefly for a running lookup. `sleep` is the event loop's function.
 
-        `max_wait`: seconds from the start of the look-up for which to wait if no address is known.
+        If no address is known, waits until `max_wait` seconds after the start of the lookup.
         """
         while self._is_worth_waiting(max_wait):
             await sleep(POLL)
@@ -97,34 +103,45 @@ class Name:
 
     def _is_worth_waiting(self, max_wait: float) -> bool:
         seconds = PROMPT_ANSWER if self.answer.ips else max(max_wait, PROMPT_ANSWER)
-        return self._ended == inf and time.monotonic() < self._began + seconds
+        is_running = self._ended_at == inf
+        return is_running and time.monotonic() < self._began_at + seconds
 
-    def _ask(self) -> None:
+    def _run_lookup(self) -> None:
         try:
             found = socket.getaddrinfo(self._host, None, type=socket.SOCK_STREAM)
         except (OSError, ValueError) as error:  # ValueError: the name has characters that DNS does not allow
             if isinstance(error, socket.gaierror) and error.errno == socket.EAI_NONAME:
                 self._denied_since = min(self._denied_since, time.monotonic())
-            ips = () if time.monotonic() > self._denied_since + GRACE_PERIOD else self.answer.ips
+            is_grace_period_over = time.monotonic() > self._denied_since + GRACE_PERIOD
+            ips = () if is_grace_period_over else self.answer.ips
             self.answer = Answer(ips, f"cannot resolve {self._host}: {describe(error)}")
         else:
-            # The fourth item of an IPv6 address is its zone, which only a link-local address has.
-            unique = {f"{ip}%{rest[-1]}" if rest and rest[-1] else str(ip) for *_, (ip, _, *rest) in found}
-            self.answer = Answer(tuple(sorted(unique, key=lambda ip: (":" in ip, ip))))
+            unique_ips = {_format_ip(socket_address) for *_, socket_address in found}
+            ipv4_first = sorted(unique_ips, key=lambda ip: (":" in ip, ip))
+            self.answer = Answer(tuple(ipv4_first))
             self._denied_since = inf
         finally:
-            self.is_new, self._ended = False, time.monotonic()
+            ended_at = time.monotonic()  # read first, so that no other thread runs between the two assignments
+            self.is_new = False
+            self._ended_at = ended_at
+
+
+def _format_ip(socket_address: tuple[object, ...]) -> str:
+    """Return the IP address in a result of `getaddrinfo`, with its zone if it is a link-local IPv6 address."""
+    ip, _port, *ipv6_fields = socket_address
+    zone = ipv6_fields[-1] if ipv6_fields else 0
+    return f"{ip}%{zone}" if zone else str(ip)
 
 
 def look_up(host: str) -> Name:
-    """Start a look-up of `host` if one is due, and return at once."""
-    name = _name_of(host, os.getpid())
+    """Start a lookup of `host` if one is due, and return at once."""
+    name = _get_name(host, os.getpid())
     name.refresh()
     return name
 
 
 @lru_cache(MAX_NAMES)
-def _name_of(host: str, _pid: int) -> Name:
+def _get_name(host: str, _pid: int) -> Name:
     """Return this process's record of `host`. A forked child gets new records, because it inherits no threads."""
     return Name(host)
 
@@ -132,7 +149,7 @@ def _name_of(host: str, _pid: int) -> Name:
 def connect_blocking(address: Address, timeout: float, max_wait: float = LOOK_UP_TIMEOUT) -> socket.socket:
     """Connect to the first IP address of a host that accepts within `timeout` seconds. Raises `OSError`.
 
-    The look-up does not count for `timeout`. It may take `max_wait` seconds.
+    The lookup does not count towards `timeout`, and may take `max_wait` seconds.
     """
     *preferred, last = look_up(address.host).resolve_blocking(max_wait)
     for ip in preferred:
@@ -153,15 +170,17 @@ def is_loopback_alias(host: str, ip: str) -> bool:
 
 
 def describe(error: BaseException) -> str:
-    """Return the text of an error without its number."""
-    return (error.strerror if isinstance(error, OSError) else "") or str(error) or type(error).__name__
+    """Return the text of an error without its errno."""
+    if isinstance(error, OSError) and error.strerror:
+        return error.strerror
+    return str(error) or type(error).__name__
 
 
 def in_daemon_thread(function: Callable[[], T]) -> Future[T]:
-    """Start a blocking function, and return its future outcome.
+    """Run a blocking function in a daemon thread, and return a future for its outcome.
 
-    Not an executor: an executor refuses work once the main thread has ended, and a call that hangs in it delays the end
-    of the event loop and of the process.
+    An executor would not do: it refuses work once the main thread has ended, and a call that hangs in it delays the
+    shutdown of the event loop and of the process.
     """
     outcome: Future[T] = Future()
 

@@ -1,4 +1,4 @@
-"""The errors of the client, as one tree. An error has a class only if an application would catch it.
+"""The client's exception hierarchy. An error has a class of its own only if an application would catch it.
 
     CoordError
     ├── ApiError(definite)              the server refused the request; its `Code` names the reason
@@ -6,37 +6,37 @@
     │   ├── NoAuth                      an ACL forbids the request, or it requires operator rights
     │   ├── AuthFailed                  the server refused the credentials, or requires a login
     │   ├── BadArguments                the server refused a flag, a length or a value
-    │   │   └── RequestTooLarge         the request is above the server's limit; nothing was sent
+    │   │   └── RequestTooLarge         the request exceeds the server's limit; nothing was sent
     │   ├── NotReadOnly                 the server has no quorum
     │   ├── QuotaExceeded               a quota is used up, or the servers are full
     │   ├── NoLease                     the lease has ended
     │   ├── StaleState                  the server's state is older than the read allows
-    │   └── HistoryCompacted            a position or moment is older than the history
-    ├── ConnectionLost(not definite)    no answer came; the request may have been applied
+    │   └── HistoryCompacted            a position or point in time is older than the history
+    ├── ConnectionLost(not definite)    no reply arrived; the request may have been applied
     │   └── OperationTimeout            no server answered in time
-    ├── WaitTimeout                     the server said no until the timeout
-    ├── SessionExpired                  the ephemeral znodes and locks are deleted
+    ├── WaitTimeout                     a wait for a lock, an item or a change timed out
+    ├── SessionExpired                  the session's ephemeral znodes and locks are gone
     ├── ClientClosed                    the client was closed before or during the call
-    ├── ExtensionUnavailable            the server is a plain ZooKeeper, without this request
+    ├── ExtensionUnavailable            the server is a plain ZooKeeper, which lacks this request
     ├── ClusterReset                    the cluster was restored or replaced, and may have lost writes
-    ├── LockLost                        a grant was lost: a lock, a leadership, a lease, an item
-    ├── NoCandidate                     no candidate of the election has this name
+    ├── LockLost                        a grant was lost: a lock, a leadership, a lease or an item
+    ├── NoCandidate                     the election has no candidate with this name
     ├── StaleToken                      a resource has seen the token of a newer holder
-    └── InvalidRecord                   a ValueError: the data of a znode cannot be converted
+    └── InvalidRecord                   a ValueError: a znode's data cannot be converted
 
-A wrong argument raises `ValueError` or `TypeError`. A call in a wrong state, scope, thread or process raises
+An invalid argument raises `ValueError` or `TypeError`. A call in the wrong state, scope, thread or process raises
 `RuntimeError`.
 
-Both timeouts are also a built-in `TimeoutError`, and therefore an `OSError`. To skip work that another client does,
-catch only `WaitTimeout`: an outage raises `OperationTimeout`.
+Both timeout errors also inherit from the built-in `TimeoutError`, and therefore from `OSError`. To skip work that
+another client is doing, catch only `WaitTimeout`, because an outage raises `OperationTimeout`.
 
-Which errors to catch: around an operation, catch the `ApiError`s that you expect (`NoNode` after a read), and let the
-others propagate. Before a retry, check `error.definite`: True means that the request had no effect, False that it may
-have had one. Catch the end of a grant (`SessionExpired`, `LockLost`) around the scope that owns the grant,
-not around single calls.
+Around a single operation, catch the `ApiError`s that you expect, such as `NoNode` for a read, and let the others
+propagate. Before you retry, check `error.definite`: True means that the request had no effect, and False means that it
+may have been applied. Catch the loss of a grant (`SessionExpired`, `LockLost`) around the `with` statement that holds
+the grant, not around single calls.
 """
 
-# The classes that the tree omits are for the server, for operators, or for the client's own retries.
+# The classes that the tree omits are used by the server, by operators, or by the client's own retries.
 
 from enum import IntEnum
 from typing import Final
@@ -92,11 +92,11 @@ class Code(IntEnum):
 
 
 class CoordError(PicklableError):
-    """Base class of all errors. `code` is the error code on the wire."""
+    """Base class of all of coord's errors. `code` is the error code on the wire."""
 
     code: Code = Code.SYSTEM_ERROR
     definite: bool = False
-    """True: the request had no effect. False: it may have had one; read before you retry."""
+    """True if the request had no effect. False if it may have been applied: read the state before you retry."""
 
     def __str__(self) -> str:
         """Return the message in one line, safe for logs and terminals.
@@ -107,9 +107,9 @@ class CoordError(PicklableError):
 
 
 class ApiError(CoordError):
-    """The server answered with an error: the request was not applied.
+    """The server refused the request, so it was not applied.
 
-    A rare refusal, such as an invalid ACL, has no class of its own. Its `code` and its message name the reason.
+    Rare refusals, such as an invalid ACL, have no class of their own. Their `code` and message give the reason.
     """
 
     code = Code.API_ERROR
@@ -117,11 +117,13 @@ class ApiError(CoordError):
     summary = "the server refused the request"
 
     op_index: int | None = None
-    """Index of the refused operation of a transaction, from 0; None outside of transactions."""
+    """Index of the refused operation in a transaction, counted from 0; None outside transactions."""
 
     def __init__(self, path: str = "", detail: str = "", *, summary: str = "") -> None:
-        """Build the message from `path`, the summary and `detail`. Pass `summary` where the class's own summary would
-        mislead."""
+        """Build the message from `path`, the summary and `detail`.
+
+        Pass `summary` where the class's own summary would be misleading.
+        """
         self.summary = summary or self.summary
         text = f"{self.summary}: {detail}" if detail else self.summary
         super().__init__(f"{path}: {text}" if path else text)
@@ -130,21 +132,17 @@ class ApiError(CoordError):
 
 
 class MarshallingError(ApiError):
-    """The bytes are not a valid record.
-
-    Raised by every decoder.
-    """
+    """The bytes are not a valid record. All decoders raise this error."""
 
     code = Code.MARSHALLING_ERROR
     summary = "not a well-formed record"
 
 
 class TooManyItems(MarshallingError):
-    """The request has more elements than a server of coord decodes. The limit bounds the time that a server spends on
-    decoding."""
+    """The request has more elements than coord's servers accept. The limit bounds the time spent on decoding."""
 
     def __init__(self, limit: str) -> None:
-        """`limit`: name and value of the exceeded limit."""
+        """`limit` is the name and value of the exceeded limit."""
         super().__init__(detail=limit)
         self.limit = limit
         """Name and value of the exceeded limit."""
@@ -158,7 +156,10 @@ class BadArguments(ApiError):
 
 
 class RequestTooLarge(BadArguments):
-    """The request was not sent, because the server would close the connection. `size` and `limit` are in bytes."""
+    """The request exceeds the server's size limit, and was not sent because the server would close the connection.
+
+    `size` and `limit` are in bytes.
+    """
 
     summary = "request too large"
 
@@ -176,7 +177,7 @@ class NoNode(ApiError):
 
 
 class NoAuth(ApiError):
-    """The ACL gives the connection's identities no permission."""
+    """The znode's ACL does not give this client the permission that the request needs."""
 
     code = Code.NO_AUTH
     summary = "not permitted by the znode's ACL"
@@ -189,21 +190,21 @@ HOW_TO_BECOME_OPERATOR: Final = (
 
 
 class NotOperator(NoAuth):
-    """The request requires operator rights; the text says how to get them."""
+    """The request requires operator rights. The message says how to get them."""
 
     code = Code.NOT_OPERATOR
     summary = "only for operators"
 
 
 class BadVersion(ApiError):
-    """The znode was changed after its version was read."""
+    """The znode does not have the expected version, because it was changed after that version was read."""
 
     code = Code.BAD_VERSION
     summary = "the znode has another version"
 
 
 class NodeExists(ApiError):
-    """The znode exists already."""
+    """The znode already exists."""
 
     code = Code.NODE_EXISTS
     summary = "the znode exists already"
@@ -224,25 +225,24 @@ class AuthFailed(ApiError):
 
 
 class SessionMoved(ApiError):
-    """The session has a newer connection, so the old connection cannot write any more."""
+    """The session has a newer connection, so the old connection can no longer write."""
 
     code = Code.SESSION_MOVED
     summary = "the session has moved to another connection"
 
 
 class NotReadOnly(ApiError):
-    """The server is read-only, as it has no connection to a quorum, and refused a write or a linearizable read."""
+    """The server refused a write or a linearizable read, because it cannot reach a quorum and is read-only."""
 
     code = Code.NOT_READ_ONLY
     summary = "the server has no quorum; linearizable reads, chain subtrees and ordinary writes need one"
 
 
 class QuotaExceeded(ApiError):
-    """The write would exceed a quota or the servers' `limits.max_state_bytes`, or the disks of most servers are full.
-    Deletions are still accepted.
+    """The write was refused for lack of space. Deletions are still accepted.
 
-    The message names the limit and the remedy. It lacks both if the server is a ZooKeeper, or if the connection broke
-    before the reply.
+    The write would exceed a quota or the servers' `limits.max_state_bytes`, or the disks of most servers are full. The
+    message names the limit and the remedy, unless the server is a ZooKeeper or the connection broke before the reply.
     """
 
     code = Code.QUOTA_EXCEEDED
@@ -273,7 +273,7 @@ class NotLeader(ExtensionError):
 
 
 class ChangeRefused(ExtensionError):
-    """The change of members or leader was refused; the text has the reason."""
+    """The membership change or leadership transfer was refused. The message gives the reason."""
 
     code = Code.CHANGE_REFUSED
     summary = "that change cannot be made"
@@ -287,7 +287,7 @@ class NoLease(ExtensionError):
 
 
 class ProofUnavailable(ExtensionError):
-    """The server has deleted the part of the log that the proof needs, or has too many proofs to compute."""
+    """The server has deleted the part of the log that the proof needs, or is busy with too many other proofs."""
 
     code = Code.PROOF_UNAVAILABLE
     summary = "the proof is not available"
@@ -301,11 +301,11 @@ class StaleState(ExtensionError):
 
 
 class HistoryCompacted(ExtensionError):
-    """The history does not reach back to the position of a watch, or to the moment of a read.
+    """The servers' history no longer reaches back to the position of a watch, or to the point in time of a read.
 
-    The history may also have dropped a large value that the watch or the read needs.
+    The error is also raised if the history has dropped a large value that the watch or the read needs.
 
-    After this error of a watch, read the znodes again, and watch from there.
+    If a watch raises this error, read the znodes again, and start a new watch from there.
     """
 
     code = Code.HISTORY_COMPACTED
@@ -315,18 +315,19 @@ class HistoryCompacted(ExtensionError):
 class ClusterReset(CoordError):
     """The cluster was restored or replaced, so writes that the client has seen may no longer exist.
 
-    That happens if a backup has replaced its data, if members lost data, or if its files were changed. Watches then
-    raise this error. So does a position or a `LogHead` from before the reset. For a write, `definite` is False if the
-    new cluster may contain that write.
+    This happens after a restore from a backup, after members have lost data, or after the cluster's files were changed.
+    Watches then raise this error, and so does the use of a position or a `LogHead` from before the reset. For a write,
+    `definite` is False if the new cluster may contain that write.
     """
 
     definite = True
 
 
 class ConnectionLost(CoordError):
-    """No answer came: the connection ended first, or the time ran out (`OperationTimeout`).
+    """The request got no reply, because the connection ended or the time ran out (`OperationTimeout`).
 
-    `definite` is True only for a call that has had no effect, such as a request that was never sent.
+    The request may have been applied. `definite` is True only if it certainly was not, for example because it was never
+    sent.
     """
 
     code = Code.CONNECTION_LOSS
@@ -339,7 +340,7 @@ class ConnectionLost(CoordError):
 class OperationTimeout(ConnectionLost, TimeoutError):
     """No server answered within the call's `timeout`, or within the `retry_timeout` of `connect`.
 
-    A wait for other clients raises this error instead of `WaitTimeout` if no server answers at the end of the wait.
+    A call that waits for other clients raises this error instead of `WaitTimeout` if no server answers at its timeout.
     """
 
     code = Code.OPERATION_TIMEOUT
@@ -349,17 +350,20 @@ class OperationTimeout(ConnectionLost, TimeoutError):
 
 
 class WaitTimeout(CoordError, TimeoutError):
-    """The server said no until the call's `timeout`: the lock had another holder, no item was free, or nothing changed.
+    """The call's `timeout` passed while the lock had another holder, no item was free, or nothing changed.
 
-    The call has had no effect. For a lock or an election, the message names the holder.
+    Unlike with `OperationTimeout`, the servers were reachable. The call had no effect. For a lock or an election, the
+    message names the holder.
     """
 
     definite = True
 
 
 class SessionExpired(CoordError):
-    """The session has ended, with its ephemeral znodes and locks. `definite` is True only if the request had no
-    effect."""
+    """The session has ended, so its ephemeral znodes are deleted and its locks are released.
+
+    `definite` is True only if the request had no effect.
+    """
 
     code = Code.SESSION_EXPIRED
 
@@ -369,7 +373,7 @@ class SessionExpired(CoordError):
 
 
 class ClientClosed(CoordError):
-    """The client is closed; open a new one with `connect`."""
+    """The client was closed before or during the call. Open a new client with `connect`."""
 
     code = Code.CONNECTION_LOSS
 
@@ -379,9 +383,9 @@ class ClientClosed(CoordError):
 
 
 class ExtensionUnavailable(CoordError):
-    """The server offered no extensions in its handshake, so it does not know the request.
+    """The request needs coord's extensions, which this server did not offer in its handshake.
 
-    Nothing was sent.
+    The server is usually a ZooKeeper. Nothing was sent.
     """
 
     code = Code.UNIMPLEMENTED
@@ -389,15 +393,16 @@ class ExtensionUnavailable(CoordError):
 
 
 class NoCandidate(CoordError):
-    """No candidate of the election has this name, so leadership is not transferred. Nothing has changed."""
+    """Leadership was not transferred, because the election has no candidate with this name. Nothing has changed."""
 
     definite = True
 
 
 class LockLost(CoordError):
-    """A grant was lost, such as a lock, a lease or an item. Another client may hold it.
+    """A lock, a leadership, a lease or a queue item was lost, and another client may now hold it.
 
-    The grant's `with` block is cancelled, and its writes and its fence are refused.
+    In async code, the grant's `with` block is cancelled. In a thread, blocking calls from the block raise `ScopeEnded`.
+    In both cases, the block's writes and the grant's fence are refused.
     """
 
     definite = True
@@ -407,7 +412,7 @@ class LockLost(CoordError):
 
 
 class StaleToken(CoordError):
-    """A resource outside of coord refused a fencing token, as it has seen a newer one: the lock has a new holder."""
+    """A resource outside coord refused a fencing token, because it has seen the token of a newer holder."""
 
     definite = True
 
@@ -421,8 +426,10 @@ class StaleToken(CoordError):
 
 
 class InvalidRecord(CoordError, ValueError):
-    """The data of a record, a configuration, an item or a counter cannot be decoded, or a value cannot be stored
-    without a loss."""
+    """A znode's data cannot be decoded, or a value cannot be stored without losing information.
+
+    Replicated records, configurations, queues and counters raise this error.
+    """
 
     definite = True
 
@@ -433,7 +440,7 @@ class InvalidRecord(CoordError, ValueError):
 
 
 class ProtocolError(CoordError):
-    """The peer sent invalid bytes; the connection cannot be used any more."""
+    """The peer sent invalid bytes, so the connection can no longer be used."""
 
     code = Code.MARSHALLING_ERROR
 
@@ -447,13 +454,17 @@ class FrameTooLarge(ProtocolError):
         self.limit = limit
 
 
-def _with_own_code(error: type[ApiError]) -> list[type[CoordError]]:
-    """Return the classes in the tree of `error` that define a code, and do not just inherit it."""
-    below = [found for subclass in error.__subclasses__() for found in _with_own_code(subclass)]
-    return [error, *below] if "code" in vars(error) else below
+def _find_classes_with_code(root: type[ApiError]) -> list[type[CoordError]]:
+    """Return `root` and its subclasses, except those that only inherit their code."""
+    classes: list[type[CoordError]] = []
+    if "code" in vars(root):
+        classes.append(root)
+    for subclass in root.__subclasses__():
+        classes += _find_classes_with_code(subclass)
+    return classes
 
 
-_RARE: Final = {
+_RARE_SUMMARIES: Final = {
     Code.SYSTEM_ERROR: "the server failed",
     Code.RUNTIME_INCONSISTENCY: "not tried, because an earlier operation was refused",
     Code.DATA_INCONSISTENCY: "the server's data is inconsistent",
@@ -474,15 +485,15 @@ _RARE: Final = {
 }
 """Summaries of the refusals that have no class of their own."""
 
-_ERRORS: Final[dict[Code, type[CoordError]]] = {
-    **{error.code: error for error in _with_own_code(ApiError)},
+_CLASSES_BY_CODE: Final[dict[Code, type[CoordError]]] = {
+    **{error.code: error for error in _find_classes_with_code(ApiError)},
     Code.CONNECTION_LOSS: ConnectionLost,
     Code.SESSION_EXPIRED: SessionExpired,
     Code.OPERATION_TIMEOUT: OperationTimeout,
     Code.REQUEST_TIMEOUT: OperationTimeout,
     Code.SESSION_CLOSED_REQUIRE_SASL_AUTH: AuthFailed,
 }
-"""The class for an error code from a server, unless that class is `ApiError`."""
+"""The exception class for each error code from a server. A code that is missing here raises a plain `ApiError`."""
 
 
 def error_for(code: int, path: str = "", detail: str = "") -> CoordError:
@@ -495,10 +506,11 @@ def error_for(code: int, path: str = "", detail: str = "") -> CoordError:
         known = Code(code)
     except ValueError:
         return ApiError(path, detail or f"error code {code}")
-    kind = _ERRORS.get(known, ApiError)
+
+    kind = _CLASSES_BY_CODE.get(known, ApiError)
     error: CoordError
     if issubclass(kind, ApiError):
-        error = kind(path, detail, summary=_RARE.get(known, ""))
+        error = kind(path, detail, summary=_RARE_SUMMARIES.get(known, ""))
     elif kind is OperationTimeout:  # the quorum may still apply the request
         error = OperationTimeout(f"{path or 'a request'}: the server gave up waiting for its quorum")
     else:

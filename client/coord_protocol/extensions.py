@@ -1,9 +1,9 @@
-"""Extensions of ZooKeeper's protocol: status, leases, named sessions, and requests of operators.
+"""Extensions of ZooKeeper's protocol: status, leases, named sessions, and operator requests.
 
-A client must not probe for extensions, as ZooKeeper closes the connection after an unknown opcode. They are negotiated
-in the handshake: the client sends `protocol_version` = EXTENSIONS_VERSION. ZooKeeper ignores this field and answers 0.
-coord answers EXTENSIONS_VERSION to such a client, and 0 to a client that sent 0. Users and plain clients can read the
-read-only znode EXTENSIONS_PATH.
+A client must not probe for extensions, because ZooKeeper closes the connection after an unknown opcode. Instead, they
+are negotiated in the handshake: the client sends `protocol_version` = EXTENSIONS_VERSION. ZooKeeper ignores this field
+and answers 0. coord answers EXTENSIONS_VERSION to such a client, and 0 to a client that sent 0. Users and plain clients
+can also read the list of extensions from the read-only znode EXTENSIONS_PATH.
 
     1001 status            StatusRequest            StatusResponse
     1010 leaseGrant        LeaseGrantRequest        LeaseGrantResponse
@@ -87,8 +87,11 @@ class StatusResponse(Record):
 
 
 class LeaseGrantRequest(Record):
-    """Grant a new lease. The error is NoAuth unless the client has CREATE on the root, on a child of the root, or on
-    the root of a subtree with a quota."""
+    """Grant a new lease.
+
+    The request fails with NoAuth unless the client has CREATE on the root, on a child of the root, or on the root of a
+    subtree with a quota.
+    """
 
     ttl_ms: int64
     name: ustring
@@ -96,8 +99,10 @@ class LeaseGrantRequest(Record):
 
 
 class LeaseGrantResponse(Record):
-    """The granted lease. `secret` has 16 bytes. Every client that knows the secret may keep the lease alive, create
-    znodes with it, and revoke it."""
+    """The granted lease.
+
+    `secret` has 16 bytes. Any client that knows the secret may renew the lease, create znodes with it, and revoke it.
+    """
 
     lease_id: int64
     ttl_ms: int64
@@ -110,8 +115,7 @@ class LeaseAndSecret(Record):
 
 
 MAX_LEASES_PER_REQUEST: Final = 2000
-"""Maximum number of leases in one `LeaseKeepAliveRequest`: the server checks each secret, which takes some
-microseconds."""
+"""Maximum number of leases in one `LeaseKeepAliveRequest`. Checking a secret takes the server a few microseconds."""
 
 
 class LeaseKeepAliveRequest(Record):
@@ -134,9 +138,9 @@ class LeaseRevokeRequest(Record):
 
 
 class CheckLeaseRequest(Record):
-    """Check that a lease has not ended. This is an operation of a multi.
+    """Check that a lease has not ended, as an operation of a multi.
 
-    The error is NoLease, also for a wrong secret. The check does not renew the lease.
+    The check fails with NoLease if the lease has ended or the secret is wrong. It does not renew the lease.
     """
 
     lease_id: int64
@@ -144,8 +148,10 @@ class CheckLeaseRequest(Record):
 
 
 class LeaseInfoRequest(Record):
-    """Ask for a lease or session, with one page of its znodes. `before` is `LeaseInfo.older_znodes` of the previous
-    page, or 0 for the first page."""
+    """Ask for a lease or session, with one page of its znodes.
+
+    `before`: `LeaseInfo.older_znodes` of the previous page, or 0 for the first page.
+    """
 
     lease_id: int64
     before: int64
@@ -153,22 +159,22 @@ class LeaseInfoRequest(Record):
 
 
 class LeaseInfo(Record):
-    """A lease or session, as far as the client may see it.
+    """A lease or session, as far as the client is allowed to see it.
 
-    `lease_id`: id of the lease or session. `ttl_ms`: its time to live. `remaining_ms`: time until it ends without a
-    further keep-alive.
+    `lease_id`: id of the lease or session. `ttl_ms`: its time to live. `remaining_ms`: time until it expires unless it
+    gets another keep-alive.
 
-    `kind`: "lease" or "session". `address`: IP address from which the session's client has connected, "" for a lease.
+    `kind`: "lease" or "session". `address`: IP address from which the session's client has connected; "" for a lease.
 
-    `znode_count`: number of the znodes that are deleted at its end. `znodes`: their paths, the oldest first.
-    `older_znodes`: number of its oldest znodes that are left for later pages.
+    `znode_count`: number of znodes that are deleted when it ends. `znodes`: their paths, oldest first. `older_znodes`:
+    number of older znodes that are left for later pages.
 
-    `is_filtered`: whether ACLs hide something. A client sees the paths of its own session, and paths whose ancestors it
-    may all list. It sees `name`, `meta` and `address` of other sessions and of leases if it may list the root,
-    and if they belong to the client's own application, or like the client to none.
+    `is_filtered`: whether ACLs hide something. A client sees the paths of its own session, and any path whose ancestors
+    it may all list. It sees `name`, `meta` and `address` of other sessions and of leases on two conditions: it may list
+    the root, and they belong to the same application as the client (or, like the client, to no application).
 
-    `application`: name of the application that has the session, or has granted the lease. It is "" for other clients,
-    and whenever `name` is hidden.
+    `application`: name of the application that owns the session or has granted the lease. It is "" for clients that are
+    not applications, and whenever `name` is hidden.
     """
 
     lease_id: int64
@@ -186,8 +192,10 @@ class LeaseInfo(Record):
 
 
 class LeaseListRequest(Record):
-    """List one page of leases. `kind` is "lease", "session", or "" for both. `after` is the last id of the previous
-    page, or 0 for the first page."""
+    """List one page of leases.
+
+    `kind`: "lease", "session", or "" for both. `after`: the last id of the previous page, or 0 for the first page.
+    """
 
     kind: ustring
     after: int64
@@ -209,8 +217,10 @@ class ChildrenPageRequest(Record):
 
 
 class ChildrenPage(Record):
-    """One page of a znode's children. `older` is the position at which the next page begins, or 0 after the last page.
-    A later page may repeat names."""
+    """One page of a znode's children. A later page may repeat names.
+
+    `older`: the position at which the next page begins, or 0 after the last page.
+    """
 
     names: list[ustring]
     older: int32
@@ -249,15 +259,18 @@ class ChildrenData(Record):
 
 
 class ReadQuotasRequest(Record):
-    """Read one page of the quotas at, above and below `path`. `skip` is `ReadQuotasResponse.next` of the previous page,
-    or 0 for the first page. If quotas are added or removed between two pages, a quota may be repeated or left out."""
+    """Read one page of the quotas at, above and below `path`.
+
+    `skip`: `ReadQuotasResponse.next` of the previous page, or 0 for the first page. If quotas are added or removed
+    between two pages, a quota may be repeated or left out.
+    """
 
     path: pathname
     skip: int32
 
 
 class QuotaRecord(Record):
-    """The quota of the subtree `path`: its soft limits, its hard limits, and its use. A limit that is not set is -1."""
+    """The soft limits, hard limits and current usage of the subtree `path`. A limit that is not set is -1."""
 
     path: ustring
     soft_znodes: int64
@@ -273,7 +286,7 @@ class ReadQuotasResponse(Record):
     """One page of quotas, sorted by path. `next` is the position of the next page, or 0 after the last page.
 
     `is_filtered`: whether ACLs hide a quota. A client sees a quota if it may read the quota's system znode, or the
-    root of the subtree. A subtree below the request's path also needs ancestors that the client may all list.
+    root of the subtree. For a subtree below the request's path, it must also be allowed to list all ancestors.
     """
 
     quotas: list[QuotaRecord]
@@ -282,13 +295,15 @@ class ReadQuotasResponse(Record):
 
 
 class ConnectExtension(Record):
-    """Follows the `ConnectResponse` in its frame, also if the session has expired.
+    """The record that follows the `ConnectResponse` in the same frame, even if the session has expired.
 
     `max_request_bytes`: the server's `limits.max_frame_bytes`. `cluster`: id of the cluster; 0 if it has none yet.
     `zxid`: last zxid that the server has applied. Unless the server is read-only, it covers all earlier commits.
-    `is_ready`: whether the server knows a leader and its own writes are not stuck, so that it can attach a session.
+
+    `is_ready`: whether the server can attach a session, because it knows a leader and its own writes are not stuck.
+
     `application`: name of the client's application, or "". `is_refused`: whether the client gets no session because its
-    certificate is not the present certificate of an application.
+    certificate is not the current certificate of any application.
     """
 
     max_request_bytes: int32
@@ -300,7 +315,7 @@ class ConnectExtension(Record):
 
 
 class ReadChangesRequest(Record):
-    """Read one page of the changes at `path`. The server answers `HistoryCompacted` if it has forgotten some of them.
+    """Read one page of the changes at `path`. The request fails with `HistoryCompacted` if some are no longer stored.
 
     `is_recursive`: whether to include all changes below `path`, or only the creations and deletions of its children.
     `after`, `skip`: the position from the previous page, or a zxid and 0. `watch`: if this is the last page, set a
@@ -315,13 +330,14 @@ class ReadChangesRequest(Record):
 
 
 class RaiseSequenceRequest(Record):
-    """Raise a znode's count of created children, which numbers its sequential children.
+    """Raise a znode's count of created children, from which its sequential children get their numbers.
 
-    This is an operation of a multi, with the opcode 1028. Watches see a write of the same data. If that data is longer
-    than 4 KiB, the history records the operation like a new ACL instead, which is no event for watches that resume.
+    This is an operation of a multi, with the opcode 1028. To watches, it looks like a write of the same data. If that
+    data is longer than 4 KiB, the history records the operation like an ACL change instead, which resumable watches do
+    not report.
 
-    The error is BadVersion if the count would decrease. The client needs the permission ADMIN, unless the same multi
-    has created the znode. Only the superuser may raise the root's count.
+    The operation fails with BadVersion if the count would decrease. The client needs the permission ADMIN, unless the
+    same multi has created the znode. Only the superuser may raise the root's count.
     """
 
     path: pathname
@@ -329,20 +345,20 @@ class RaiseSequenceRequest(Record):
 
 
 ANY_ZXID: Final = -1
-"""Value of `CheckChildrenRequest.pzxid` that matches each zxid."""
+"""Value of `CheckChildrenRequest.pzxid` that matches any zxid."""
 
 MAX_CHECKED_CHILDREN: Final = 64
 """Maximum number of names in one `CheckChildrenRequest`. A server pauses only between the operations of a multi."""
 
 
 class CheckChildrenRequest(Record):
-    """Check that children of the znode `path` are unchanged. This is an operation of a multi.
+    """Check that children of the znode `path` are unchanged, as an operation of a multi.
 
-    `mzxids`: the `Stat.mzxid` of the child with each of the `names`. Unlike a version, it also changes if the child is
-    deleted and created again. `pzxid`: the znode's own `Stat.pzxid`, which changes if any child is created or deleted;
-    -1 for any. A missing znode has the zxids 0.
+    `mzxids`: the expected `Stat.mzxid` of each child in `names`. Unlike a version, the mzxid also changes if the child
+    is deleted and created again. `pzxid`: the znode's own `Stat.pzxid`, which changes whenever a child is created or
+    deleted; -1 to accept any. For a missing znode, both zxids are 0.
 
-    The error is BadVersion. The client needs READ on the znode, and on the named children.
+    The check fails with BadVersion. The client needs READ on the znode, and on the named children.
     """
 
     path: pathname
@@ -352,7 +368,7 @@ class CheckChildrenRequest(Record):
 
 
 class EnsurePathRequest(Record):
-    """Create a znode and its missing ancestors, unless the znode exists. This is an operation of a multi.
+    """Create a znode and its missing ancestors unless the znode exists, as an operation of a multi.
 
     `flags` is the `CreateMode` PERSISTENT, AUTOMATIC or PERSISTENT_WITH_TTL, which uses `ttl_ms`. The ancestors get the
     same `acl` and no data. They are automatic if the znode is automatic, and otherwise persistent.
@@ -370,11 +386,11 @@ MAX_NUMBER_LENGTH: Final = 64
 
 
 class AddRequest(Record):
-    """Add `amount` to the number in a znode's data. This is an operation of a multi, and needs READ and WRITE.
+    """Add `amount` to the number in a znode's data, as an operation of a multi. The client needs READ and WRITE.
 
-    All numbers are decimal texts. They are integers, or floating-point numbers if `is_float`. A znode without data has
-    the value `default`. The error is MarshallingError if the data is no such number, and BadArguments if the sum is
-    too long.
+    All numbers are decimal text: integers, or floating-point numbers if `is_float` is set. A znode without data has the
+    value `default`. The operation fails with MarshallingError if the data is not such a number, and with BadArguments
+    if the sum is too long.
     """
 
     path: pathname
@@ -409,8 +425,8 @@ class ChangesPage(Record):
     `after`: zxid up to which this page and the earlier pages have all changes. A change with a higher zxid belongs to a
     transaction that the next page continues.
 
-    `is_partial`: whether the subtree may have changed in other ways too. An ACL may have changed, or has hidden a
-    change, or the subtree has CRDT znodes, whose writes become changes only when the log has merged them.
+    `is_partial`: whether the page may be missing changes. That is the case if an ACL may have changed, if an ACL has
+    hidden a change, or if the subtree has CRDT znodes, whose writes appear only after the log has merged them.
     """
 
     changes: list[ChangeRecord]
@@ -432,7 +448,7 @@ class DeletionReason(IntEnum):
     """Reason why a znode was deleted."""
 
     NONE = 0
-    """The change is no deletion."""
+    """The change is not a deletion."""
 
     DELETED = 1
     """A client has deleted the znode. If the znode was ephemeral, that client's session was not its owner."""
@@ -450,12 +466,12 @@ class DeletionReason(IntEnum):
     """An operator has ended the znode's session or lease."""
 
     TIMED_OUT = 6
-    """The holder has lost its grant, and then deleted its znode: its work has overrun a stop, or its session was not
-    confirmed in time. Only the list of past holders has this reason. A server reports such a deletion as `RELEASED`."""
+    """The holder lost its grant, and then deleted its znode: its work overran the grace period, or its session was not
+    confirmed in time. Only the list of past holders uses this reason. A server reports the deletion as `RELEASED`."""
 
 
 class ReadHistoryRequest(Record):
-    """Read one page of the past changes at `path`, the newest first. A page can be empty although more pages follow.
+    """Read one page of the past changes at `path`, newest first. A page can be empty even though more pages follow.
 
     `scope`: a `HistoryScope`. `only_ephemeral`: whether to select only the znodes that a session or lease owns.
 
@@ -463,10 +479,10 @@ class ReadHistoryRequest(Record):
     zxid that the server has not applied yet stands for the present.
 
     `since_zxid`, `since_ms`: the pages end at the first change whose zxid or time is not above these values; 0 for no
-    limit. `until_ms`: changes with a later time are left out; 0 for no limit. Times are in order only after the
-    `jump_zxid` of the server's status, so a request with a time should have at least that `since_zxid`.
+    limit. `until_ms`: changes with a later time are left out; 0 for no limit. Times are monotonic only after the
+    `jump_zxid` in the server's status, so a request that filters by time should set `since_zxid` to at least that zxid.
 
-    `max_data_bytes`: length to which the data in the reply is cut; -1 for no limit.
+    `max_data_bytes`: length to which the data in the reply is truncated; -1 for no limit.
     """
 
     path: pathname
@@ -481,8 +497,10 @@ class ReadHistoryRequest(Record):
 
 
 class Actor(Record):
-    """A session or lease in the history, with its `id`. `kind` is "session", "lease", or "" for none. `name` and
-    `address` are "" if the client may not list the root."""
+    """A session or lease in the history, with its `id`.
+
+    `kind`: "session", "lease", or "" for none. `name` and `address` are "" if the client may not list the root.
+    """
 
     id: int64
     kind: ustring
@@ -491,9 +509,9 @@ class Actor(Record):
 
 
 class ZnodeVersion(Record):
-    """A znode at one moment. `stat.data_length` is the length of the data before it was cut.
+    """A znode at one point in time. `stat.data_length` is the length of the data before it was truncated.
 
-    `data` is null although that length is positive if the history has dropped the value to save space.
+    If the history has dropped the value to save space, `data` is null although that length is positive.
     """
 
     data: buffer
@@ -501,7 +519,7 @@ class ZnodeVersion(Record):
 
 
 DROPPED_ACL: Final = (ACL(0, "dropped", ""),)
-"""Stands for a long ACL that the history has dropped to save space. It grants nothing, and no znode can have it."""
+"""Placeholder for a long ACL that the history has dropped to save space. It grants nothing; no znode can have it."""
 
 
 class HistoryRecord(Record):
@@ -510,7 +528,7 @@ class HistoryRecord(Record):
     `type`: CREATED, DATA_CHANGED or DELETED of `EventType`, or NONE for a new ACL. `time_ms`: the cluster's time.
     `reason`: a `DeletionReason`.
 
-    `author`: the session that has sent the command. It has the kind "" for an expiry, and for a merge of CRDT writes.
+    `author`: the session that sent the command. Its kind is "" for an expiry, and for a merge of CRDT writes.
     `owner`: the session or lease that owns the znode.
 
     `old_znode`, `new_znode`: the znode before and after the change, each as a list of at most one item. For a new ACL,
@@ -531,13 +549,15 @@ class HistoryRecord(Record):
 
 
 class HistoryPage(Record):
-    """Past changes, the newest first, and the position for the next request. Positions are valid at all members.
+    """Past changes, newest first, and the position for the next request. Positions are valid at all members.
 
-    `has_more`: the client must ask again. While the server copies the wanted changes from other members, or waits for
-    its disk, the page is empty and has the request's position. The client should then pause before it asks again.
+    `has_more`: whether the client must ask again. While the server is copying the requested changes from other members,
+    or waiting for its disk, the page is empty and repeats the request's position. The client should then pause before
+    it asks again.
 
-    `has_gap`: the server lacks older changes that the request selects. This is the last page. The server has all
-    changes after the zxid `reaches_zxid`, which was applied at the time `reaches_ms`. Another member may have more.
+    `has_gap`: whether the server lacks older changes that the request selects, which makes this the last page. The
+    server has all changes after the zxid `reaches_zxid`, which was applied at the time `reaches_ms`. Another member may
+    have more.
 
     `is_filtered`: whether ACLs have hidden a change of this page.
     """
@@ -571,7 +591,7 @@ class NameSessionRequest(Record):
     """Name the connection's session. Lists of sessions show this name.
 
     A client that asks for the extensions may also append this record to its `ConnectRequest`. A new session then has
-    the name from its start, without a further write. If the memory for sessions is full, the session has no name.
+    the name from the start, without an extra write. If the memory for sessions is full, the session gets no name.
     """
 
     name: ustring
@@ -580,9 +600,9 @@ class NameSessionRequest(Record):
 class EndLeaseRequest(Record):
     """End any lease or session without its secret. Requires operator rights.
 
-    A lease ends as if it were revoked, and a session as if it were closed. Operators have authenticated as `super`, or
-    are connected through the server's socket for operators. Path and name of that socket are in the server's status as
-    `operator_socket`. Other clients get `NotOperator`.
+    A lease ends as if it were revoked, and a session as if it were closed. A client is an operator if it has
+    authenticated as `super`, or is connected through the server's operator socket, whose path and name are in the
+    server's status as `operator_socket`. Other clients get `NotOperator`.
     """
 
     lease_id: int64
@@ -595,8 +615,8 @@ class SnapshotRequest(Record):
 class SnapshotResponse(Record):
     """The snapshot is durable, and contains everything that was applied before the request.
 
-    `zxid`: last zxid in the snapshot. If this zxid is not higher than before the request, the newest snapshot was up to
-    date already. `file_bytes`: size of the file; 0 if this server has not written it since its start.
+    `zxid`: last zxid in the snapshot. If it is no higher than before the request, the newest snapshot was already up to
+    date. `file_bytes`: size of the file; 0 if this server has not written the file since it started.
     """
 
     zxid: int64
@@ -606,7 +626,7 @@ class SnapshotResponse(Record):
 class JoiningMember(Record):
     """A new or changed member: `JoiningMember(member, address, is_learner)`.
 
-    `member`: its id. `address`: HOST:PORT for other members; "" keeps the address of a present member. `is_learner`:
+    `member`: its id. `address`: HOST:PORT for other members; "" keeps the address of an existing member. `is_learner`:
     whether the member only receives the log, and does not vote.
     """
 
@@ -616,10 +636,11 @@ class JoiningMember(Record):
 
 
 class ChangeMembersRequest(Record):
-    """Change the cluster's members. Requires operator rights (`NotOperator`). The server answers when the change has
-    begun.
+    """Change the cluster's membership. Requires operator rights (`NotOperator`).
 
-    `version`: index of the configuration to change; -1 for any. `needs_hand_over`: whether to give up the change if a
+    The server answers as soon as the change has begun.
+
+    `version`: index of the configuration to change; -1 for any. `needs_hand_over`: whether to abort the change if a
     leaving member cannot hand over its writes to CRDT subtrees.
     """
 
@@ -655,9 +676,9 @@ class ReadSnapshotRequest(Record):
 class ReadSnapshotResponse(Record):
     """A part of a snapshot's file. The file has its own checksums.
 
-    `file_bytes` is 0 if the snapshot does not exist any more, or if the client has reconnected to a server that does
-    not have it. If `offset` is 0 and `file_id` is not the requested one, the snapshot is now in another file, and
-    `data` is the beginning of that file.
+    `file_bytes` is 0 if the snapshot no longer exists, or if the client has reconnected to a server that does not have
+    it. If `offset` is 0 and `file_id` is not the requested one, the snapshot has moved to another file, and `data` is
+    the beginning of that file.
     """
 
     file_id: int64
@@ -667,7 +688,7 @@ class ReadSnapshotResponse(Record):
 
 
 class ProveRequest(Record):
-    """Prove that the log was only appended to (`coord.core.proofs`).
+    """Prove that the log is append-only (`coord.core.proofs`).
 
     `old_size`: size of an earlier head, which the proof extends; 0 for none. `zxid`: a write whose inclusion in the
     log is to be proven; 0 for none. The server answers `ProofUnavailable` if it has deleted the log that the proof
@@ -718,13 +739,14 @@ OptionalDataType = Annotated[DataType | None, Custom(_encode_type, _decode_type)
 
 
 class CrdtRequest(Record):
-    """Write to a CRDT znode (`coord_protocol.policies`), or only read it if `data` is null. A write creates the znode
-    if necessary. A write needs the permission READ, too, because the response contains data.
+    """Write to a CRDT znode (`coord_protocol.policies`), or only read it if `data` is null.
 
-    `client`, `number`: random id of the client's connection, and the number of this addition to a counter on it. If the
-    connection is lost before the reply, the client sends the same request on its next connection, and the addition
-    counts once. `first`: the client had the replies to all additions with lower numbers when it made this request, or
-    had stopped waiting for them.
+    A write creates the znode if necessary. It also needs the permission READ, because the response contains data.
+
+    `client`, `number`: a random id of the client's connection, and the number of this counter addition on that
+    connection. They make the addition idempotent: if the connection is lost before the reply, the client sends the same
+    request on its next connection, and the addition counts once. `first`: the lowest number for which the client was
+    still waiting for a reply when it made this request.
 
     `seen`: `CrdtResponse.seen` of an earlier response. A write to a register does not replace the texts that other
     clients have written since that response. With null, the write replaces all texts that the server shows.
@@ -756,7 +778,7 @@ class CrdtResponse(Record):
 class FreshnessRequest(Record):
     """Ask the server to check how recent its state is, before it answers the read that follows on this connection.
 
-    `check`: a `ConsistencyCheck`. `max_age_ms`: highest accepted age of the server's state (`StaleState`); -1 for any.
+    `check`: a `ConsistencyCheck`. `max_age_ms`: maximum accepted age of the server's state (`StaleState`); -1 for any.
     """
 
     check: int32
@@ -774,16 +796,21 @@ class ConsistencyCheck(IntEnum):
 
 
 class Freshness(Record):
-    """Member id of the server, and the age of its state in milliseconds: the time since the server last had all writes
-    that a leader had sent or announced. The age is -1 if the server has not heard from a leader since its start."""
+    """The server's member id, and the age of its state.
+
+    `age_ms`: time since the server last had all the writes that a leader had sent or announced; -1 if the server has
+    not heard from a leader since it started.
+    """
 
     member: int32
     age_ms: int64
 
 
 class ExtensionFailure(Record):
-    """Details after an error code from -1000 down, or after QuotaExceeded. `leader_hint`: address of the server to ask
-    instead, or ""."""
+    """The details that follow an error code from -1000 down, or QuotaExceeded.
+
+    `leader_hint`: address of the server to ask instead, or "".
+    """
 
     text: ustring
     leader_hint: ustring
@@ -791,7 +818,8 @@ class ExtensionFailure(Record):
 
 def extensions_document() -> bytes:
     """Return the data of EXTENSIONS_PATH: JSON with the version and the names of the requests."""
-    names = ", ".join(f'"{_camel_case(opcode.name)}"' for opcode in OpCode if opcode >= FIRST_EXTENSION)
+    opcodes = [opcode for opcode in OpCode if opcode >= FIRST_EXTENSION]
+    names = ", ".join(f'"{_camel_case(opcode.name)}"' for opcode in opcodes)
     return f'{{"version": {EXTENSIONS_VERSION}, "names": [{names}]}}'.encode()
 
 

@@ -1,11 +1,11 @@
-"""Frames: each packet, in both directions, is a length (int) and that many bytes.
+"""Framing: each packet, in both directions, is a length (int) followed by that many bytes.
 
     request       REQUEST_HEADER xid, opcode · record
     reply         REPLY_HEADER   xid, zxid, error code · record, only if the code is 0
     notification  a reply with xid -1 and a WatcherEvent
 
-The first packet in each direction is the handshake, without a header. Replies have the order of the requests; only
-pings and notifications may come between them.
+The first packet in each direction is the handshake, which has no header. Replies arrive in the order of the requests,
+and only pings and notifications may come between them.
 """
 
 from struct import Struct

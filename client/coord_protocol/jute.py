@@ -1,4 +1,4 @@
-"""The encoding "jute". Records are declared as classes, and their codecs are compiled from these declarations.
+"""ZooKeeper's encoding, "jute". Records are declared as classes, and their codecs are compiled from the declarations.
 
     class SetDataRequest(Record):
         path: pathname
@@ -12,9 +12,11 @@ All numbers are big-endian; fields follow each other without tags or padding. St
 length, vectors with their count; -1 means null. A null vector is read as an empty one, and a null `ustring` as ""
 (kazoo writes "" as null). A null `pathname` does not decode, as ZooKeeper answers it with MarshallingError.
 
-The codec of a class is generated as source code, compiled and added to the class at its first use. Consecutive fields
+On the first use of a class, its codec is generated as source code, compiled and added to the class. Consecutive fields
 of fixed size become one `struct`, which also contains the length of a string that follows them. Decoders do not trust
-lengths: each length is compared with the number of remaining bytes before memory is allocated.
+lengths: each length is compared with the number of remaining bytes before any memory is allocated.
+
+In the generated code, `o` is the current offset, `n` is a length or a count, and `e` is the end of a string.
 """
 
 from collections.abc import Callable, Sequence
@@ -118,9 +120,13 @@ class _RecordType(type):
         annotate = namespace.get("__annotate_func__")  # since Python 3.14, annotations are evaluated on demand
         declared = namespace.get("__annotations__", {}) if annotate is None else annotate(_AS_VALUES)
         assert _TEMPORARIES.isdisjoint(declared), f"{name}: a field's name is taken by the generated code"
-        # As in a data class, the last fields may have defaults. A slot cannot have a class attribute of its name.
-        namespace["field_defaults"] = tuple(namespace.pop(field) for field in declared if field in namespace)
-        namespace["__slots__"] = namespace["__match_args__"] = tuple(declared)
+
+        # As in a data class, the last fields may have defaults. They must leave the namespace, because a slot cannot
+        # have the same name as a class attribute.
+        defaults = [namespace.pop(field) for field in declared if field in namespace]
+        namespace["field_defaults"] = tuple(defaults)
+        namespace["__slots__"] = tuple(declared)
+        namespace["__match_args__"] = tuple(declared)
         namespace["wire_fields"] = declared
         return super().__new__(mcs, name, bases, namespace)
 
@@ -167,11 +173,11 @@ class Record(metaclass=_RecordType):
 
 
 def compile_codec(record: type[Record]) -> None:
-    """Generate, compile and install the codec of `record`, unless it has one."""
+    """Generate, compile and install the codec of `record`, unless it already has one."""
     if "encode" in record.__dict__:
         return
-    declared = record.wire_fields
-    scope: dict[str, Any] = {
+
+    scope: dict[str, Any] = {  # the globals of the generated code
         "cls": record,
         "struct_error": struct_error,
         "refuse": _refuse,
@@ -180,34 +186,60 @@ def compile_codec(record: type[Record]) -> None:
         "join": b"".join,
         "new": object.__new__,
     }
-    parameters = ", ".join(["self", *declared])
-    assignments = [f"self.{name} = {name}" for name in declared]
-    _define(scope, f"def __init__({parameters}):", [*assignments, "return None"])
+    _define_constructor(scope, record)
+    _define_decoders(scope, record.wire_fields)
+    _define_encoder(scope, record.wire_fields)
+
+    for name in ("decode", "decode_from"):
+        setattr(record, name, classmethod(scope[name]))
+    for name in ("__init__", "encode"):
+        setattr(record, name, scope[name])
+
+
+def _define_constructor(scope: dict[str, Any], record: type[Record]) -> None:
+    parameters = ", ".join(["self", *record.wire_fields])
+    _define(scope, f"def __init__({parameters}):", [*_generate_assignments(record.wire_fields), "return None"])
     scope["__init__"].__defaults__ = record.field_defaults
-    body = ["size = len(frame)", *_Decoder(scope).source(declared), "self = new(cls)", *assignments]
-    _define(scope, "def decode(cls, frame, o=0):", _guarded([*body, "return self"], _DECODE_FAILED))
-    _define(scope, "def decode_from(cls, frame, o):", _guarded([*body, "return self, o"], _DECODE_FAILED))
-    steps, pieces = _Encoder(scope).source(declared)
-    _define(scope, "def encode(self):", _guarded([*steps, f"return {_joined(pieces)}"], _ENCODE_FAILED))
-    for function in ("decode", "decode_from"):
-        setattr(record, function, classmethod(scope[function]))
-    for function in ("__init__", "encode"):
-        setattr(record, function, scope[function])
+
+
+def _define_decoders(scope: dict[str, Any], declared: dict[str, Any]) -> None:
+    reads = _Decoder(scope).generate(declared)
+    body = ["size = len(frame)", *reads, "self = new(cls)", *_generate_assignments(declared)]
+    _define(scope, "def decode(cls, frame, o=0):", _wrap_in_try([*body, "return self"], _DECODE_FAILED))
+    _define(scope, "def decode_from(cls, frame, o):", _wrap_in_try([*body, "return self, o"], _DECODE_FAILED))
+
+
+def _define_encoder(scope: dict[str, Any], declared: dict[str, Any]) -> None:
+    statements, pieces = _Encoder(scope).generate(declared)
+    body = [*statements, f"return {_generate_join(pieces)}"]
+    _define(scope, "def encode(self):", _wrap_in_try(body, _ENCODE_FAILED))
 
 
 def _define(scope: dict[str, Any], head: str, body: list[str]) -> None:
-    source = "\n".join([head, *(f" {line}" for line in body)])
-    exec(compile(source, f"<codec of {scope['cls'].__name__}>", "exec"), scope)
+    """Compile a function, and add it to `scope`."""
+    source = "\n".join([head, *_indent(body)])
+    filename = f"<codec of {scope['cls'].__name__}>"
+    exec(compile(source, filename, "exec"), scope)
 
 
-def _guarded(body: list[str], handler: str) -> list[str]:
+def _generate_assignments(declared: dict[str, Any]) -> list[str]:
+    return [f"self.{name} = {name}" for name in declared]
+
+
+def _indent(lines: list[str]) -> list[str]:
+    return [f" {line}" for line in lines]
+
+
+def _wrap_in_try(body: list[str], handler: str) -> list[str]:
     """Return `body` in a `try` statement, which costs no time unless it fails."""
-    return ["try:", *(f" {line}" for line in body), handler]
+    return ["try:", *_indent(body), handler]
 
 
 def _as_buffer(name: str, value: object) -> bytes:
-    """Convert the value of a buffer field to `bytes`, or raise `TypeError`. The conversion is needed because the `len`
-    of a memoryview counts items, which may have several bytes."""
+    """Convert the value of a buffer field to `bytes`, or raise `TypeError`.
+
+    The conversion is needed because the `len` of a memoryview counts items, which may have several bytes each.
+    """
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
     raise wrong_type(name, value, "bytes")
@@ -225,6 +257,7 @@ def _refuse_values(record: Record, error: Exception) -> NoReturn:
             for item in value:
                 if not isinstance(item, element):
                     raise wrong_type(f"each item of {name}", item, element.__name__) from None
+
     if isinstance(error, struct_error):
         raise ValueError(f"{type(record).__name__}: a number does not fit its field: {error}") from None
     raise error
@@ -235,24 +268,40 @@ def _refuse(record: type[Record], frame: bytes, offset: int) -> NoReturn:
     raise MarshallingError(detail=f"{record.__name__}: invalid or truncated at byte {min(offset, size)} of {size}")
 
 
-def _element_of(hint: Any) -> Any:
+def _get_element_type(hint: Any) -> Any:
     """Return the element type of a vector; None if `hint` is not a vector."""
     return get_args(hint)[0] if get_origin(hint) is list else None
 
 
-def _element_is_text(element: Any) -> bool:
-    wire = _wire_of(element)
+def _is_text(hint: Any) -> bool:
+    wire = _resolve_wire_format(hint)
     return isinstance(wire, Counted) and wire.text
 
 
-def _wire_of(hint: Any) -> Wire:
+def _resolve_wire_format(hint: Any) -> Wire:
+    """Return how a field with this annotation is encoded. A nested record is compiled first."""
     if get_origin(hint) is Annotated:
         wire: Wire = hint.__metadata__[0]
         return wire
+
     assert isinstance(hint, type), f"not a type of the wire: {hint}"
     assert issubclass(hint, Record), f"not a type of the wire: {hint}"
     compile_codec(hint)  # otherwise the outer record's codec would keep the placeholder methods
     return Custom(hint.encode, hint.decode_from)
+
+
+class _FixedField(NamedTuple):
+    """A fixed-size field that will share one `struct` with its neighbors."""
+
+    code: str
+    """The field's letter in `struct`."""
+
+    source: str
+    """The variable that receives the field in a decoder, or the expression that provides it in an encoder."""
+
+
+def _build_struct(fields: list[_FixedField]) -> Struct:
+    return Struct(">" + "".join(field.code for field in fields))
 
 
 class _Decoder:
@@ -261,33 +310,34 @@ class _Decoder:
     def __init__(self, scope: dict[str, Any]) -> None:
         self.scope = scope
         self.lines: list[str] = []
-        self.run: list[tuple[str, str]] = []
-        """Fixed-size fields that `read_run` will unpack with one struct, each as its struct letter and its variable."""
+        self.pending: list[_FixedField] = []
+        """Consecutive fixed-size fields, which `flush` will unpack with one struct."""
 
-    def source(self, declared: dict[str, Any]) -> list[str]:
+    def generate(self, declared: dict[str, Any]) -> list[str]:
         for name, hint in declared.items():
-            self.field(name, hint)
-        self.read_run()
+            self.add_field(name, hint)
+        self.flush()
         return self.lines
 
-    def field(self, name: str, hint: Any) -> None:
-        element = _element_of(hint)
+    def add_field(self, name: str, hint: Any) -> None:
+        element = _get_element_type(hint)
         if element is not None:
-            self.vector(name, element)
+            self.add_vector(name, element)
             return
-        wire = _wire_of(hint)
+
+        wire = _resolve_wire_format(hint)
         match wire:
             case Fixed():
-                self.run.append((wire.code, name))
+                self.pending.append(_FixedField(wire.code, name))
             case Counted():
-                self.counted(name, wire)
+                self.add_counted(name, wire)
             case Custom():
-                self.read_run()
-                self.lines.append(f"{name}, o = {self.constant(wire.decode)}(frame, o)")
+                self.flush()
+                decode = _add_global(self.scope, wire.decode)
+                self.lines.append(f"{name}, o = {decode}(frame, o)")
 
-    def counted(self, name: str, wire: Counted) -> None:
-        self.run.append(("i", "n"))
-        self.read_run()
+    def add_counted(self, name: str, wire: Counted) -> None:
+        self.add_length()
         value = 'frame[o:e].decode("utf-8", "replace")' if wire.text else "frame[o:e]"
         self.lines += [
             "if n >= 0:",
@@ -298,107 +348,125 @@ class _Decoder:
         ]
         if wire.nullable:
             null = '""' if wire.text else "None"
-            self.lines += [f"elif n == -1: {name} = {null}"]
-        self.lines += ["else: refuse(cls, frame, o)"]
+            self.lines.append(f"elif n == -1: {name} = {null}")
+        self.lines.append("else: refuse(cls, frame, o)")
 
-    def vector(self, name: str, element: Any) -> None:
-        self.run.append(("i", "n"))
-        self.read_run()
-        # An element has at least one byte, so a count above the number of remaining bytes is invalid.
-        self.lines += ["if n > size - o: refuse(cls, frame, o)", f"{name} = []"]
-        inner = _Decoder(self.scope)
-        inner.field("item", element)
-        inner.read_run()
-        self.lines += ["for _ in range(n):", *(f" {line}" for line in inner.lines), f" {name}.append(item)"]
+    def add_vector(self, name: str, element: Any) -> None:
+        self.add_length()
+        read_item = _Decoder(self.scope).generate({"item": element})
+        self.lines += [
+            # An element has at least one byte, so a count above the number of remaining bytes is invalid.
+            "if n > size - o: refuse(cls, frame, o)",
+            f"{name} = []",
+            "for _ in range(n):",
+            *_indent(read_item),
+            f" {name}.append(item)",
+        ]
 
-    def read_run(self) -> None:
-        if not self.run:
+    def add_length(self) -> None:
+        """Read a length or a count into `n`, together with the pending fields."""
+        self.pending.append(_FixedField("i", "n"))
+        self.flush()
+
+    def flush(self) -> None:
+        if not self.pending:
             return
-        struct = Struct(">" + "".join(code for code, _ in self.run))
-        variables = "".join(f"{variable}, " for _, variable in self.run)
-        self.lines += [f"{variables}= {self.constant(struct.unpack_from)}(frame, o)", f"o += {struct.size}"]
-        self.run = []
-
-    def constant(self, value: Any) -> str:
-        return _constant(self.scope, value)
+        struct = _build_struct(self.pending)
+        unpack = _add_global(self.scope, struct.unpack_from)
+        variables = "".join(f"{field.source}, " for field in self.pending)
+        self.lines += [f"{variables}= {unpack}(frame, o)", f"o += {struct.size}"]
+        self.pending = []
 
 
 class _Encoder:
-    """Generates the statements and expressions that encode `self`."""
+    """Generates the code that encodes `self`: preparatory statements, and expressions for the pieces of the result."""
 
     def __init__(self, scope: dict[str, Any]) -> None:
         self.scope = scope
-        self.steps: list[str] = []
+        self.statements: list[str] = []
         self.pieces: list[str] = []
-        self.run: list[tuple[str, str]] = []
+        self.pending: list[_FixedField] = []
+        """Consecutive fixed-size fields, which `flush` will pack with one struct."""
 
-    def source(self, declared: dict[str, Any]) -> tuple[list[str], list[str]]:
+    def generate(self, declared: dict[str, Any]) -> tuple[list[str], list[str]]:
         for name, hint in declared.items():
-            self.field(name, f"self.{name}", hint)
-        self.write_run()
-        return self.steps, self.pieces
+            self.add_field(name, f"self.{name}", hint)
+        self.flush()
+        return self.statements, self.pieces
 
-    def field(self, name: str, value: str, hint: Any) -> None:
-        element = _element_of(hint)
+    def add_field(self, name: str, value: str, hint: Any) -> None:
+        element = _get_element_type(hint)
         if element is not None:
-            self.vector(name, value, element)
+            self.add_vector(name, value, element)
             return
-        wire = _wire_of(hint)
+
+        wire = _resolve_wire_format(hint)
         match wire:
             case Fixed():
-                self.run.append((wire.code, value))
+                self.pending.append(_FixedField(wire.code, value))
+            case Counted(text=True):
+                self.add_text(name, value)
             case Counted():
-                self.counted(name, value, wire)
+                self.add_buffer(name, value)
             case Custom():
-                self.write_run()
-                self.pieces.append(f"{_constant(self.scope, wire.encode)}({value})")
+                self.flush()
+                encode = _add_global(self.scope, wire.encode)
+                self.pieces.append(f"{encode}({value})")
 
-    def counted(self, name: str, value: str, wire: Counted) -> None:
-        # A lone surrogate is not a valid character. It is encoded nevertheless, so that the server refuses the path.
-        source = f'{value}.encode("utf-8", "surrogatepass")' if wire.text else value
-        self.steps.append(f"{name} = {source}")
-        if wire.text:
-            self.run.append(("i", f"len({name})"))
-            self.write_run()
-            self.pieces.append(name)
-        else:
-            is_other = f"{name}.__class__ is not bytes and {name} is not None"
-            self.steps.append(f"if {is_other}: {name} = _as_buffer({name!r}, {name})")
-            self.run.append(("i", f"(-1 if {name} is None else len({name}))"))
-            self.write_run()
-            self.pieces.append(f'({name} or b"")')
+    def add_text(self, name: str, value: str) -> None:
+        # A lone surrogate is not a valid character. It is encoded anyway, so that the server refuses the path.
+        self.statements.append(f'{name} = {value}.encode("utf-8", "surrogatepass")')
+        self.add_length(f"len({name})")
+        self.pieces.append(name)
 
-    def vector(self, name: str, value: str, element: Any) -> None:
-        self.run.append(("i", f"len({value})"))
-        self.write_run()
-        if _element_is_text(element):
-            self.pieces.append(f"{_constant(self.scope, encode_texts)}({value})")
+    def add_buffer(self, name: str, value: str) -> None:
+        needs_conversion = f"{name}.__class__ is not bytes and {name} is not None"
+        self.statements += [f"{name} = {value}", f"if {needs_conversion}: {name} = _as_buffer({name!r}, {name})"]
+        self.add_length(f"(-1 if {name} is None else len({name}))")
+        self.pieces.append(f'({name} or b"")')
+
+    def add_vector(self, name: str, value: str, element: Any) -> None:
+        self.add_length(f"len({value})")
+        if _is_text(element):
+            encode = _add_global(self.scope, encode_texts)
+            self.pieces.append(f"{encode}({value})")
             return
-        inner = _Encoder(self.scope)
-        inner.field("item", "item", element)
-        inner.write_run()
-        self.steps += [f"{name} = []", f"for item in {value}:"]
-        self.steps += [f" {line}" for line in inner.steps]
-        self.steps += [f" {name}.append({_joined(inner.pieces)})"]
+
+        item_encoder = _Encoder(self.scope)
+        item_encoder.add_field("item", "item", element)
+        item_encoder.flush()
+        self.statements += [
+            f"{name} = []",
+            f"for item in {value}:",
+            *_indent(item_encoder.statements),
+            f" {name}.append({_generate_join(item_encoder.pieces)})",
+        ]
         self.pieces.append(f"join({name})")
 
-    def write_run(self) -> None:
-        if not self.run:
+    def add_length(self, expression: str) -> None:
+        """Write a length or a count, together with the pending fields."""
+        self.pending.append(_FixedField("i", expression))
+        self.flush()
+
+    def flush(self) -> None:
+        if not self.pending:
             return
-        struct = Struct(">" + "".join(code for code, _ in self.run))
-        values = ", ".join(value for _, value in self.run)
-        self.pieces.append(f"{_constant(self.scope, struct.pack)}({values})")
-        self.run = []
+        pack = _add_global(self.scope, _build_struct(self.pending).pack)
+        values = ", ".join(field.source for field in self.pending)
+        self.pieces.append(f"{pack}({values})")
+        self.pending = []
 
 
-def _joined(pieces: list[str]) -> str:
-    """Return an expression that joins all pieces."""
+def _generate_join(pieces: list[str]) -> str:
+    """Return an expression that concatenates the pieces."""
     if not pieces:
         return 'b""'
-    return pieces[0] if len(pieces) == 1 else f"join(({', '.join(pieces)}))"
+    if len(pieces) == 1:
+        return pieces[0]
+    return f"join(({', '.join(pieces)}))"
 
 
-def _constant(scope: dict[str, Any], value: Any) -> str:
+def _add_global(scope: dict[str, Any], value: Any) -> str:
     """Add a value to the globals of the generated code, and return its name there."""
     name = f"_{len(scope)}"
     scope[name] = value

@@ -1,4 +1,4 @@
-"""The contenders for a lock, and the rule by which a server tells whose turn it is.
+"""The contenders for a lock, and the rule by which a server decides which of them hold it.
 
 A *contender* is a child of the lock's znode whose name ends with a marker and a sequence number. The numbers give the
 order of the lock's *queue*. The marker gives the contender's number of *permits*:
@@ -11,16 +11,17 @@ order of the lock's *queue*. The marker gives the contender's number of *permits
     __READ__                 unlimited   Curator's readers
     -permits=<n>__lock__     n           coord's semaphores. kazoo's locks wait for these contenders too
 
-**A contender holds the lock if all contenders before it have its number of permits, and are fewer than that number.**
+**A contender holds the lock if all contenders ahead of it have the same number of permits as it has, and there are
+fewer of them than that number.**
 
-New contenders join the end of the queue. So a holder stays a holder until its znode is deleted, and a server that lags
-behind cannot name a holder too early. The data of the lock's znode has no meaning.
+New contenders join the end of the queue, so a holder stays a holder until its znode is deleted, and even a lagging
+server cannot grant a lock too early. The data of the lock's own znode has no meaning.
 
 This module is the only definition of who holds a lock. The server, the client library, `coord top` and `coord history`
 all use `parse_contender` and `holds_lock`.
 
-Elections, partitions and periodic jobs are built from locks. A `Mark` in the contender's name tells them from plain
-locks. The elections of kazoo and Curator have no mark, so they cannot be told from locks.
+Elections, partitions and periodic jobs are built from locks. A `Mark` in the contender's name distinguishes them from
+plain locks. The elections of kazoo and Curator have no mark, so they look like plain locks.
 """
 
 import re
@@ -38,11 +39,11 @@ UNLIMITED: Final = MAX_PERMITS + 1
 
 MARKER_END: Final = slice(-11, -10)
 """Position of the marker's last character in a contender's path. A path without one of `MARKER_ENDS` at this
-position is no contender, so the caller need not parse it."""
+position is not a contender, so the caller need not parse it."""
 
 MARKER_ENDS: Final = "_-"
 
-_MAX_ENDING_LENGTH: Final = 37  # characters of the longest marker, and of a number with a sign
+_MAX_ENDING_LENGTH: Final = 37  # the longest marker, plus a sequence number with a sign
 
 _find_ending = re.compile(
     r"(?:(__rlock__|__READ__)|-permits=([1-9][0-9]{0,8})__lock__|__lock__|__WRIT__|(?<![a-z])lock-)"
@@ -53,16 +54,24 @@ _find_ending = re.compile(
 def parse_contender(path: str) -> tuple[int, int] | None:
     """Return the sequence number and the permits in a contender's path or name; None for other znodes.
 
-    A znode from ZooKeeper can have a negative number. It comes first, because kazoo and Curator let it take the lock.
+    A znode imported from ZooKeeper can have a negative number. It sorts first, because kazoo and Curator let it take
+    the lock.
 
     >>> parse_contender("/a/x__lock__0000000007"), parse_contender("x-permits=3__lock__0000000008")
     ((7, 1), (8, 3))
     >>> parse_contender("x-lock--2147483648"), parse_contender("block-0000000007")
     ((-2147483648, 1), None)
     """
-    if (found := _find_ending(path, len(path) - _MAX_ENDING_LENGTH)) is None:
+    found = _find_ending(path, len(path) - _MAX_ENDING_LENGTH)
+    if found is None:
         return None
-    return int(found[3]), UNLIMITED if found[1] else int(found[2] or 1)
+
+    reader_marker, semaphore_permits, number = found.groups()
+    if reader_marker:
+        return int(number), UNLIMITED
+    if semaphore_permits:
+        return int(number), int(semaphore_permits)
+    return int(number), 1
 
 
 def holds_lock(permits: int, *, ahead: int, ahead_with_same_permits: int) -> bool:
@@ -88,7 +97,7 @@ def count_holders(queue: Sequence[int]) -> int:
 
 
 class Mark(StrEnum):
-    """The first hex digits of a contender's unique name, which show the recipe that uses the lock.
+    """The first hex digits of a contender's unique name, which identify the recipe that uses the lock.
 
     A marked name is still valid for kazoo and Curator, and keeps 90 random bits.
     """
@@ -112,20 +121,20 @@ def parse_mark(path: str) -> Mark | None:
 
 
 class ContendRequest(Record):
-    """Join the queue of a lock, and then answer like a `LockStatusRequest` with `watch`.
+    """Join the queue of a lock. The reply is the same as for a `LockStatusRequest` with `watch`.
 
     The contender is an ephemeral znode with `data` and `acl`, and a sequence number is appended to its `path`. The
-    request creates nothing if the session has such a contender, so the client may repeat it.
+    request is idempotent: it creates nothing if the session already has such a contender.
 
-    Missing ancestors are created too, and get the same ACL. They are automatic parents, except that `root` and its
+    Missing ancestors are created too, with the same ACL. They are automatic parents, except that `root` and its
     ancestors are persistent. `root` is the client's chroot, or "".
 
     With `gives_up`, the request is a try-lock, or a waiter's last try at its timeout. If the contender does not hold
-    the lock, the same command deletes it, or does not create it. With a separate deletion, a busy lock would only ever
-    be granted to callers that have already given up.
+    the lock, the same command deletes it, or does not create it. If the deletion were a separate request, a contended
+    lock would only ever be granted to callers that have already given up.
 
-    After a refusal, the session may still have the contender: from an earlier request, or because the server had no
-    room for the watch. A `LockStatusRequest` without `watch` finds the contender.
+    After a refusal, the session may still have the contender, either from an earlier request or because the server had
+    no capacity for the watch. A `LockStatusRequest` without `watch` finds that contender.
     """
 
     path: pathname
@@ -138,7 +147,8 @@ class ContendRequest(Record):
 class LockStatusRequest(Record):
     """Find the session's contender whose path is `prefix` and a number, and ask whether it holds its lock.
 
-    The errors are NoNode, and NoAuth unless the client may read both the lock's znode and the contender.
+    The request fails with NoNode if there is no such contender, and with NoAuth unless the client may read both the
+    lock's znode and the contender.
 
     With `watch`, the request sets a data watch on the contender. If the contender waits, the request also sets a
     one-shot watch of the type `LOCK_GRANTED` on `prefix`. That watch fires when the contender becomes a holder, and
@@ -169,12 +179,12 @@ class LockStatusResponse(Record):
 
 
 class FirstContenderRequest(Record):
-    """Find the first contender of the lock at `path`. The work does not depend on the length of the queue."""
+    """Find the first contender of the lock at `path`. The cost does not depend on the length of the queue."""
 
     path: pathname
 
 
 class FirstContenderResponse(Record):
-    """The `name` of the first contender; "" if the lock is free."""
+    """The `name` of the first contender; "" if the lock has no contender."""
 
     name: ustring

@@ -1,9 +1,9 @@
 """Encoding of multi (14) and multiRead (22), in both directions.
 
-Each operation and each result has a header (type, done, err); a header with `done` ends the list. The answer to a
-refused multi has error code 0 in the reply's header, like the answer to a successful multi, but each result is an
-error: 0 before the refused operation, the error code for that operation, and RUNTIME_INCONSISTENCY after it. In a
-multiRead, each operation has its own error.
+Each operation and each result has a header (type, done, err), and a header with `done` ends the list. The reply to a
+refused multi has error code 0 in its own header, just like the reply to a successful multi, but each result is an
+error: 0 before the refused operation, that operation's error code, and RUNTIME_INCONSISTENCY after it. In a multiRead,
+each operation succeeds or fails on its own.
 
 The rules for valid operations are the same as in ZooKeeper 3.9 (`MultiOperationRecord`; before 3.9.0, a create2 was
 answered as a create, see ZOOKEEPER-4026). The flags, not the opcode, decide between create and createContainer.
@@ -131,14 +131,18 @@ def _normalize_create(opcode: OpCode, create: CreateRequest | CreateTTLRequest) 
     if isinstance(create, CreateTTLRequest):
         if flags in _TTL_FLAGS:
             return opcode, create
-        opcode, create = OpCode.CREATE, CreateRequest(create.path, create.data, create.acl, flags)
+        opcode = OpCode.CREATE
+        create = CreateRequest(create.path, create.data, create.acl, flags)
     elif flags in _TTL_FLAGS:
         raise MarshallingError(create.path, "a create with a TTL flag, but without a ttl")
     elif flags not in _FLAGS:
         raise MarshallingError(create.path, f"invalid create flags {flags}")
+
     if flags == CreateMode.CONTAINER:
         return OpCode.CREATE_CONTAINER, create
-    return (opcode if opcode is OpCode.CREATE2 else OpCode.CREATE), create
+    if opcode is OpCode.CREATE2:
+        return opcode, create
+    return OpCode.CREATE, create
 
 
 def encode_multi_request(operations: Iterable[Operation]) -> bytes:
@@ -152,16 +156,15 @@ def encode_result(opcode: int, body: bytes = b"") -> bytes:
 
 
 def encode_error_result(code: int) -> bytes:
-    """Return the encoded result of an operation that was refused, or not applied because another operation was
-    refused."""
+    """Return the encoded result of an operation that was refused, or that was skipped because another one was."""
     return _HEADER.pack(-1, False, code) + _CODE.pack(code)
 
 
 def encode_multi_failure(count: int, failed_index: int, code: int) -> bytes:
-    """Return the body of the answer to a refused multi of `count` operations. `failed_index` is the index of the
-    refused operation."""
-    before, after = encode_error_result(Code.OK), encode_error_result(Code.RUNTIME_INCONSISTENCY)
-    return before * failed_index + encode_error_result(code) + after * (count - failed_index - 1) + END
+    """Return the body of the reply to a multi of `count` operations, of which the one at `failed_index` was refused."""
+    before = encode_error_result(Code.OK) * failed_index
+    after = encode_error_result(Code.RUNTIME_INCONSISTENCY) * (count - failed_index - 1)
+    return before + encode_error_result(code) + after + END
 
 
 def decode_multi_response(frame: bytes, offset: int) -> list[Result]:
@@ -174,7 +177,7 @@ def decode_multi_response(frame: bytes, offset: int) -> list[Result]:
 
 
 def iterate_multi_response(frame: bytes, offset: int) -> Iterator[Result]:
-    """Yield the results of `decode_multi_response` while the frame is decoded."""
+    """Like `decode_multi_response`, but yield each result as soon as it is decoded."""
     while True:
         if offset + _HEADER.size > len(frame):
             raise MarshallingError(detail="the multi has no end marker")
@@ -193,7 +196,7 @@ def iterate_multi_response(frame: bytes, offset: int) -> Iterator[Result]:
 
 
 def find_failure(results: Sequence[Result]) -> tuple[int, int] | None:
-    """Return index and error code of the refused operation of a multi; None if the multi was applied."""
+    """Return the index and the error code of a multi's refused operation; None if the multi was applied."""
     for index, (_, record) in enumerate(results):
         if isinstance(record, ErrorResponse) and record.err not in (Code.OK, Code.RUNTIME_INCONSISTENCY):
             return index, record.err

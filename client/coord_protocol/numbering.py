@@ -1,16 +1,17 @@
-"""Numbered writes, whose outcomes the cluster remembers until the client has them (Ongaro's thesis, §6.3).
+"""Numbered writes, which take effect exactly once (Ongaro's thesis, §6.3).
 
 A client with extensions numbers a write by giving it an xid from `FIRST_NUMBERED_XID` on, and by appending a
-`WriteNumber` to its record. Each member remembers the write's outcome as part of the replicated state.
+`WriteNumber` to its record. Each member remembers the write's outcome as part of the replicated state, until the client
+acknowledges it.
 
-After a lost connection, the client resumes its session at any member. That begins a new epoch of the session, so the
-log refuses all writes that the old connection still has under way. The client then sends a `RecallRequest`. The reply
-has the outcome of each write that the log has applied. The log will never apply the other writes, so the client can
+After a lost connection, the client resumes its session at any member. This starts a new epoch of the session, so the
+log refuses all writes that are still in flight from the old connection. The client then sends a `RecallRequest`, whose
+reply has the outcome of each write that was applied. The other writes will never be applied, so the client can safely
 send them again.
 
-The log has no outcome for a write that was malformed or throttled. If the client sends it again after a later write was
-applied, the log refuses it, so that the writes keep their order. A write to a CRDT subtree has no outcome either. A
-member recognizes its repetition by `WriteNumber.is_sent_again`.
+No outcome is stored for a write that was malformed or throttled. If the client sends such a write again after a later
+write was applied, the log refuses it, so that writes keep their order. A write to a CRDT subtree has no stored outcome
+either: a member recognizes a repetition by `WriteNumber.is_sent_again`.
 """
 
 from struct import Struct
@@ -24,19 +25,30 @@ FIRST_NUMBERED_XID: Final = 1 << 30
 
 NUMBERED_WRITES: Final = frozenset(
     {
-        *(OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL, OpCode.CREATE_WITH_LEASE),
-        *(OpCode.DELETE, OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.CLAIM),
-        *(OpCode.LEASE_GRANT, OpCode.LEASE_REVOKE, OpCode.END_LEASE, OpCode.ERASE_HISTORY),
+        OpCode.CREATE,
+        OpCode.CREATE2,
+        OpCode.CREATE_CONTAINER,
+        OpCode.CREATE_TTL,
+        OpCode.CREATE_WITH_LEASE,
+        OpCode.DELETE,
+        OpCode.SET_DATA,
+        OpCode.SET_ACL,
+        OpCode.MULTI,
+        OpCode.CLAIM,
+        OpCode.LEASE_GRANT,
+        OpCode.LEASE_REVOKE,
+        OpCode.END_LEASE,
+        OpCode.ERASE_HISTORY,
     }
 )
-"""Requests that can have a number. The other commands of a session may be applied twice, such as keep-alives."""
+"""Requests that can have a number. A session's other commands, such as keep-alives, are harmless if applied twice."""
 
 MAX_PENDING_WRITES: Final = 1000
 MAX_PENDING_BYTES: Final = 2 * 1024 * 1024
-"""A client sends a numbered write only while fewer writes, and fewer bytes of writes, have no reply."""
+"""Limits for a client's unanswered writes. The client sends another numbered write only while it is below both."""
 
 SMALL_OUTCOMES_BYTES: Final = 2048
-"""Memory for outcomes that a session always gets. An idle client acknowledges its outcomes if they are larger."""
+"""Memory for outcomes that each session is guaranteed. An idle client acknowledges its outcomes if they take more."""
 
 OUTCOME_BYTES: Final = 200
 """Memory of a remembered outcome in bytes, without its body."""
@@ -61,7 +73,7 @@ class WriteNumber(NamedTuple):
 
 
 def split_numbered(frame: bytes) -> tuple[bytes, WriteNumber | None]:
-    """Return a numbered request without its trailer, and the trailer. A request that is too short loses its record."""
+    """Split a numbered request into the request and its trailer. If it is too short, return its header and None."""
     end = len(frame) - TRAILER.size
     if end < REQUEST_HEADER.size:
         return frame[: REQUEST_HEADER.size], None

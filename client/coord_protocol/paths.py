@@ -49,12 +49,13 @@ def validate_path(path: str) -> None:
     """
     try:
         if _VALID(path) is None:
-            raise ValueError(f"invalid path {path!r}: {_what_is_wrong(path)}")
+            raise ValueError(f"invalid path {path!r}: {_describe_problem(path)}")
     except TypeError:
         raise wrong_type("path", path, "str") from None
 
 
-def _what_is_wrong(path: str) -> str:
+def _describe_problem(path: str) -> str:
+    """Return why an invalid path is invalid."""
     if not path:
         return "a path cannot be empty"
     if path[0] != "/":
@@ -63,11 +64,12 @@ def _what_is_wrong(path: str) -> str:
         return f"character U+{ord(match[0]):04X} at {match.start()} is not allowed"
     if path[-1] == "/":
         return "a path must not end with '/'"
+
     components = path[1:].split("/")
     if "" in components:
         return "an empty component"
-    relative = next(component for component in components if component in {".", ".."})
-    return f"relative component {relative!r}"
+    relative = [component for component in components if component in {".", ".."}]
+    return f"relative component {relative[0]!r}"
 
 
 def parent_of(path: str) -> str:
@@ -114,8 +116,10 @@ def with_sequence(path: str, creates: int) -> str | None:
     >>> with_sequence("/q/n-", 7), with_sequence("/q/n-", OVERFLOW_SEQUENCE), with_sequence("/q/n-", MAX_SEQUENCE)
     ('/q/n-0000000007', '/q/n-2147483648', None)
     """
-    number = creates if creates < OVERFLOW_SEQUENCE else creates + 1
-    return path + str(number).zfill(SEQUENCE_DIGITS) if number <= MAX_SEQUENCE else None
+    number = creates if creates < OVERFLOW_SEQUENCE else creates + 1  # skip the number that marks an overflow
+    if number > MAX_SEQUENCE:
+        return None
+    return path + str(number).zfill(SEQUENCE_DIGITS)
 
 
 def sequence_of(path: str) -> int | None:
@@ -127,4 +131,6 @@ def sequence_of(path: str) -> int | None:
     (7, None)
     """
     digits = path[-SEQUENCE_DIGITS:]
-    return int(digits) if len(digits) == SEQUENCE_DIGITS and digits.isascii() and digits.isdecimal() else None
+    if len(digits) == SEQUENCE_DIGITS and digits.isascii() and digits.isdecimal():
+        return int(digits)
+    return None

@@ -1,14 +1,14 @@
-"""Base class of exceptions that can be pickled, and so passed from one process to another."""
+"""Base class for exceptions that can be pickled, so that they can be passed from one process to another."""
 
 
 class PicklableError(Exception):
     """Exception that is pickled and copied without a call of `__init__`, whose parameters may differ from `args`."""
 
     def __reduce__(self) -> tuple[object, ...]:
-        return _restored, (type(self), self.args), self.__dict__
+        return _restore_error, (type(self), self.args), self.__dict__
 
 
-def _restored(kind: type[PicklableError], args: tuple[object, ...]) -> PicklableError:
+def _restore_error(kind: type[PicklableError], args: tuple[object, ...]) -> PicklableError:
     error = kind.__new__(kind)
     error.args = args
     return error

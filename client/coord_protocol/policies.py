@@ -1,4 +1,4 @@
-"""Policies of subtrees: how recent the data is that reads return, and how writes are replicated.
+"""Subtree policies, which set the consistency of reads and the way in which writes are replicated.
 
 A policy is a znode below POLICY_PATH, so any ZooKeeper client can set it, and ACLs protect it. For the subtrees
 /config, /visits and /flags:
@@ -11,8 +11,8 @@ A policy applies to all clients, and to every znode at or below its path that ha
 CRDT policy also covers the znodes that have a nearer `reads=` policy. A policy znode without data has no effect of its
 own; it may be the parent of others.
 
-A CRDT policy cannot be deleted or replaced at once, because any member may have accepted writes that are not merged
-yet. A client first adds `writes=off` to the policy. The cluster allows the change when all members have merged their
+A CRDT policy cannot be deleted or replaced in one step, because any member may have accepted writes that are not merged
+yet. A client first adds `writes=off` to the policy. The cluster allows the change once all members have merged their
 writes (`coord.admin.policies`).
 """
 
@@ -37,44 +37,44 @@ _SYSTEM_RULE: Final = (
 
 
 class SubtreeConsistency(StrEnum):
-    """Read consistency of a subtree: how recent the data is that its reads return."""
+    """The read consistency of a subtree, which determines how stale the result of a read may be."""
 
     SESSION = "session"
-    """The default: a client sees its own writes, and never an older state than before. A server answers without asking
-    another server."""
+    """The default: a client sees its own writes, and never sees an older state than before. A server answers without
+    asking another server."""
 
     ANY = "any"
-    """Servers without a quorum also answer, to clients that accept read-only servers. With a quorum, this is the same
-    as `SESSION`."""
+    """Servers keep answering during quorum loss, to clients that accept read-only servers. With a quorum, this is the
+    same as `SESSION`."""
 
     LINEARIZABLE = "linearizable"
     """A read sees all writes that were acknowledged to any client before the read began. Each server asks the leader,
-    once for all reads of a turn. Without a quorum there is no answer."""
+    once for all the reads in one iteration of its main loop. Without a quorum, reads get no answer."""
 
 
 class DataType(StrEnum):
-    """Type of the data in the znodes of a CRDT subtree (`kind=crdt`).
+    """The type of the data in the znodes of a CRDT subtree (`kind=crdt`).
 
-    Each server accepts writes alone, also without a quorum, and the servers merge them later. Concurrent writes do
+    Each server accepts writes on its own, even without a quorum, and the servers merge them later. Concurrent writes do
     not overwrite each other.
     """
 
     COUNTER = "counter"
-    """A whole number. Clients write `+N` or `-N`."""
+    """An integer. Clients write `+N` or `-N`."""
 
     MAXIMUM = "max"
-    """The highest whole number that was ever written."""
+    """The highest integer that was ever written."""
 
     REGISTER = "register"
-    """Text. If several clients have written at the same time, there are several values, one per line, until a client
-    that has seen them writes again."""
+    """Text. After concurrent writes, the znode has several values, one per line, until a client that has seen them all
+    writes again."""
 
     SET = "set"
     """The names of the subtree's znodes, which have no data. Clients only create them."""
 
 
 class Policy(NamedTuple):
-    """Policy of a subtree."""
+    """The policy of a subtree, which sets the consistency of its reads and how its writes are replicated."""
 
     reads: SubtreeConsistency = SubtreeConsistency.SESSION
     """Consistency of the reads in the subtree."""
@@ -91,7 +91,8 @@ class Policy(NamedTuple):
         if self.is_chain:
             return "kind=chain"
         if self.type:
-            return f"kind=crdt type={self.type}{' writes=off' if self.is_closed else ''}"
+            suffix = " writes=off" if self.is_closed else ""
+            return f"kind=crdt type={self.type}{suffix}"
         return f"reads={self.reads}"
 
     def may_contain(self, inner: "Policy") -> bool:
@@ -102,14 +103,23 @@ class Policy(NamedTuple):
         """
         if inner.type is not None:
             return self.type is None and not self.is_chain
-        return self.type is None or not (inner.is_chain or inner.reads is SubtreeConsistency.LINEARIZABLE)
+        if inner.is_chain or inner.reads is SubtreeConsistency.LINEARIZABLE:
+            return self.type is None
+        return True
 
 
-_OPEN: Final = (*map(Policy, SubtreeConsistency), *(Policy(type=type_) for type_ in DataType), Policy(is_chain=True))
-_KNOWN: Final = {
-    tuple(sorted(str(one).split())): one
-    for one in (*_OPEN, *(Policy(type=type_, is_closed=True) for type_ in DataType))
-}
+def _normalize(text: str) -> tuple[str, ...]:
+    """Return the words of a policy in a canonical order."""
+    return tuple(sorted(text.split()))
+
+
+_WRITABLE_POLICIES: Final = (
+    *(Policy(reads=consistency) for consistency in SubtreeConsistency),
+    *(Policy(type=type_) for type_ in DataType),
+    Policy(is_chain=True),
+)
+_CLOSED_POLICIES: Final = tuple(Policy(type=type_, is_closed=True) for type_ in DataType)
+_POLICIES_BY_WORDS: Final = {_normalize(str(policy)): policy for policy in (*_WRITABLE_POLICIES, *_CLOSED_POLICIES)}
 
 
 def parse_policy(text: str) -> Policy:
@@ -120,17 +130,17 @@ def parse_policy(text: str) -> Policy:
     >>> parse_policy("type=max kind=crdt") == parse_policy("kind=crdt type=max")
     True
     """
-    policy = _KNOWN.get(tuple(sorted(text.split())))
+    policy = _POLICIES_BY_WORDS.get(_normalize(text))
     if policy is None:
-        raise ValueError(f"{text[:100]!r} is not a policy: use one of {', '.join(map(str, _OPEN))}")
+        choices = ", ".join(str(choice) for choice in _WRITABLE_POLICIES)
+        raise ValueError(f"{text[:100]!r} is not a policy: use one of {choices}")
     return policy
 
 
 def type_mismatch(expected: DataType | None, actual: DataType | None) -> str:
-    """Return why a request for the CRDT type `expected` is refused in a subtree of the type `actual`. Return "" if the
-    request is not refused.
+    """Return why a request for the CRDT type `expected` is refused in a subtree of type `actual`; "" if it is not.
 
-    `expected` is None for a request that accepts any type. `actual` is None outside of CRDT subtrees.
+    `expected` is None for a request that accepts any type. `actual` is None outside CRDT subtrees.
 
     >>> type_mismatch(DataType.MAXIMUM, DataType.SET)
     'the subtree has type=set, and this request needs a subtree with kind=crdt type=max'
@@ -153,6 +163,7 @@ def reason_for(code: int, path: str) -> str:
     """
     if not path.startswith("/zookeeper/"):
         return ""
+
     reasons: dict[int, str] = {Code.BAD_ARGUMENTS: _SYSTEM_RULE}
     if path.startswith(f"{POLICY_PATH}/"):
         subtree = path.removeprefix(POLICY_PATH)
@@ -170,8 +181,9 @@ def reason_for(code: int, path: str) -> str:
 
 
 def subtrees_containing(path: str) -> list[str]:
-    """Return the subtrees whose policy or quota can apply to `path`, from the top down. `path` may be invalid, and of
-    any length.
+    """Return the subtrees whose policy or quota can apply to `path`, from the top down.
+
+    `path` may be invalid, and may have any length.
 
     >>> subtrees_containing("/app/jobs")
     ['/app', '/app/jobs']
@@ -181,7 +193,9 @@ def subtrees_containing(path: str) -> list[str]:
     while len(subtrees) < MAX_SUBTREE_DEPTH:
         end = path.find("/", end + 1, MAX_SUBTREE_LENGTH + 1)
         if end < 0:
-            return [*subtrees, path] if len(path) <= MAX_SUBTREE_LENGTH else subtrees
+            if len(path) <= MAX_SUBTREE_LENGTH:
+                subtrees.append(path)
+            break
         subtrees.append(path[:end])
     return subtrees
 

@@ -12,13 +12,15 @@ _LAST_MS: Final = int(datetime(9999, 1, 1, tzinfo=UTC).timestamp()) * 1000
 
 
 def printable_time(milliseconds: int) -> datetime:
-    """Return the time that is `milliseconds` after 1970. Times before 1970 and after the year 9998, which only a wrong
-    clock or a hostile server gives, become the nearest time that can be shown.
+    """Return the time that is `milliseconds` after 1970, clamped to the range that can be shown.
+
+    Only a wrong clock or a hostile server produces a time before 1970 or after the year 9998.
 
     >>> printable_time(1_700_000_000_123).isoformat(), printable_time(2**63 - 1).year, printable_time(-(2**63)).year
     ('2023-11-14T22:13:20.123000+00:00', 9999, 1970)
     """
-    return datetime.fromtimestamp(min(max(milliseconds, 0), _LAST_MS) / 1000, UTC)
+    clamped_ms = min(max(milliseconds, 0), _LAST_MS)
+    return datetime.fromtimestamp(clamped_ms / 1000, UTC)
 
 
 def printable(text: str) -> str:
@@ -29,4 +31,10 @@ def printable(text: str) -> str:
     """
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
+    return "".join(map(_escape_unprintable, text))
+
+
+def _escape_unprintable(character: str) -> str:
+    if character.isprintable():
+        return character
+    return character.encode("unicode_escape").decode()

@@ -1,4 +1,4 @@
-"""The znodes of a queue, and the requests by which the log gives each item to one consumer.
+"""The znodes of a queue, and the requests through which the servers hand each item to one consumer.
 
     /jobs/items/item-100-0000000007    an item with the priority 100; a sequential create of any client adds one
         claim-4711                     ephemeral; its session holds the item, with the fencing token 4711
@@ -6,20 +6,20 @@
     /jobs/dead/item-100-0000000003     a dead letter; /jobs/dead is a directory of items, like /jobs/items
 
 An item is *free* if it has no child other than `error`. A free item is *due* from its creation, or from the end of its
-delay. The servers store that time and the number of attempts with the item; clients cannot write them. Due items are
-claimed in the order of their priorities, and then in the order in which they became due. So an item that has failed
-goes behind the due items of its priority.
+delay. The servers store that time and the number of attempts with the item, and clients cannot write either. Due items
+are claimed by priority, and then in the order in which they became due, so a failed item goes behind the other due
+items of its priority.
 
-Two rules keep items from some consumers:
+Two rules keep items away from some consumers:
 
-- An item is *abandoned* if its last claim has ended without a settlement, usually because its holder has died. The item
-  may be the cause. So a session holds at most one abandoned item, and the next crash hits no other abandoned item.
+- An item is *abandoned* if its last claim ended without a settlement, usually because its holder died. The item itself
+  may have caused the crash, so a session holds at most one abandoned item: the next crash then affects no other one.
 - An item is *reserved* after the settlement RESERVE. A consumer that may be broken leaves it to other consumers: see
   `Health`.
 
 The children of an item have the item's ACL. Claiming and settling need the permissions READ and DELETE on the item's
-directory. A full quota does not refuse these children, because a full queue could not be emptied otherwise. But if
-their path and ACL take more than 2 KiB, the item is delayed by a minute instead of being claimed.
+directory. These children are created even if the quota is full, because a full queue could otherwise never be drained.
+However, if their path and ACL take more than 2 KiB, the item is delayed by a minute instead of being claimed.
 
 An item or a child of an item cannot be the root of a CRDT subtree.
 """
@@ -36,13 +36,13 @@ DEAD: Final = "dead"
 CLAIM_PREFIX: Final = "claim-"
 ERROR: Final = "error"
 ITEM_MARK: Final = "/item-"
-"""Text that is part of the path of each item, and of each child of an item."""
+"""Substring of the path of every item, and of every child of an item."""
 
 MAX_TEXT_LENGTH: Final = 1000
-"""Number of characters to which a server cuts the name of a holder, and an error."""
+"""Number of characters to which a server truncates a holder's name or an error."""
 
 SHORT_TEXT_BYTES: Final = 200
-"""Number of bytes to which the log cuts these texts if a quota or the limit of the state has no room for them."""
+"""Number of bytes to which these texts are truncated if a quota or the state limit leaves no space for them."""
 
 MAX_RETRY_DELAY_MS: Final = 60_000
 
@@ -63,24 +63,27 @@ def item_prefix(priority: int) -> str:
 
 
 def retry_delay_ms(first_ms: int, attempt: int) -> int:
-    """Return the time for which an item is not due after the failure of an attempt.
+    """Return the exponential backoff after a failed attempt: the time for which the item is not due.
 
     >>> [retry_delay_ms(1000, attempt) for attempt in range(1, 9)]
     [0, 1000, 3000, 7000, 15000, 31000, 60000, 60000]
     """
-    return min(first_ms * ((1 << min(attempt - 1, 32)) - 1), max(MAX_RETRY_DELAY_MS, first_ms))
+    doublings = min(attempt - 1, 32)
+    delay_ms = first_ms * ((1 << doublings) - 1)
+    max_delay_ms = max(MAX_RETRY_DELAY_MS, first_ms)
+    return min(delay_ms, max_delay_ms)
 
 
 class Health(IntEnum):
-    """What a consumer concludes from its latest attempts. It concerns only the reserved items."""
+    """A consumer's own estimate of its health, based on its latest attempts. It affects only reserved items."""
 
     HEALTHY = 0
 
     SUSPECT = 1
-    """The consumer gets a reserved item only after a wait of up to a second. So idle consumers get it first."""
+    """The consumer gets a reserved item only after a wait of up to a second, so that idle consumers get it first."""
 
     FAILING = 2
-    """Like SUSPECT, and only while no item of the directory is held. So the item also waits for busy consumers."""
+    """Like SUSPECT, but only while no item of the directory is held, so that the item waits for busy consumers too."""
 
 
 class ClaimRequest(Record):
@@ -88,12 +91,12 @@ class ClaimRequest(Record):
 
     `holder`: the data of the claim's znode. `health`: the consumer's `Health`.
 
-    `retry_delay_ms`: after attempt n, the item is not due for 2ⁿ⁻¹ - 1 times this delay, up to a minute or up to this
-    delay if it is longer. The item's delay begins with the claim, so that it also applies if the consumer dies.
+    `retry_delay_ms`: after attempt n, the item is not due for 2ⁿ⁻¹ - 1 times this delay. The limit is a minute, or this
+    delay if it is longer. The item's delay starts with the claim, so that it also applies if the consumer dies.
 
-    A claim sets a data watch on its znode. If it gets no item and `waits` is true, it sets a one-shot watch of the type
-    `ITEM_FREE` on the directory. An item that becomes due fires only one such watch at each member. If the item stays
-    due, further watches fire soon. The watch ends with its connection.
+    A successful claim sets a data watch on its znode. If the request gets no item and `waits` is true, it sets a
+    one-shot watch of the type `ITEM_FREE` on the directory instead. An item that becomes due fires only one such watch
+    at each member. If the item stays due, more watches fire soon. The watch ends with its connection.
     """
 
     path: pathname
@@ -106,11 +109,11 @@ class ClaimRequest(Record):
 class ClaimResponse(Record):
     """The claimed item. `path` is the claim's znode, or "" without an item. The reply's zxid is the fencing token.
 
-    `attempt` counts from 1. `data` and `error` are the data of the item and of its child `error`. `data` is null if the
-    client must read both itself: in a recalled outcome, behind a megabyte of replies that the client has not read, and
-    if the item's ACL does not permit reading.
+    `attempt` counts from 1. `data` and `error` are the data of the item and of its child `error`. If `data` is null,
+    the client must read both itself. That happens in a recalled outcome, when the client has a megabyte of unread
+    replies, and when the item's ACL does not permit reading.
 
-    `is_watched`: whether the watch was set. It is false in a recalled outcome, and at the limit for watches.
+    `is_watched`: whether the watch was set. It is false in a recalled outcome, and when the watch limit is reached.
     """
 
     path: ustring
@@ -121,7 +124,7 @@ class ClaimResponse(Record):
 
 
 class Settlement(IntEnum):
-    """What becomes of an item at the end of its claim."""
+    """What happens to an item when its claim ends."""
 
     CONSUME = 0
     """The item is deleted."""
@@ -133,19 +136,19 @@ class Settlement(IntEnum):
     """The item returns to its directory, and the attempt does not count."""
 
     TO_DEAD = 3
-    """The item moves to the directory `dead` beside its directory."""
+    """The item moves to the sibling directory `dead`."""
 
     TO_ITEMS = 4
-    """The item moves to the directory `items` beside its directory, is due at once, and has no attempts."""
+    """The item moves to the sibling directory `items`. It is due at once, and its attempts are reset."""
 
     RESERVE = 5
-    """Like RETRY, and the item is reserved."""
+    """Like RETRY, but the item is also reserved."""
 
 
 class SettleRequest(Record):
-    """End the session's claim whose znode is `path`. This is an operation of a multi. `how` is a `Settlement`.
+    """End the session's claim whose znode is `path`, as an operation of a multi. `how` is a `Settlement`.
 
-    `path` may also name a free item, to delete or move it. That raises `NotEmpty` if the item is held.
+    `path` may also name a free item, to delete or move it. That fails with `NotEmpty` if the item is held.
 
     `delay_ms` is the delay of an item that stays in its directory. `error` replaces the item's error, unless it is "".
 
@@ -160,7 +163,7 @@ class SettleRequest(Record):
 
 
 class CreateDelayedRequest(Record):
-    """Create a sequential item that is due after `delay_ms`. This is an operation of a multi."""
+    """Create a sequential item that is due after `delay_ms`, as an operation of a multi."""
 
     path: pathname
     data: buffer
@@ -169,7 +172,7 @@ class CreateDelayedRequest(Record):
 
 
 LISTED_DATA_BYTES: Final = 200
-"""Number of bytes to which a list cuts the data of an item."""
+"""Number of bytes to which a listing truncates the data of an item."""
 
 
 class ListedState(IntEnum):
@@ -179,7 +182,7 @@ class ListedState(IntEnum):
     """The items that are not free, beginning with the oldest claim."""
 
     DUE = 1
-    """The due items, in the order of their claims."""
+    """The due items, in the order in which they would be claimed."""
 
     DELAYED = 2
     """The other free items, by priority, and then by the ends of their delays."""
@@ -210,7 +213,7 @@ class ListItemsRequest(Record):
 class ItemInfo(Record):
     """One item in a list.
 
-    `age_ms`: time since the item has entered its directory. `delay_ms`: time until a free item is due. `holder`: the
+    `age_ms`: time since the item entered its directory. `delay_ms`: time until a free item is due. `holder`: the
     data of the claim's znode. `held_ms`: age of that znode. `data`: the first 200 of the item's `data_length` bytes.
 
     `is_hidden`: whether the ACL of the item, of its claim or of its error hides values. These values are 0 or empty.
@@ -229,10 +232,10 @@ class ItemInfo(Record):
 
 
 class ListItemsResponse(Record):
-    """The numbers of all items in each state, and one page of the selected items.
+    """The number of items in each state, and one page of the selected items.
 
-    `children`: number of the directory's children, also of those that are no items. `longest_due_ms`: time for which
-    the oldest of the due items has been due.
+    `children`: number of the directory's children, including those that are not items. `longest_due_ms`: time for which
+    the oldest due item has been due.
     """
 
     due: int32

@@ -12,30 +12,30 @@ STAT_STRUCT: Final = Struct(">qqqqiiiqiiq")
 
 
 class Stat(NamedTuple):
-    """Metadata of a znode (ZooKeeper's `Stat`, 68 bytes)."""
+    """A znode's metadata: its versions, times and sizes. This is ZooKeeper's `Stat`, which has 68 bytes on the wire."""
 
     czxid: int
     """zxid of the znode's creation. For the znode of a lock, this is the fencing token."""
     mzxid: int
-    """zxid of the last write of the data."""
+    """zxid of the last change of the data."""
     ctime: int
-    """Wall clock at the znode's creation, in ms."""
+    """Wall-clock time of the znode's creation, in milliseconds since 1970."""
     mtime: int
-    """Wall clock at the last write of the data, in ms."""
+    """Wall-clock time of the last change of the data, in milliseconds since 1970."""
     version: int
-    """Number of writes of the data."""
+    """Number of times that the data has been written since the znode's creation."""
     cversion: int
-    """Number of creates and deletes of children."""
+    """Number of times that a child has been created or deleted."""
     aversion: int
-    """Number of writes of the ACL."""
+    """Number of times that the ACL has been written since the znode's creation."""
     ephemeral_owner: int
-    """Id of the session or lease at whose end the znode is deleted; 0 if none."""
+    """Id of the session or lease that owns an ephemeral znode, and whose end deletes it; 0 for other znodes."""
     data_length: int
     """Size of the data in bytes."""
     num_children: int
     """Number of children."""
     pzxid: int
-    """zxid of the last create or delete of a child."""
+    """zxid of the last creation or deletion of a child."""
 
     def encode(self) -> bytes:
         """Return the 68 bytes on the wire."""
@@ -43,7 +43,7 @@ class Stat(NamedTuple):
 
 
 class Permission(IntFlag):
-    """Permissions in an `ACL`. They apply to one znode, not to its children."""
+    """The permissions that an `ACL` entry can grant. They apply to one znode, and its children do not inherit them."""
 
     READ = 1
     """Read the znode's data, and list its children."""
@@ -60,9 +60,11 @@ class Permission(IntFlag):
 
 
 class ACL(NamedTuple):
-    """One entry of an ACL: permissions for an identity.
+    """One entry of a znode's access control list, which grants permissions to an identity.
 
-    `perms` is a combination of `Permission` flags. `scheme` and `id` name the identity, such as "world" and "anyone".
+    - `perms`: a combination of `Permission` flags.
+    - `scheme`: the authentication scheme, such as "world" or "digest".
+    - `id`: the identity within that scheme, such as "anyone".
     """
 
     perms: int
@@ -71,13 +73,13 @@ class ACL(NamedTuple):
 
 
 OPEN_ACL_UNSAFE: Final = (ACL(31, "world", "anyone"),)
-"""Every client has all permissions: the usual choice inside of a private network."""
+"""An ACL that gives every client all permissions. This is the usual choice inside a private network."""
 READ_ACL_UNSAFE: Final = (ACL(1, "world", "anyone"),)
-"""Every client may read."""
+"""An ACL that lets every client read, and do nothing else."""
 CREATOR_ALL_ACL: Final = (ACL(31, "auth", ""),)
-"""The creator has all permissions; the server replaces `auth` by the connection's identities."""
+"""An ACL that gives only the creator all permissions. The server replaces `auth` with the connection's identities."""
 CREATOR_ALL_WORLD_READ_ACL: Final = CREATOR_ALL_ACL + READ_ACL_UNSAFE
-"""The creator has all permissions, all other clients may read."""
+"""An ACL that gives the creator all permissions, and lets all other clients read."""
 
 MAX_ACL_ENTRIES: Final = 256
 """Maximum number of entries in an ACL that a client sets."""
@@ -117,9 +119,8 @@ def decode_acls(frame: bytes, offset: int) -> tuple[tuple[ACL, ...], int]:
     return tuple(acls), offset
 
 
-def decode_few_acls(frame: bytes, offset: int) -> tuple[tuple[ACL, ...], int]:
-    """Decode the ACL of a request as `decode_acls` does. Raises `TooManyItems` if it has more than `MAX_ACL_ENTRIES`
-    entries."""
+def decode_request_acls(frame: bytes, offset: int) -> tuple[tuple[ACL, ...], int]:
+    """Like `decode_acls`, but raise `TooManyItems` if the ACL has more than `MAX_ACL_ENTRIES` entries."""
     if not frame.startswith(OPEN_ACL_BYTES, offset) and len(frame) >= offset + 4:
         (count,) = _COUNT.unpack_from(frame, offset)
         if count > MAX_ACL_ENTRIES:
@@ -144,11 +145,11 @@ def _decode_stat(frame: bytes, offset: int) -> tuple[Stat, int]:
 
 StatField = Annotated[Stat, Custom(Stat.encode, _decode_stat)]
 AclsField = Annotated[tuple[ACL, ...], Custom(encode_acls, decode_acls)]
-RequestAclsField = Annotated[tuple[ACL, ...], Custom(encode_acls, decode_few_acls)]
+RequestAclsField = Annotated[tuple[ACL, ...], Custom(encode_acls, decode_request_acls)]
 
 
 class EventType(IntEnum):
-    """Type of a watch event.
+    """The kind of change that a watch event reports.
 
     - `CREATED`, `DELETED`, `DATA_CHANGED`: the znode was created, deleted or written.
     - `CHILDREN_CHANGED`: a child was created or deleted.

@@ -14,7 +14,7 @@ File: TypeAlias = str | os.PathLike[str]
 
 
 class Renewable(Generic[T_co]):
-    """A value that can be read again. A client does that before each connection. Clients and threads can share it."""
+    """A value that a client reloads before each connection. It is safe to share between clients and threads."""
 
     def __init__(
         self,
@@ -25,41 +25,44 @@ class Renewable(Generic[T_co]):
         warn: Callable[[str], None] = _client_log.warning,
         errors: tuple[type[Exception], ...] = (OSError, ValueError),
     ) -> None:
-        """`what` names the value in log messages. `read` returns the value, and may block. It is called at once, and
-        later in other threads. With `files`, it is called again only if one of them has changed.
-        `warn` is called with the text of each warning. `errors` are the exceptions with which `read` reports an
-        unusable value."""
+        """Read the value for the first time.
+
+        Arguments:
+
+        - `what`: names the value in log messages.
+        - `read`: returns the value, and may block. It is called at once, and later from other threads.
+        - `files`: if given, `read` is called again only after one of these files has changed.
+        - `warn`: called with the text of each warning.
+        - `errors`: the exceptions with which `read` reports an unusable value.
+        """
         self._what = what
         self._read = read
         self._files = files
         self._warn = warn
         self._errors = errors
         self._is_forced = False
-        self._seen = [*map(_state_of, files)]
+        self._file_versions = self._read_file_versions()
+        """The versions of `files` at the last successful read."""
         self._last_error = ""
         self._reading = threading.Lock()
         self.value = read()
         """The latest value that could be read."""
 
     def renew(self, *, force: bool = False) -> T_co:
-        """Read the value again, and return `value`. Blocks, unless another thread is reading already.
+        """Read the value again, and return `value`. If another thread is already reading, return at once.
 
-        With `force`, unchanged files are read too. If another thread is reading, the next call does that.
+        With `force`, unchanged files are read too. If another thread is reading, the next call does that instead.
 
-        If `read` raises one of `errors`, the earlier value stays in use, with a warning, and the next call tries again.
-        For example, a certificate may have been replaced, and its key not yet.
+        If `read` raises one of `errors`, a warning is logged, the earlier value stays in use, and the next call tries
+        again. For example, a certificate may already have been replaced while its key has not.
         """
         if force:
             self._is_forced = True
         if not self._reading.acquire(blocking=False):
             return self.value
+
         try:
-            if self._is_forced:
-                self._is_forced, self._seen, self._last_error = False, [], ""
-            state = [*map(_state_of, self._files)]  # taken first, so that a change during the read is not missed
-            if not state or state != self._seen:
-                self.value = self._read()
-                self._seen, self._last_error = state, ""
+            self._read_if_changed()
         except self._errors as error:
             if str(error) != self._last_error:
                 self._warn(f"cannot renew {self._what}; the earlier version stays in use: {error}")
@@ -68,8 +71,23 @@ class Renewable(Generic[T_co]):
             self._reading.release()
         return self.value
 
+    def _read_if_changed(self) -> None:
+        if self._is_forced:
+            self._is_forced = False
+            self._file_versions = []
+            self._last_error = ""
 
-def _state_of(file: File) -> tuple[int, ...]:
+        versions = self._read_file_versions()  # before the read, so that a change during the read is not missed
+        if not versions or versions != self._file_versions:
+            self.value = self._read()
+            self._file_versions = versions
+            self._last_error = ""
+
+    def _read_file_versions(self) -> list[tuple[int, ...]]:
+        return [_read_file_version(file) for file in self._files]
+
+
+def _read_file_version(file: File) -> tuple[int, ...]:
     """Return a value that changes whenever the file, or the target of a symbolic link, changes."""
     try:
         status = os.stat(file)

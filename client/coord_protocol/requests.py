@@ -85,7 +85,7 @@ class OpCode(IntEnum):
 
 
 class CreateMode(IntEnum):
-    """`flags` of a create."""
+    """The `flags` of a create request."""
 
     PERSISTENT = 0
     EPHEMERAL = 1
@@ -95,7 +95,7 @@ class CreateMode(IntEnum):
     PERSISTENT_WITH_TTL = 5
     PERSISTENT_SEQUENTIAL_WITH_TTL = 6
     AUTOMATIC = 100
-    """Extension, only in a multi: a container that stays if a client writes data or an ACL to it."""
+    """An extension, only in a multi: a container that is kept if a client writes data or an ACL to it."""
 
 
 class AddWatchMode(IntEnum):
@@ -126,11 +126,15 @@ ANY_VERSION: Final = -1
 
 
 def _encode_flag(flag: bool | None) -> bytes:
-    return b"" if flag is None else b"\1" if flag else b"\0"
+    if flag is None:
+        return b""
+    return b"\1" if flag else b"\0"
 
 
 def _decode_flag(frame: bytes, offset: int) -> tuple[bool | None, int]:
-    return (frame[offset] != 0, offset + 1) if offset < len(frame) else (None, offset)
+    if offset >= len(frame):
+        return None, offset
+    return frame[offset] != 0, offset + 1
 
 
 OptionalFlag = Annotated[bool | None, Custom(_encode_flag, _decode_flag)]
@@ -245,8 +249,10 @@ class GetACLResponse(Record):
 
 
 class SetACLRequest(Record):
-    """Request for setACL. `version` is compared with `Stat.aversion`. A null path is read as "", as in
-    `SetDataRequest`."""
+    """Request for setACL. `version` is compared with `Stat.aversion`.
+
+    A null path is read as "", as in `SetDataRequest`.
+    """
 
     path: ustring
     acl: RequestAclsField
@@ -282,7 +288,7 @@ class SyncResponse(Record):
 
 
 class CheckVersionRequest(Record):
-    """Version check, only inside of a multi."""
+    """A version check, which is valid only inside a multi."""
 
     path: pathname
     version: int32
