@@ -1,4 +1,4 @@
-"""Client for threads, without async: the same names as `coord_client`, without `await`.
+"""The client for threads: the same API as `coord_client`, without `async` and `await`.
 
     from coord_client.sync import Set, connect
 
@@ -8,54 +8,60 @@
             client.transaction(held.fence(), Set(job, b"done"))
             print(next(changes).events)
 
-Functions block instead of being awaited, `async with` becomes `with`, `async for` becomes `for`. `_facade` has the
-exact rule; `_portal` and `_scope` implement it. Any number of threads may use one client. A client is open until
-`close()`, the end of its `with`, or the interpreter's exit. So a program, a notebook or a Django application may keep
-one client for its whole life:
+Functions block instead of being awaited, `async with` becomes `with`, and `async for` becomes `for`. Where the async
+API takes an async function as `work`, this API takes a plain function, and runs it in a thread of its own. Recipes are
+methods of the client. For type annotations, import their classes, such as `Held`, from this package.
 
-    @functools.cache
-    def coordination() -> Client:                # one per process, opened at the first call
-        return connect(settings.COORD_SERVERS)
+A client is safe to share between threads. It stays open until `close()`, the end of its `with` statement, or the
+interpreter's exit, so a program, a notebook or a Django application can keep one client for its whole life:
+
+    clients: dict[int, Client] = {}              # by process id, so that a forked worker opens its own client
+    clients_lock = threading.Lock()              # without it, two threads could each open a session
+
+    def get_client() -> Client:
+        with clients_lock:
+            if os.getpid() not in clients:
+                clients[os.getpid()] = connect(settings.COORD_SERVERS)
+            return clients[os.getpid()]
 
     def nightly_report(request):
-        with coordination().lock("/locks/report", timeout=0) as held:
-            ...
+        with get_client().lock("/locks/report", timeout=0) as held:
+            write_report(held.token)
 
-Recipes are the client's methods. For annotations, import their classes, such as `Held`, from this package.
+Threads cannot be cancelled. When a lock is lost inside its `with` block, the async client cancels the block, but a
+thread that is computing, or waiting for something else, keeps running. The thread learns of the loss in three ways:
 
-Threads cannot be cancelled. When a lock is lost inside its `with`, the async client cancels the body, but a thread that
-computes, or waits for something else, continues. The thread learns of the loss in these ways:
-
-    every blocking call        raises `ScopeEnded` at once, if it comes from the `with` block, also if it was waiting
-                               already. Do not catch it: the `with` replaces it by the reason, `LockLost`
+    every blocking call        raises `ScopeEnded` at once if it is made from the `with` block, even if it was already
+                               waiting. Do not catch it: the `with` statement replaces it with the reason, `LockLost`
     the end of the `with`      raises `LockLost`
     `held.check()`             raises `LockLost`. Call it before each step that must not be done twice
 
-A context variable tells which calls come from the block (`coord_client._grants.blocks`). So the rule also applies in a
-thread that runs in a copy of the block's context, as with `asyncio.to_thread` or `contextvars.copy_context().run`.
-Other threads that work for the holder have only `held.check()`, and `held.wait_lost()`, which waits for the loss. The
-same is true after `lock.acquire()`, which has no block.
+A context variable tracks which calls are made from the block, so the first rule also applies to a thread that runs in a
+copy of the block's context, as with `asyncio.to_thread` or `contextvars.copy_context().run`. Other threads that work
+for the holder must use `held.check()`, or `held.wait_lost()`, which waits for the loss. The same is true after
+`lock.acquire()`, which has no block.
 
-A planned stop is no loss. The thread sees it in `held.should_stop()`. After the grace period, one blocking call or
-`held.check()` raises `ScopeEnded`. Later calls work again, so that the thread can clean up.
+A graceful shutdown is not a loss. The thread detects it with `held.should_stop()`. After the grace period, the next
+blocking call or `held.check()` raises `ScopeEnded` once. Later calls work again, so that the thread can clean up.
 
-None of these checks stops a request that was sent already, but a fencing token does: `held.fence()` in transactions,
-`held.token` for resources outside of coord. Elections and leases work in the same way.
+None of these checks can stop a request that has already been sent, but a fencing token can: use `held.fence()` in
+transactions, and `held.token` for resources outside coord. Elections and leases work in the same way.
 
-Fork: a client belongs to the process that created it. In a child process, every call raises `RuntimeError`, and
-nothing is sent on the connection; call `connect` again there. A server that forks its workers (gunicorn with
-`preload_app`) must open its client in the worker. `coordination()` above opens it there, unless it is called before the
-fork. If that can happen, make `os.getpid()` the key of its cache.
+Forking: a client belongs to the process that created it. In a child process, every call raises `RuntimeError` and sends
+nothing, so the child must call `connect` again. A server that forks its workers, such as gunicorn with `preload_app`,
+must open a client in each worker, as `get_client` above does.
 
-Exit: threads may use a client after the main thread has ended, and so may each atexit handler that was registered after
-the import of this module. Then the functions of `running` get a planned stop, and the open clients are closed. In code
-that runs even later, such as a `__del__`, `close()` does nothing, and other calls raise `RuntimeError`.
+Exiting: threads may keep using a client after the main thread has ended, and so may any atexit handler that was
+registered after this module was imported. After that, work that was started with `running` gets a graceful shutdown,
+and the open clients are closed. In code that runs even later, such as a `__del__` method, `close()` does nothing, and
+other calls raise `RuntimeError`.
 
-Ctrl-C interrupts a blocking call, and cancels it. Callbacks that the client calls in its event loop's thread cannot
-make calls: these raise `RuntimeError`. In a coroutine of another event loop, a call works, but blocks that loop.
+Ctrl-C interrupts a blocking call, and cancels the operation behind it. A blocking call from a coroutine of another
+event loop works, but blocks that loop.
 
-No exception in a function of the application ends the event loop's thread. `SystemExit` in a callback counts as an
-ordinary error of that function. At worst, an exception closes the function's own client.
+Callbacks run in the thread of the client's own event loop, and cannot make blocking calls, which raise `RuntimeError`
+there. An exception in one of the application's functions never ends that thread: at worst, it closes the function's own
+client. `SystemExit` in a callback counts as an ordinary error.
 """
 
 from __future__ import annotations
@@ -65,7 +71,7 @@ from typing import Any
 
 import coord_client
 from coord_client._grants.grant import ScopeEnded
-from coord_client.sync._facade import ClientFacade, facade_of
+from coord_client.sync._facade import ClientFacade, adapt_docstring, get_facade_class
 from coord_client.sync._portal import the_portal
 from coord_client.sync._signals import stop_on_signals as stop_on_signals
 
@@ -73,23 +79,34 @@ __all__ = coord_client.__all__ + ["ScopeEnded"]  # noqa: RUF005  (linters unders
 
 
 def connect(hosts: str | None = None, **options: Any) -> ClientFacade:
-    """Open a session with one of `hosts` ("host:port,host:port/chroot"), and return its client.
+    """Open a session with one of `hosts` ("host:port,host:port/chroot"), and return a client for threads.
 
-    The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit."""
+    The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
+    """
     portal = the_portal()
     portal.check()
     return ClientFacade.opened(coord_client.connect(hosts, **options), portal)
 
 
-# `help()` shows the arguments of the async function, with their descriptions.
-vars(connect)["__signature__"] = inspect.signature(coord_client.connect).replace(return_annotation="Client")
-connect.__doc__ = (
-    (inspect.getdoc(connect) or "") + "\n" + (inspect.getdoc(coord_client.connect) or "").partition("\n")[2]
-)
+def _document_connect() -> None:
+    """Make `help(connect)` show the arguments of the async function, with their descriptions."""
+    vars(connect)["__signature__"] = inspect.signature(coord_client.connect).replace(return_annotation="Client")
+
+    introduction = inspect.getdoc(connect) or ""
+    async_doc = adapt_docstring(inspect.getdoc(coord_client.connect)) or ""
+    _, _, details = async_doc.partition("\n\n")
+    connect.__doc__ = f"{introduction}\n\n{details}"
+
+
+_document_connect()
 
 
 def __getattr__(name: str) -> Any:
+    """Export each name of `coord_client`. A class that needs a facade is replaced by its facade class."""
     if name not in coord_client.__all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
     exported = getattr(coord_client, name)
-    return (facade_of(exported) or exported) if isinstance(exported, type) else exported
+    if not isinstance(exported, type):
+        return exported
+    return get_facade_class(exported) or exported

@@ -20,11 +20,11 @@ from coord_client._runtime.logs import log
 from coord_client.sync._threads import ThreadLatch, start_native_thread
 
 OnDeath = Callable[[BaseException], object]
-"""Function that wakes the threads that wait for a task or a loop, after an exception has ended that task or loop."""
+"""Callback for an exception that has ended a task or a loop. It wakes the threads that were waiting for either."""
 
 
 class Latch(Protocol):
-    """Signal from the loop to one thread. A latch is closed at first, and is released once."""
+    """A one-time signal from the loop to one thread. A latch starts closed."""
 
     def acquire(self) -> object:
         """Block the calling thread until the latch is released."""
@@ -37,7 +37,7 @@ class Loop(Protocol):
     """Event loop of asyncio or trio that runs the calls of threads."""
 
     cancelled_class: type[BaseException]
-    """Class of the loop's cancellations. anyio knows it only in a task that works."""
+    """The loop's cancellation exception. anyio can report it only from inside a running task."""
 
     def post(self, function: Callable[[], object]) -> None:
         """Run `function` soon in a task of the loop, after all functions posted earlier. Thread-safe."""
@@ -47,12 +47,12 @@ class Loop(Protocol):
     ) -> None:
         """Start a top-level task. Only code in the loop may call this.
 
-        `on_death` gets the exception that ends the task, also before its first statement. A loop that itself ends with
-        that exception need not call it.
+        `on_death` is called with the exception that ends the task, even if the task had not started yet. A loop that
+        itself ends with that exception need not call it.
         """
 
     def new_latch(self) -> Latch:
-        """Return a closed latch for the calling thread. Threads wait for the loop in no other way."""
+        """Return a closed latch for the calling thread. This is the only way in which threads wait for the loop."""
 
     def is_current(self) -> bool:
         """Return whether the calling thread runs the loop."""
@@ -75,14 +75,14 @@ class AsyncioLoop:
         self._posted: deque[Callable[[], object]] = deque()
         self._tasks: dict[asyncio.Task[None], OnDeath | None] = {}
         """References to the running tasks, as asyncio keeps only weak references."""
-        self._last: Callable[[], Coroutine[Any, Any, None]] | None = None
-        """Function that runs before the loop ends; None until `stop` is called."""
+        self._finalizer: Callable[[], Coroutine[Any, Any, None]] | None = None
+        """Function that runs just before the loop ends; None until `stop` is called."""
         self._ended: ThreadLatch | None = None
         """Latch of the thread that waits in `stop`."""
-        self._turn = 0
-        """Number of times that the loop has begun to read the queue."""
+        self._iteration = 0
+        """Number of times that the loop has started to drain the posted functions."""
         self._woken_after = -1
-        """A turn after which a thread has woken the loop."""
+        """An iteration after which a thread has already woken the loop."""
         self._wake = asyncio.Event()
         created: Future[asyncio.AbstractEventLoop] = Future()
         start_native_thread(partial(self._run, created), "coord_client.sync")
@@ -90,11 +90,11 @@ class AsyncioLoop:
 
     def post(self, function: Callable[[], object]) -> None:
         self._posted.append(function)
-        turn = self._turn  # the next turn will see this function
-        if self._woken_after != turn:
+        iteration = self._iteration  # the next iteration will see this function
+        if self._woken_after != iteration:
             self._loop.call_soon_threadsafe(self._wake.set)
-            # Not before the wake-up: a signal handler may interrupt this thread, and wait for a call of its own.
-            self._woken_after = turn
+            # Set this only after the wake-up: a signal handler may interrupt this thread, and wait for its own call.
+            self._woken_after = iteration
 
     def spawn(
         self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any, on_death: OnDeath | None = None
@@ -104,7 +104,8 @@ class AsyncioLoop:
         task.add_done_callback(self._on_done)
 
     def _on_done(self, task: asyncio.Task[None]) -> None:
-        if (on_death := self._tasks.pop(task)) is not None:
+        on_death = self._tasks.pop(task)
+        if on_death is not None:
             try:
                 task.result()
             except BaseException as error:
@@ -116,10 +117,14 @@ class AsyncioLoop:
     def is_current(self) -> bool:
         return threading.get_native_id() == self._thread  # under gevent, `get_ident` identifies a greenlet
 
-    def stop(self, last: Callable[[], Coroutine[Any, Any, None]], timeout: float) -> None:
-        """Run `last` in the loop, and then cancel all tasks. Wait at most `timeout` seconds for the loop's end."""
+    def stop(self, finalizer: Callable[[], Coroutine[Any, Any, None]], timeout: float) -> None:
+        """Run `finalizer` in the loop, and then cancel all tasks. Wait up to `timeout` seconds for the loop to end."""
+
+        def set_finalizer() -> None:
+            self._finalizer = finalizer
+
         self._ended = ThreadLatch()
-        self.post(lambda: setattr(self, "_last", last))
+        self.post(set_finalizer)
         self._ended.acquire(timeout)
 
     def _run(self, created: Future[asyncio.AbstractEventLoop], report_start: Callable[[], None]) -> None:
@@ -132,6 +137,7 @@ class AsyncioLoop:
             return
         finally:
             report_start()
+
         with runner:
             try:
                 self._run_until_stopped(runner.get_loop())
@@ -143,21 +149,21 @@ class AsyncioLoop:
     def _run_until_stopped(self, loop: asyncio.AbstractEventLoop) -> None:
         serving = loop.create_task(self._serve())
         while not serving.done():
-            # asyncio stores these two exceptions in their task like any other, but also leaves the loop. This
-            # thread gets no signals, so they come from a function of the application, and concern only its client.
+            # asyncio stores these two exceptions in their task like any other, but also breaks out of the loop. This
+            # thread gets no signals, so they come from one of the application's functions, and affect only its client.
             with suppress(SystemExit, KeyboardInterrupt):
                 loop.run_until_complete(serving)
         serving.result()
 
     async def _serve(self) -> None:
-        """Run posted functions. This is a task, not a callback, as anyio needs a task to detect the loop."""
-        while self._last is None:
+        """Run the posted functions. This is a task rather than a callback, because anyio detects the loop by a task."""
+        while self._finalizer is None:
             await self._wake.wait()
             self._wake.clear()
-            self._turn += 1
+            self._iteration += 1
             while self._posted:
                 try:
-                    self._posted.popleft()()
+                    self._posted.popleft()()  # no variable: it would keep the call's objects alive in an idle loop
                 except Exception:
                     log.exception("a function has failed in the event loop of coord_client.sync")
-        await self._last()
+        await self._finalizer()

@@ -1,24 +1,24 @@
-"""The event loop that all threads share: they send calls to it, and wait for the results.
+"""The portal: the event loop that all threads share. Threads send calls to it, and wait for the results.
 
     thread   Portal.call(function) ──► the queue of calls ──► the loop runs it, as a task if it has to wait
              waits on a latch      ◄── result or error    ◄──
 
-The portal of a process starts at the first use and stops at the interpreter's exit. It closes all clients after
-the last thread that is not a daemon has ended, and after the atexit handlers that were registered after the import.
+A process's portal starts on first use, and stops at the interpreter's exit. It closes all clients after the last
+non-daemon thread has ended, and after the atexit handlers that were registered after the import have run.
 
-anyio's portal does the same at nearly twice the cost per call: it creates a cancel scope, a `concurrent.futures.Future`
-and a wake-up for each call.
+anyio's portal does the same job at nearly twice the cost per call, because it creates a cancel scope, a
+`concurrent.futures.Future` and a wake-up for each call.
 
-An exception in a waiting thread (Ctrl-C, or a time limit) cancels the call in the loop, and is raised when the call has
-cleaned up. A second exception is raised at once. The call may succeed all the same, so a caller that asks for a grant
-must give it back after any exception (`Call.undo`).
+An exception in a waiting thread (Ctrl-C, or a time limit) cancels the call in the loop, and is raised once the call has
+cleaned up. A second exception is raised at once. The call may succeed despite the cancellation, so a caller that asks
+for a grant must give it back after any exception (`Call.undo`).
 
-A thread never waits for a task or a loop that has died: their end fails the calls that they have not finished.
+A thread never waits for a task or a loop that has died, because their death fails their unfinished calls.
 
-Fork: a child process has a copy of its parent's memory, but not the thread with the loop; the sockets are shared. So
-the child does not use the parent's portal at all, nor its file descriptors: all calls raise `RuntimeError`, and
-the next `connect` in the child starts a new portal. A child is recognized by its process id, because uWSGI forks
-without Python's hooks.
+A forked child has a copy of its parent's memory and shares its sockets, but lacks the thread that runs the loop. The
+child therefore never touches the parent's portal or its file descriptors: all calls raise `RuntimeError`, and the next
+`connect` in the child starts a new portal. A child is recognized by its process id, because uWSGI forks without calling
+Python's hooks.
 """
 
 from __future__ import annotations
@@ -62,11 +62,11 @@ _INSIDE: Final = (
 
 
 class Interrupted(BaseException):
-    """A call was cancelled after an exception in its thread, or by the end of the event loop."""
+    """A call was cancelled, because of an exception in its thread or because the event loop has ended."""
 
 
-def dead_task(cause: BaseException) -> RuntimeError:
-    """Return the error for a thread whose task was ended by `cause`, outside of the work of its call."""
+def build_dead_task_error(cause: BaseException) -> RuntimeError:
+    """Return the error for a thread whose task was ended by `cause`, for a reason unrelated to the call itself."""
     error = RuntimeError(
         f"a task of coord_client.sync has ended with {cause!r}; check whether a library such as nest_asyncio patches"
         " asyncio, or cancels all tasks"
@@ -90,7 +90,7 @@ class OpenScope(Protocol):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Caller:
-    """A thread as the holder of locks. Callers are compared by identity."""
+    """Identifies a thread as the holder of locks. Callers are compared by identity."""
 
     thread: int
 
@@ -101,8 +101,8 @@ _caller: ContextVar[Caller | None] = ContextVar("coord_client.sync.caller", defa
 def current_caller() -> Caller:
     """Return the identity of the current thread.
 
-    A web framework runs each request in a new context. A thread of its pool then gets a new identity, and so does not
-    count as the holder of a lock that it has taken for an earlier request.
+    A web framework runs each request in a new context. A thread of its pool then gets a new identity, so it does not
+    count as the holder of a lock that it took for an earlier request.
     """
     caller = _caller.get()
     if caller is None or caller.thread != threading.get_ident():
@@ -112,7 +112,7 @@ def current_caller() -> Caller:
 
 
 class _State(Enum):
-    """State of a call. A cancelled call is RUNNING until it has cleaned up."""
+    """State of a call. A cancelled call stays RUNNING until it has cleaned up."""
 
     NEW = auto()
     RUNNING = auto()
@@ -120,7 +120,7 @@ class _State(Enum):
 
 
 class Call:
-    """One call from a thread to the loop. All methods but `wait` run in the loop."""
+    """One call from a thread to the loop. All methods except `wait` run in the loop."""
 
     def __init__(self, portal: Portal, start: Callable[[Call], object], *, leaves: OpenScope | None = None) -> None:
         """`start` is called in the loop. It finishes the call, or starts a task that does."""
@@ -128,14 +128,14 @@ class Call:
         self._start = start
         self.caller = current_caller()
         self.blocks = tuple(block for block in current_blocks() if block not in portal.inherited)
-        """Blocks of grants around the call."""
+        """The grants whose `with` blocks enclose the call."""
         self._leaves = leaves
         """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
         self.state = _State.NEW
         self.cancellation: ScopeEnded | Interrupted | None = None
         """Error that the thread gets in place of the loop's cancellation; None unless the call was cancelled."""
         self._cancel_scope: anyio.CancelScope | None = None
-        """Cancel scope of the task's work. Unlike `Task.cancel`, the scope respects shields, which protect clean-up."""
+        """Cancel scope of the task's work. Unlike `Task.cancel`, a scope respects the shields that protect cleanup."""
         self._undo: Callable[[Any], object] | None = None
         self.result: Any = None
         self.error: BaseException | None = None
@@ -160,24 +160,29 @@ class Call:
     def finish(self, result: object) -> None:
         """Wake the thread with a result, unless the call is done."""
         if self.state is not _State.DONE:
-            self.result, self.state = result, _State.DONE
+            self.result = result
+            self.state = _State.DONE
             self._done.release()
             if self._undo is not None:
                 self._undo(result)
 
     def fail(self, error: BaseException) -> None:
         """Wake the thread with an error, unless the call is done."""
-        if self.state is not _State.DONE:
-            if isinstance(error, self._portal.loop.cancelled_class):
-                error = self.cancellation or Interrupted()
-            if isinstance(error, ScopeEnded) and error.grant in self._portal.blocks:
-                self._portal.blocks[error.grant] = True
-            self.error, self.state = error, _State.DONE
-            self._done.release()
+        if self.state is _State.DONE:
+            return
+
+        if isinstance(error, self._portal.loop.cancelled_class):
+            error = self.cancellation or Interrupted()
+        if isinstance(error, ScopeEnded) and error.grant in self._portal.blocks:
+            self._portal.blocks[error.grant].was_notified = True
+
+        self.error = error
+        self.state = _State.DONE
+        self._done.release()
 
     def on_task_died(self, cause: BaseException) -> None:
         """Wake the thread, because `cause` has ended the task that works for this call."""
-        self.fail(dead_task(cause))
+        self.fail(build_dead_task_error(cause))
 
     def cancel(self, ended: ScopeEnded | None = None) -> None:
         """Cancel the call, so that it raises `ended` or `Interrupted`. The thread waits until it has cleaned up."""
@@ -188,21 +193,24 @@ class Call:
             self.fail(self.cancellation)
 
     def cancel_if_block_ended(self) -> None:
-        """Cancel the call if the grant of a thread's block around it demands that.
-
-        After a loss, each call is cancelled, unless it closes a client. A planned stop cancels the thread only once, so
-        that its clean-up can make calls.
-        """
+        """Cancel the call if it comes from the block of a grant that was lost, or whose grace period is over."""
         for grant in self.blocks:
-            if grant not in self._portal.blocks:
-                continue
-            if grant.lost is not None:
-                is_due = self._leaves is None or not self._leaves.is_client
-            else:
-                is_due = grant._life.is_cancelled and self._leaves is None and not self._portal.blocks[grant]
-            if is_due:
+            if self._is_cancelled_by(grant):
                 self.cancel(grant._cancellation())
                 return
+
+    def _is_cancelled_by(self, grant: Grant) -> bool:
+        block = self._portal.blocks.get(grant)
+        if block is None:
+            return False
+
+        if grant.lost is not None:
+            # After a loss, every call is cancelled unless it closes a client.
+            closes_client = self._leaves is not None and self._leaves.is_client
+            return not closes_client
+
+        # A graceful shutdown interrupts the thread only once, so that its cleanup can still make calls.
+        return grant._life.is_cancelled and self._leaves is None and not block.was_notified
 
     def interrupt(self) -> None:
         """Cancel the call after an exception in its thread. The call still begins, because it may release a grant."""
@@ -210,7 +218,7 @@ class Call:
         self.cancel()
 
     def undo(self, function: Callable[[Any], object]) -> None:
-        """Cancel the call, whose thread will not take the result. Call `function` with a result, now or later."""
+        """Cancel a call whose thread will not take the result. If it succeeds anyway, pass the result to `function`."""
         if self.state is not _State.DONE:
             self._undo = function
             self.cancel()
@@ -232,8 +240,16 @@ class Call:
                 self.fail(error)
 
 
+@dataclass(slots=True)
+class ThreadBlock:
+    """The `with` block of a grant, in which a thread is running."""
+
+    was_notified: bool = False
+    """Whether a call from the block has raised `ScopeEnded`."""
+
+
 class Portal:
-    """Runs the calls of threads in an event loop, see the module's docstring."""
+    """Runs the calls of threads in an event loop. See the module's docstring."""
 
     def __init__(self, loop: Loop, inherited: Collection[Grant] = ()) -> None:
         self.loop = loop
@@ -241,12 +257,12 @@ class Portal:
         """Blocks that were open in the parent process at the fork. Their grants belong to the parent."""
         self.scopes: dict[OpenScope, None] = {}
         """All open scopes, in the order of entry."""
-        self.blocks: dict[Grant, bool] = {}
-        """The grants in whose blocks threads run, each with whether its thread has got a `ScopeEnded`."""
+        self.blocks: dict[Grant, ThreadBlock] = {}
+        """The blocks in which threads are running, by their grants."""
         self._process = os.getpid()
         self._is_stopped = False
         self.death: str | None = None
-        """Message for all calls after an exception has ended the loop; None before that."""
+        """Error message for all calls after an exception has ended the loop; None before that."""
         self._calls: dict[Call, None] = {}
         """Calls that threads wait for. The threads add and remove them."""
 
@@ -257,14 +273,14 @@ class Portal:
         return self.submit(self.new_call(function, *args, **options))
 
     def new_call(self, function: Callable[..., Any], /, *args: Any, **options: Any) -> Call:
-        """Return a call of `function` by the current thread, which is not submitted yet."""
+        """Return a call of `function` by the current thread, without submitting it."""
 
         def start(call: Call) -> None:
             result = function(*args, **options)
             if not hasattr(result, "__await__"):
                 call.finish(result)
             else:
-                # A cancelled call runs until its first wait, as on trio. So `finally: lock.release()` has its effect.
+                # A cancelled call still runs up to its first wait, as on trio, so `finally: lock.release()` works.
                 self.loop.spawn(call.run, result, on_death=call.on_task_died)
 
         return Call(self, start)
@@ -292,16 +308,17 @@ class Portal:
     def check(self) -> None:
         """Raise `RuntimeError` if this thread cannot use the portal.
 
-        At the interpreter's exit, daemon threads may still run: these threads get `SystemExit`, which ends them without
-        a message.
+        Daemon threads may still be running at the interpreter's exit. They get `SystemExit` instead, which ends them
+        without a message.
         """
         if os.getpid() != self._process:
             raise RuntimeError(_FORKED.format(self._process))
         if self.death is not None:
             raise RuntimeError(self.death)
         if self._is_stopped:
-            is_main = threading.current_thread() is threading.main_thread()
-            raise RuntimeError(_STOPPED) if is_main else SystemExit(_STOPPED)
+            if threading.current_thread() is threading.main_thread():
+                raise RuntimeError(_STOPPED)
+            raise SystemExit(_STOPPED)
         if self.loop.is_current():
             raise RuntimeError(_INSIDE)
 
@@ -315,14 +332,14 @@ class Portal:
             self.loop.post(call.begin)
             call.wait()
         except BaseException as error:
-            # Ctrl-C can come at any point here, also after the wait. Only the state is reliable.
+            # Ctrl-C can arrive at any point here, even after the wait, so only the call's state is reliable.
             if call.state is not _State.DONE:
                 self.loop.post(call.interrupt)
-                self._wait_for_clean_up(call, error)
+                self._wait_for_cleanup(call, error)
             raise
 
-    def _wait_for_clean_up(self, call: Call, interruption: BaseException) -> None:
-        """Wait for an interrupted call. It may be waiting for a planned stop, which a second Ctrl-C ends."""
+    def _wait_for_cleanup(self, call: Call, interruption: BaseException) -> None:
+        """Wait for an interrupted call. It may be waiting for a graceful shutdown, which a second Ctrl-C aborts."""
         if is_second_ctrl_c(interruption):
             self.loop.post(self.abort_stops)
         try:
@@ -341,15 +358,15 @@ class Portal:
                 scope.grants.abort_stop()
 
     @contextmanager
-    def following(self, grant: Grant) -> Iterator[None]:
-        """Within the `with` statement, cancel the calls from a thread's block as its grant demands."""
+    def track_block(self, grant: Grant) -> Iterator[None]:
+        """Within the `with` statement, cancel the calls from a thread's block when `grant` is lost or cancelled."""
 
         def on_transition() -> None:
             if grant.lost is not None or grant._life.is_cancelled:
-                # In a task, so that a call whose reply has arrived together with the event still returns its result.
+                # Use a task, so that a call whose reply arrived together with the event still returns its result.
                 self.loop.spawn(self._cancel_calls, grant)
 
-        self.blocks[grant] = False
+        self.blocks[grant] = ThreadBlock()
         try:
             with grant._observing(on_transition):
                 yield
@@ -365,23 +382,24 @@ class Portal:
     # Exit.
 
     def finish_runners(self) -> None:
-        """At the interpreter's exit, give the functions of `running` a planned stop, in which they can make calls."""
-        clients = [scope.grants for scope in self.scopes.copy() if scope.grants and scope.grants.runners]
+        """At the interpreter's exit, gracefully shut down the functions of `running`, which can still make calls."""
+        registries = [scope.grants for scope in self.scopes.copy() if scope.grants and scope.grants.runners]
         finished = ThreadLatch()
 
         async def finish() -> None:
-            for grants in clients:
+            for grants in registries:
                 grants.stop()
-            for grants in clients:
+            for grants in registries:
                 await grants.finish()
             finished.release()
 
-        if clients:
+        if registries:
             self.loop.post(lambda: self.loop.spawn(finish))
-            finished.acquire(max(grants.longest_stop for grants in clients))
+            timeout = max(grants.longest_stop for grants in registries)
+            finished.acquire(timeout)
 
     def on_loop_died(self, cause: BaseException) -> None:
-        """Fail all present and later calls, because `cause` has ended the loop."""
+        """Fail all current and future calls, because `cause` has ended the loop."""
         self.death = f"the event loop of coord_client.sync has ended with {cause!r}; call connect() again"
         log.error("%s", self.death)
         for call in self._calls.copy():
@@ -392,7 +410,7 @@ class Portal:
         self._is_stopped = True
 
     async def close_scopes(self) -> None:
-        """Close all clients, so that their sessions do not stay until their timeouts. Then end all other scopes."""
+        """Close all clients, so that their sessions do not linger until they expire. Then end all other scopes."""
         clients = [scope for scope in self.scopes if scope.is_client]
         for scope in clients:
             scope.left.set()
@@ -408,13 +426,13 @@ class _Process:
     """The portal of one process."""
 
     starting: threading.RLock = field(default_factory=threading.RLock)
-    """Reentrant, as a signal handler may connect, too. A child cannot use its parent's lock, which may be held."""
+    """Reentrant, because a signal handler may also connect. A child cannot use its parent's lock, which may be held."""
     portal: Portal | None = None
     loop: AsyncioLoop = field(init=False)
 
 
 _processes: dict[int, _Process] = {}
-"""This process and its ancestors, by process id. Collecting an ancestor's portal would close the ancestor's sockets."""
+"""This process and its ancestors, by process id. Garbage collecting an ancestor's portal would close its sockets."""
 
 
 def _this_process() -> _Process:
@@ -426,35 +444,53 @@ def the_portal() -> Portal:
     process = _this_process()
     with process.starting:
         if process.portal is None or process.portal.death is not None:
-            if sys.is_finalizing():  # a new thread would never run
-                raise RuntimeError(_STOPPED)
-            inherited = {block for each in _processes.values() if each.portal for block in each.portal.blocks}
-            process.loop = AsyncioLoop(lambda cause: portal.on_loop_died(cause))  # noqa: PLW0108
-            process.portal = portal = Portal(process.loop, inherited)
-            if (finalizers := sys.modules.get("multiprocessing.util")) is not None:
-                finalizers.Finalize(None, _stop_forked_process, exitpriority=0)
+            return _start_portal(process)
         return process.portal
 
 
+def _start_portal(process: _Process) -> Portal:
+    if sys.is_finalizing():  # a new thread would never run
+        raise RuntimeError(_STOPPED)
+
+    earlier_portals = [known.portal for known in _processes.values() if known.portal is not None]
+    inherited = {grant for earlier in earlier_portals for grant in earlier.blocks}
+
+    def on_loop_died(cause: BaseException) -> None:
+        portal.on_loop_died(cause)
+
+    process.loop = AsyncioLoop(on_loop_died)
+    portal = Portal(process.loop, inherited)
+    process.portal = portal
+
+    multiprocessing_util = sys.modules.get("multiprocessing.util")
+    if multiprocessing_util is not None:
+        multiprocessing_util.Finalize(None, _stop_forked_process, exitpriority=0)
+    return portal
+
+
 def _stop_forked_process() -> None:
-    """In a process that `multiprocessing` has forked, stop the portal when all threads but daemons have ended.
+    """In a process that `multiprocessing` has forked, stop the portal once all non-daemon threads have ended.
 
-    Such a process does not run its parent's exit handlers, but the finalizers of `multiprocessing`. Python 3.11 waits
-    for the process's threads after the finalizers. Newer versions wait before them, so a new thread would be too late.
+    Such a process runs the finalizers of `multiprocessing` instead of its parent's exit handlers. Python 3.11 waits for
+    the process's threads after the finalizers. Newer versions wait before them, so a new thread would come too late.
     """
-
-    def stop_last() -> None:
-        this = threading.current_thread()
-        while others := [one for one in threading.enumerate() if one.is_alive() and not one.daemon and one is not this]:
-            others[0].join()
-        _stop()
-
     if multiprocessing.parent_process() is None or multiprocessing.get_start_method() == "spawn":
         return
     if threading.main_thread().is_alive():
-        threading.Thread(target=stop_last, name="coord_client.sync exit", daemon=False).start()
+        threading.Thread(target=_stop_after_other_threads, name="coord_client.sync exit", daemon=False).start()
     else:
         _stop()
+
+
+def _stop_after_other_threads() -> None:
+    current = threading.current_thread()
+    while True:
+        alive = [thread for thread in threading.enumerate() if thread.is_alive()]
+        others = [thread for thread in alive if not thread.daemon and thread is not current]
+        if not others:
+            break
+        others[0].join()
+    _stop()
 
 
 def _stop() -> None:
@@ -466,15 +502,18 @@ def _stop() -> None:
             process.portal.finish_runners()
         except KeyboardInterrupt:
             process.portal.post(process.portal.abort_stops)
+
     with process.starting:
-        if (portal := process.portal) is not None and portal.is_usable:
+        portal = process.portal
+        if portal is not None and portal.is_usable:
             portal.stop()
             process.loop.stop(portal.close_scopes, 2 * STOP_TIMEOUT)
 
 
 def _after_fork_in_child() -> None:
-    """Keep the portal of an ancestor that has exited under another key, if this process has got the ancestor's id."""
-    if (ancestor := _processes.pop(os.getpid(), None)) is not None:
+    """If this process has reused the id of an ancestor that has exited, move the ancestor's portal to another key."""
+    ancestor = _processes.pop(os.getpid(), None)
+    if ancestor is not None:
         _processes[-id(ancestor)] = ancestor
 
 

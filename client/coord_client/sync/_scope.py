@@ -1,10 +1,10 @@
 """Async context managers for threads: a task in the portal keeps the context open until the thread leaves it.
 
 A thread cannot be cancelled, but its blocking calls can. When a thread enters the scope of a grant, the grant's block
-is added to the thread's context variables (`coord_client._grants.blocks`). After the end of the grant, all blocking
-calls from that context raise `ScopeEnded` at once, until the scope is left. The exit swallows `ScopeEnded`, as it would
-swallow a cancellation. Until the exit, the context manager stays open: a lock's znode is not deleted while its block
-still runs, unless the lock has a `max_hold`.
+is added to the thread's context variables (`coord_client._grants.blocks`). Once the grant has ended, all blocking calls
+from that context raise `ScopeEnded` at once, until the thread leaves the scope. The exit swallows `ScopeEnded`, just as
+it would swallow a cancellation. The context manager stays open until that exit, so a lock's znode is not deleted while
+its block is still running, unless the lock has a `max_hold`.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from coord_client._grants.blocks import act_for_thread, current_blocks, enter_bl
 from coord_client._grants.grant import Grant, ScopeEnded
 from coord_client._grants.registry import Grants
 from coord_client._runtime.event_loop import Event, new_event
-from coord_client.sync._portal import Call, Interrupted, Portal, current_caller, dead_task
+from coord_client.sync._portal import Call, Interrupted, Portal, build_dead_task_error, current_caller
 
 
 class Scope:
-    """An async context manager that a thread has entered, see the module's docstring.
+    """An async context manager that a thread has entered. See the module's docstring.
 
-    A client's context has no block: all threads may use the client, and any may close it.
+    A client's scope has no block: any thread may use the client, and any thread may close it.
     """
 
     left: Event
@@ -46,7 +46,7 @@ class Scope:
         self._blocks: list[Grant] = []
         """Grants that the manager holds. The thread enters their blocks."""
         self._error: BaseException | None = None
-        """Exception of the body with which the thread leaves the context, if any."""
+        """The exception with which the thread leaves the block, if any."""
         self._leaving: Call | None = None
         self._outcome: bool | BaseException = False
         """Result of the context's exit: whether it swallowed the error, or a new error that replaces it."""
@@ -63,14 +63,14 @@ class Scope:
     def abandon(self) -> None:
         """Leave the context without waiting, because an exception has interrupted the entry or the exit.
 
-        The context sees an error, so that it does not consume an item whose body has not run.
+        The context manager sees an error, so that it does not consume an item whose block has not run.
         """
         for grant in self._blocks:
             leave_block(grant, self)
         self._portal.post(self._on_abandoned)
 
     def leave(self, error: BaseException | None) -> bool:
-        """Leave the context, with the error of the body, if any. Return True if the context swallows the error.
+        """Leave the context, with the block's error, if any. Return True if the context swallows the error.
 
         Does nothing after a fork, where the context belongs to the parent, and at the interpreter's exit, where the
         portal closes all contexts. In the loop's thread, where the garbage collector may close a generator or call
@@ -87,28 +87,31 @@ class Scope:
     def _request_exit(self, error: BaseException | None) -> bool:
         for grant in self._blocks:
             leave_block(grant, self)
-        if not self._portal.is_usable and self._portal.death is None:
+        if not self._portal.is_usable and self._portal.death is None:  # after a fork, or at the interpreter's exit
             return False
         if self._portal.loop.is_current():
             self._error = error
             self._portal.loop.post(self.left.set)
             return False
-        is_ours = isinstance(error, ScopeEnded) and error.grant in self._blocks
-        leaving = Call(self._portal, lambda call: self._leave(call, None if is_ours else error), leaves=self)
+
+        # The `ScopeEnded` of this scope's own grant stands for a cancellation, so the context manager does not see it.
+        is_own_ending = isinstance(error, ScopeEnded) and error.grant in self._blocks
+        leaving = Call(self._portal, lambda call: self._leave(call, None if is_own_ending else error), leaves=self)
         is_swallowed: bool = self._portal.submit(leaving)
-        return is_ours or is_swallowed
+        return is_own_ending or is_swallowed
 
     # In the loop.
 
     def _start(self, entering: Call) -> None:
         if entering.cancellation is not None:
             raise entering.cancellation
-        self.left, self.closed = new_event(), new_event()
+        self.left = new_event()
+        self.closed = new_event()
         self._portal.scopes[self] = None
         self._portal.loop.spawn(self._run, entering, on_death=partial(self._on_task_died, entering))
 
     def _on_task_died(self, entering: Call, cause: BaseException) -> None:
-        self._outcome = dead_task(cause)
+        self._outcome = build_dead_task_error(cause)
         entering.fail(self._outcome)
         self._close()
 
@@ -128,6 +131,7 @@ class Scope:
         self.left.set()
 
     async def _run(self, entering: Call) -> None:
+        """The scope's task: enter the context manager, wait until the thread leaves, and exit."""
         act_for_thread(entering.caller, entering.blocks)
         with anyio.CancelScope() as self._cancel_scope:
             entering.run_in(self._cancel_scope)
@@ -137,18 +141,23 @@ class Scope:
                 entering.fail(error)
                 del entering  # its error's traceback refers to this frame
             else:
-                self._blocks = [grant for grant in current_blocks() if grant not in entering.blocks]
-                if self.is_client:
-                    self.grants = value.session.grants
-                with ExitStack() as stack:
-                    for grant in self._blocks:
-                        stack.enter_context(self._portal.following(grant))
-                    entering.finish(value)
-                    await self._wait_until_left()
+                await self._hold_open(entering, value)
                 if self.is_client and self._leaving is not None:
                     act_for_thread(self._leaving.caller, self._leaving.blocks)  # a job may close its own client
                 self._outcome = await self._exit(self._error)
         self._close()
+
+    async def _hold_open(self, entering: Call, value: Any) -> None:
+        """Hand the context's value to the thread, and track the context's grants until the thread leaves."""
+        self._blocks = [grant for grant in current_blocks() if grant not in entering.blocks]
+        if self.is_client:
+            self.grants = value.session.grants
+
+        with ExitStack() as stack:
+            for grant in self._blocks:
+                stack.enter_context(self._portal.track_block(grant))
+            entering.finish(value)
+            await self._wait_until_left()
 
     def _close(self) -> None:
         self._portal.scopes.pop(self, None)
@@ -158,9 +167,9 @@ class Scope:
             self._leaving = None  # the call refers to this scope, and a cycle would wait for the garbage collector
 
     async def _wait_until_left(self) -> None:
-        """Wait until the thread leaves; a client's context also ends when it is cancelled.
+        """Wait until the thread leaves. Only a client's scope also ends when it is cancelled.
 
-        The stop of a grant cancels this task, because the task is in the grant's block.
+        Stopping a grant cancels this task, because the task is in the grant's block. It then waits on behind a shield.
         """
         was_cancelled = False
         while True:
@@ -176,9 +185,10 @@ class Scope:
 
     async def _exit(self, error: BaseException | None) -> bool | BaseException:
         """Leave the context manager. Return whether it swallowed the error, or the new error that it raised."""
-        trace = None if error is None else error.__traceback__
         try:
-            return bool(await self._manager.__aexit__(None if error is None else type(error), error, trace))
+            if error is None:
+                return bool(await self._manager.__aexit__(None, None, None))
+            return bool(await self._manager.__aexit__(type(error), error, error.__traceback__))
         except BaseException as raised:
             return False if raised is error else raised
 

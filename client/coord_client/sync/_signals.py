@@ -3,6 +3,7 @@
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
 from functools import partial
 
 from coord_client._runtime.platform import signal_main_thread
@@ -12,39 +13,63 @@ from coord_client.sync._facade import ClientFacade, unwrapped
 
 @contextmanager
 def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[None]:
-    """`with connect(…) as client, stop_on_signals(client): …`: end the block at SIGTERM or Ctrl-C.
+    """Shut down gracefully on SIGTERM or Ctrl-C, and then end the block.
 
-    `coord_client.stop_on_signals` explains the stop of `client` and of the `others`. A `SystemExit` interrupts the
-    block, and the `with` swallows it. In other threads, `run` and `take` raise `SystemExit` too, which ends a thread
-    without a message.
+        with connect() as client, stop_on_signals(client):
+            client.queue("/jobs").run(send_mail)
+
+    The signal starts a graceful shutdown of the clients: all their grants stop at the same time, and no queue hands out
+    another item. When all work has finished or used up its grace period, a `SystemExit` interrupts the block, and the
+    `with` statement swallows it. In other threads, `run` and `take` also raise `SystemExit`, which ends a thread
+    without a message. `coord_client.stop_on_signals` describes what a second signal does.
+
+    Arguments:
+
+    - `client`: the client to shut down.
+    - `others`: more clients to shut down at the same time.
+
+    Raises:
+
+    - `RuntimeError`: the call was made outside the main thread.
     """
-    if not all(isinstance(each, ClientFacade) for each in (client, *others)):
+    if not all(isinstance(given, ClientFacade) for given in (client, *others)):
         raise TypeError("this stop_on_signals needs a client for threads; in async code, import it from coord_client")
-    portal, clients = unwrapped(client, *others)
-    is_due = is_stopped = False
+    portal, async_clients = unwrapped(client, *others)
+    interruption = _Interruption.NOT_REQUESTED
 
-    def interrupt() -> None:
-        nonlocal is_due, is_stopped
-        is_due = is_stopped = True
+    def interrupt_main_thread() -> None:
+        nonlocal interruption
+        interruption = _Interruption.PENDING
         signal_main_thread(signal.SIGTERM)
-        for each in clients:
-            each.session.grants.dismiss_threads()
+        for async_client in async_clients:
+            async_client.session.grants.dismiss_threads()
 
     def on_signal(number: signal.Signals) -> None:
-        nonlocal is_due
-        if is_due:
-            is_due = False
+        nonlocal interruption
+        if interruption is _Interruption.PENDING:
+            interruption = _Interruption.RAISED
             raise SystemExit
         portal.post(partial(shutdown.on_signal, number))
 
-    shutdown = portal.call(Shutdown, clients, interrupt)
+    shutdown = portal.call(Shutdown, async_clients, interrupt_main_thread)
     try:
         with handling_signals(on_signal):
             try:
                 yield
             finally:
                 if portal.is_usable:
-                    portal.call(shutdown.close)  # the handlers must stay until the loop can send no signal
+                    portal.call(shutdown.close)  # the handlers must stay until the loop can no longer send a signal
     except SystemExit as error:
-        if not is_stopped or error.code is not None:
-            raise
+        if interruption is _Interruption.NOT_REQUESTED or error.code is not None:
+            raise  # the application's own exit
+
+
+class _Interruption(Enum):
+    """Progress of the interruption that ends the block after a graceful shutdown."""
+
+    NOT_REQUESTED = auto()
+
+    PENDING = auto()
+    """The loop has sent the main thread a signal, whose handler will raise `SystemExit`."""
+
+    RAISED = auto()

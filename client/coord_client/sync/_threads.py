@@ -1,11 +1,11 @@
 """Threads and their waits, with and without gevent.
 
 gevent's monkey-patching turns the threads of `threading` into greenlets, which share one *native* thread of the
-operating system. The client's event loop needs its own native thread even then. asyncio marks a whole native thread as
-running a loop, and Django refuses all database queries in such a thread. The application's code stays in greenlets, so
-other greenlets run while it waits for the client.
+operating system. Even then, the client's event loop needs a native thread of its own, because asyncio marks a whole
+native thread as running a loop, and Django refuses all database queries in such a thread. The application's code stays
+in greenlets, so other greenlets keep running while it waits for the client.
 
-Each function checks for the patches anew, because gunicorn applies them after it has loaded an application.
+Each function checks for the patches again, because gunicorn applies them after it has loaded the application.
 """
 
 import sys
@@ -15,9 +15,10 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Final
 
-# A blocked thread gets no exception that another thread has set for it, and on Windows no Ctrl-C.
-WAKE_INTERVAL: Final = 0.1  # seconds after which the waiting main thread lets Python raise these exceptions
-WAKE_INTERVAL_OF_OTHERS: Final = 2.0  # the threads of hundreds of partitions would otherwise starve the event loop
+# A blocked thread does not receive an exception that another thread sets for it, nor Ctrl-C on Windows. Waiting threads
+# therefore wake up at these intervals, in seconds, to let Python raise such exceptions.
+MAIN_THREAD_WAKE_INTERVAL: Final = 0.1
+OTHER_THREAD_WAKE_INTERVAL: Final = 2.0  # any shorter, and the threads of hundreds of partitions starve the event loop
 
 _EVENTLET: Final = "coord_client.sync does not support eventlet's green threads; use gevent or ordinary threads"
 
@@ -32,15 +33,18 @@ class ThreadLatch:
         self.release: Callable[[], object]
         if _has_gevent():
             event = import_module("gevent.event").Event()
-            self._wait, self.release = event.wait, partial(_hub().loop.run_callback_threadsafe, event.set)
+            self._wait = event.wait
+            self.release = partial(_hub().loop.run_callback_threadsafe, event.set)
         else:
             lock = threading.Lock()
             lock.acquire()
-            self._wait, self.release = lock.acquire, lock.release
+            self._wait = lock.acquire
+            self.release = lock.release
 
     def acquire(self, timeout: float = float("inf")) -> None:
         """Wait until the latch is released, or for about `timeout` seconds."""
-        interval = WAKE_INTERVAL if threading.get_ident() == threading.main_thread().ident else WAKE_INTERVAL_OF_OTHERS
+        is_main_thread = threading.get_ident() == threading.main_thread().ident
+        interval = MAIN_THREAD_WAKE_INTERVAL if is_main_thread else OTHER_THREAD_WAKE_INTERVAL
         while timeout > 0 and not self._wait(timeout=interval):
             timeout -= interval
 
@@ -50,12 +54,16 @@ def start_native_thread(function: Callable[[Callable[[], None]], None], name: st
 
     Raises `RuntimeError` if eventlet has replaced the threads.
     """
-    if (eventlet := sys.modules.get("eventlet.patcher")) is not None and eventlet.is_monkey_patched("thread"):
+    eventlet = sys.modules.get("eventlet.patcher")
+    if eventlet is not None and eventlet.is_monkey_patched("thread"):
         raise RuntimeError(_EVENTLET)
+
     if _has_gevent():
-        started = _original("allocate_lock")()
+        allocate_lock = _get_unpatched("allocate_lock")
+        started = allocate_lock()
         started.acquire()
-        _original("start_new_thread")(function, (started.release,))
+        start_new_thread = _get_unpatched("start_new_thread")
+        start_new_thread(function, (started.release,))
     else:
         started = threading.Lock()
         started.acquire()
@@ -63,12 +71,14 @@ def start_native_thread(function: Callable[[Callable[[], None]], None], name: st
     started.acquire()
 
 
-def thread_starter() -> Callable[[Callable[[], object], str], None]:
-    """Return a function with which the event loop starts a named daemon thread for code of the application.
+def build_thread_starter() -> Callable[[Callable[[], object], str], None]:
+    """Return a function with which the event loop starts a named daemon thread for the application's code.
 
-    Under gevent, that thread is a greenlet in the caller's native thread, to which the application's sockets belong.
+    Under gevent, that thread is a greenlet in the caller's native thread, which owns the application's sockets.
     """
-    return partial(_hub().loop.run_callback_threadsafe, _start_from_hub) if _has_gevent() else _start_daemon
+    if _has_gevent():
+        return partial(_hub().loop.run_callback_threadsafe, _start_from_hub)
+    return _start_daemon
 
 
 def _start_daemon(function: Callable[[], object], name: str) -> None:
@@ -88,5 +98,6 @@ def _hub() -> Any:
     return import_module("gevent").get_hub()
 
 
-def _original(name: str) -> Any:
+def _get_unpatched(name: str) -> Any:
+    """Return a function of the module `_thread` as it was before gevent patched it."""
     return import_module("gevent.monkey").get_original("_thread", name)

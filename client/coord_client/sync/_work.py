@@ -1,9 +1,9 @@
-"""Run a plain function of the application in a thread, where the async API expects an async function.
+"""Runs one of the application's plain functions in a thread, where the async API expects an async function.
 
-The thread is inside of the grant's block, as if it had entered a `with` (`coord_client.sync._scope`). The grant is not
-released until the function has ended, or has outlasted the clean-up of a planned stop.
+The thread is inside the grant's block, as if it had entered a `with` statement (`coord_client.sync._scope`). The grant
+is not released until the function has ended, or has outlasted the cleanup time of a graceful shutdown.
 
-A `Runner` keeps its thread for all calls, so that the function can keep a connection in a `threading.local`.
+A `Runner` uses the same thread for all calls, so that the function can keep a connection in a `threading.local`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from coord_client._grants.runner import Runner, current_runner
 from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.logs import log
 from coord_client.sync._portal import Portal
-from coord_client.sync._threads import ThreadLatch, thread_starter
+from coord_client.sync._threads import ThreadLatch, build_thread_starter
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import LockLost
 
@@ -32,10 +32,10 @@ def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]
     """Return an async function that calls `work` with the facade of its argument, in the thread of its runner."""
     if not callable(work) or inspect.iscoroutinefunction(work):
         raise wrong_type("work", work, "a plain function (an `async def` function needs coord_client.connect)")
-    start_thread = thread_starter()
+    start_thread = build_thread_starter()
     threads: dict[Runner, _WorkThread] = {}
 
-    def thread_of(runner: Runner) -> _WorkThread:
+    def get_thread(runner: Runner) -> _WorkThread:
         if runner not in threads:
             name = f"coord_client.sync {runner.path}"
             threads[runner] = _WorkThread(portal, lambda function: start_thread(function, name))
@@ -43,48 +43,55 @@ def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]
         return threads[runner]
 
     async def run(grant: Any) -> Any:
-        runner, outcome = current_runner.get(), Future[Any]()
+        runner = current_runner.get()
+        outcome: Future[Any] = Future()
 
-        def call() -> None:
+        def call_work() -> None:
             act_inside_of(runner.outer)
-            enter_block(grant, call)  # an abandoned thread stays in the block, so its writes stay refused
+            enter_block(grant, call_work)  # an abandoned thread stays in the block, so its writes are still refused
             try:
-                outcome.set_result(_finished(work(to_facade(grant, portal)), grant.path))
+                result = work(to_facade(grant, portal))
+                _reject_coroutine(result, grant.path)
+                outcome.set_result(result)
             except BaseException as error:
                 outcome.set_exception(error)
             finally:
-                leave_block(grant, call)
+                leave_block(grant, call_work)
 
-        with portal.following(grant):
-            await _wait_for_thread(thread_of(runner).submit(call), grant)
-            grant._has_missed_cancellation = outcome.done() and not portal.blocks[grant]
+        with portal.track_block(grant):
+            ended = get_thread(runner).submit(call_work)
+            await _wait_for_thread(ended, grant)
+            grant._has_missed_cancellation = outcome.done() and not portal.blocks[grant].was_notified
+
         if not outcome.done():
-            log.error("%r: its thread still runs after the planned stop, and is abandoned in %r", grant, work)
+            log.error("%r: its thread still runs after the graceful shutdown, and is abandoned in %r", grant, work)
             raise grant._cancellation()
-        if (error := outcome.exception()) is not None:
-            raise _for_event_loop(error, grant)
+        error = outcome.exception()
+        if error is not None:
+            raise _translate_error(error, grant)
         return outcome.result()
 
     return run
 
 
-def _finished(result: object, path: str) -> object:
-    """Return the result of `work`. Raise `TypeError` if `work` has only wrapped an async function, and done nothing."""
+def _reject_coroutine(result: object, path: str) -> None:
+    """Raise `TypeError` if `work` was only a wrapper around an async function, and so has done nothing."""
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError(f"{path}: work has returned a coroutine; for an `async def` function, use coord_client")
-    return result
 
 
-def _for_event_loop(error: BaseException, grant: Grant) -> BaseException:
+def _translate_error(error: BaseException, grant: Grant) -> BaseException:
     """Return the exception that async work would have raised in place of a thread's `error`."""
     is_dismissed = isinstance(error, SystemExit) and grant.should_stop() and not grant._is_job
     if is_dismissed or grant._is_reported_by(error):
         return grant._cancellation()
     if isinstance(error, Exception):
         return error
-    if isinstance(error, ScopeEnded):  # of a grant around the runner
-        replacement: Exception = LockLost(str(error))
+
+    replacement: Exception
+    if isinstance(error, ScopeEnded):  # from a grant that encloses the runner
+        replacement = LockLost(str(error))
     else:  # `SystemExit` would end the event loop
         replacement = RuntimeError(f"{grant!r}: the work has raised {error!r}")
     replacement.__cause__ = error
@@ -92,7 +99,7 @@ def _for_event_loop(error: BaseException, grant: Grant) -> BaseException:
 
 
 async def _wait_for_thread(ended: Event, grant: Grant) -> None:
-    """Wait for `ended`, or until the time for a planned stop is over. Ignore the cancellations by the grant."""
+    """Wait for `ended`, or until the time for a graceful shutdown is over. The grant's cancellations are ignored."""
 
     def set_deadline() -> None:
         scope.deadline = grant._life.clean_up_ends_at + CLEAN_UP_AFTER_LOSS
@@ -108,7 +115,7 @@ async def _wait_for_thread(ended: Event, grant: Grant) -> None:
 
 
 class _WorkThread:
-    """A thread that calls one function after the other. All methods but `_serve` run in the loop."""
+    """A thread that calls functions one at a time. All methods except `_serve` run in the loop."""
 
     def __init__(self, portal: Portal, start: Callable[[Callable[[], object]], object]) -> None:
         self._portal = portal
@@ -118,9 +125,10 @@ class _WorkThread:
         self._is_closed = False
 
     def submit(self, function: Callable[[], None]) -> Event:
-        """Call `function` in the thread, and return the event of its end. An abandoned thread is replaced."""
+        """Call `function` in the thread, and return an event for its end. An abandoned thread is replaced."""
         call = _Call(function, new_event())
-        slot, self._idle = self._idle, None
+        slot = self._idle
+        self._idle = None
         if slot is None:
             self._start(partial(self._serve, call))
         else:

@@ -90,7 +90,7 @@ class Stub:
         previous = self._values.setdefault(name, value)
         if previous is not value and not _are_alike(previous, value):
             return self.import_value(f"{module.rpartition('.')[2]}_{name}", module, original)
-        if isinstance(value, TypeVar) and isinstance(bound := value.__bound__, type) and _facade.is_of_api(bound):
+        if isinstance(value, TypeVar) and isinstance(bound := value.__bound__, type) and _facade.needs_facade(bound):
             declaration = f'{name} = TypeVar("{name}", bound={bound.__name__})'  # the stub has its own class
             if declaration not in self._bodies:
                 self.import_value("TypeVar", "typing", "TypeVar")
@@ -111,7 +111,7 @@ class Stub:
         """Return the text of the file, formatted with ruff."""
         for name in sorted(coord_client.__all__):
             exported = getattr(coord_client, name)
-            if isinstance(exported, type) and _facade.is_of_api(exported):
+            if isinstance(exported, type) and _facade.needs_facade(exported):
                 self._declare_later(exported, name)
             elif name not in ("connect", "stop_on_signals"):
                 self.import_value(name, "coord_client", name)
@@ -204,7 +204,7 @@ class _Types(ast.NodeTransformer):
         value = importlib.import_module(module)
         if original is not None:
             value = getattr(value, original)
-        if isinstance(value, type) and _facade.is_of_api(value) and value.__module__.startswith("coord_client."):
+        if isinstance(value, type) and _facade.needs_facade(value) and value.__module__.startswith("coord_client."):
             if (declared := self._stub.name_of(value, may_add=self._is_result)) is not None:
                 return ast.Name(declared)
             self._stub.foreign.add(found.id)
@@ -351,7 +351,7 @@ def _default(original: ast.expr) -> ast.expr:
 def _body(doc: str | None) -> list[ast.stmt]:
     if doc is None:
         return [ast.Expr(ast.Constant(...))]
-    return [ast.Expr(ast.Constant(_facade.for_threads(doc)))]
+    return [ast.Expr(ast.Constant(_facade.adapt_docstring(doc)))]
 
 
 def _formatted(text: str) -> str:
