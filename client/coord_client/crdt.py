@@ -1,4 +1,4 @@
-"""The data types of CRDT subtrees, in which every server accepts writes alone.
+"""Counters, registers and sets for CRDT subtrees, in which each server accepts writes without asking the others.
 
     # once, in a shell: coord policy set /visits kind=crdt type=counter
     await client.crdt.counter("/visits/home").add(1)
@@ -9,22 +9,22 @@
     kind=crdt type=register    register                CrdtRegister
     kind=crdt type=set         grow_only_set           CrdtSet
 
-A write creates its znode if necessary, and raises `NoNode` if the znode's parent does not exist. Each call raises
-`ApiError` if the subtree has no CRDT policy, or another type.
+A write creates its znode if necessary, but raises `NoNode` if the znode's parent does not exist. Every call raises
+`ApiError` if the subtree has no CRDT policy, or a policy of another type.
 
-A new znode gets the ACL of its parent. If the client has a `default_acl` that differs from that ACL, a write that would
-create a znode raises `ApiError`.
+A new znode inherits the ACL of its parent. If the client has a `default_acl` that differs from that ACL, a write that
+would create a znode raises `ApiError`.
 
-The objects also work without a quorum if the client was opened with `read_only=True`. The servers merge all writes as
-soon as they reach each other. Until then, a read may lack writes that other servers have accepted.
+If the client was opened with `read_only=True`, these objects keep working during quorum loss. The servers merge all
+writes as soon as they can reach each other. Until then, a read may lack writes that other servers have accepted.
 
-Lost replies: a write is sent again, and takes effect once. The write's result is unknown only if no server can be
-reached within the client's `retry_timeout`. The exception is `CrdtRegister.write`, which raises `ConnectionLost`.
+If a reply is lost, the write is sent again, and still takes effect only once. Its result is unknown only if no server
+can be reached within the client's `retry_timeout`. The exception is `CrdtRegister.write`, which is not idempotent and
+raises `ConnectionLost` instead.
 """
 
 from __future__ import annotations
 
-from contextlib import nullcontext
 from typing import Final, NamedTuple
 
 from coord_client._operations.pages import ChildPages
@@ -51,7 +51,7 @@ NOTHING_SEEN: Final = b"{}"  # `Texts.seen` of a register that no client has wri
 
 
 class Additions:
-    """Numbers the additions of a client, so that servers recognize one that is sent again."""
+    """Numbers a client's additions to counters, so that the servers can recognize an addition that is sent again."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -64,11 +64,11 @@ class Additions:
     async def send(self, full: str, amount: int, acl: tuple[ACL, ...]) -> CrdtResponse:
         """Add `amount` to the counter whose path on the server is `full`."""
         if self._connection_number != self._session.connections or not self._id:
-            # Use a new id on each connection. Unanswered additions are sent again with their old id.
-            self._connection_number = self._session.connections
-            self._id, self._number, self._unacknowledged = self._session.rng.randbytes(ID_BYTES), 0, set()
+            self._start_new_sequence()
+
         self._number += 1
-        number, unacknowledged = self._number, self._unacknowledged
+        number = self._number
+        unacknowledged = self._unacknowledged  # a reconnect may replace the attribute while this call waits
         unacknowledged.add(number)
         request = CrdtRequest(full, b"%+d" % amount, self._id, number, min(unacknowledged), None, DataType.COUNTER, acl)
         try:
@@ -76,28 +76,40 @@ class Additions:
         finally:
             unacknowledged.discard(number)
 
+    def _start_new_sequence(self) -> None:
+        """Choose a new id for the current connection. Unanswered additions are sent again with their old id."""
+        self._connection_number = self._session.connections
+        self._id = self._session.rng.randbytes(ID_BYTES)
+        self._number = 0
+        self._unacknowledged = set()
+
 
 async def send(session: Session, request: CrdtRequest) -> CrdtResponse:
-    """Send a request for a CRDT znode, and repeat it until it is answered, also in a new session.
+    """Send a request for a CRDT znode, and repeat it until it is answered, even in a new session.
 
-    The write of a register is not repeated: another client may have replaced the text in the meantime. No write is
-    repeated after the cluster was restored or replaced.
+    A write to a register is not repeated, because another client may have replaced the text in the meantime. No write
+    is repeated after the cluster was restored or replaced.
     """
-    is_repeatable = request.data is None or request.type is not DataType.REGISTER
-    answer = Request(OpCode.CRDT, request.encode(), request.path or "", is_repeatable=is_repeatable)
-    connection = session.connections
+    is_write = request.data is not None
+    is_register_write = is_write and request.type is DataType.REGISTER
+    call = Request(OpCode.CRDT, request.encode(), request.path or "", is_repeatable=not is_register_write)
+    first_connection = session.connections
     try:
-        with nullcontext() if request.data is None else session.lineage.pinned(session.chroot.to_client(answer.path)):
-            await session.call_extension(answer)
+        if is_write:
+            with session.lineage.pinned(session.chroot.to_client(call.path)):
+                await session.call_extension(call)
+        else:
+            await session.call_extension(call)
     except (ConnectionLost, ClientClosed, ClusterReset) as error:
-        error.definite = not answer.xid  # a request gets its xid when it is sent
+        error.definite = not call.xid  # a request gets its xid when it is sent
         raise
     except ApiError as error:
-        if isinstance(error, NoNode) and request.data is not None:  # a write creates its znode, but not the parent
+        if isinstance(error, NoNode) and is_write:  # a write creates its znode, but not the parent
             error = NoNode(parent_of(error.path), f"create it first, as the parent of {error.path}")
-        error.definite = connection == session.connections  # after a reconnect, an earlier server may have accepted it
+        # After a reconnect, the previous server may have accepted the request.
+        error.definite = session.connections == first_connection
         raise error from None
-    return CrdtResponse.decode(answer.frame, ANSWER_OFFSET)
+    return CrdtResponse.decode(call.frame, ANSWER_OFFSET)
 
 
 async def _read(session: Session, full: str, type_: DataType) -> CrdtResponse | None:
@@ -114,16 +126,16 @@ async def _write(
     return await send(session, CrdtRequest(full, data, None, 0, 0, seen, type_, acl))
 
 
-def _require_whole(name: str, number: object) -> None:
+def _require_integer(name: str, number: object) -> None:
     if not isinstance(number, int) or isinstance(number, bool):
         raise wrong_type(name, number, "int")
 
 
 class CrdtCounter:
-    """A whole number that clients add to at any server, also without a quorum. `Crdts.counter` returns it.
+    """An integer counter that accepts additions at any server, even during quorum loss.
 
-    Two additions may return the same value, so do not use it for ids or limits. `Client.counter` is the
-    ordinary counter: it needs no policy, and puts all additions in one order.
+    `Crdts.counter` returns it. Two additions may return the same value, so do not use this counter for ids or limits.
+    For those, use the ordinary `Client.counter`, which needs no policy and applies all additions in one order.
     """
 
     def __init__(self, additions: Additions, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
@@ -133,22 +145,34 @@ class CrdtCounter:
         self._acl = acl
 
     async def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, and return the value on this server.
+        """Add to the counter.
 
-        Raises `ApiError` if this client has begun 1,000 further additions while an earlier addition still has no
-        reply.
+            await client.crdt.counter("/visits/home").add(1)
+
+        Arguments:
+
+        - `amount`: the integer to add, which may be negative; 1 by default.
+
+        Returns the new value on this server.
+
+        Raises:
+
+        - `ApiError`: this client has started 1,000 more additions while an earlier addition still has no reply.
         """
-        _require_whole("amount", amount)
-        return int((await self._additions.send(self._full, amount, self._acl)).data or 0)
+        _require_integer("amount", amount)
+        response = await self._additions.send(self._full, amount, self._acl)
+        return int(response.data or 0)
 
     async def value(self) -> int:
-        """Return the value on this server; 0 if no client has added to it."""
+        """Return the value on this server; 0 if no client has added to the counter."""
         response = await _read(self._session, self._full, DataType.COUNTER)
-        return int(response.data) if response is not None and response.data else 0
+        if response is None or not response.data:
+            return 0
+        return int(response.data)
 
 
 class CrdtMaxRegister:
-    """The highest whole number that any client has written. `Crdts.max_register` returns it."""
+    """A register that keeps the highest integer that any client has written. `Crdts.max_register` returns it."""
 
     def __init__(self, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
         self._session = session
@@ -156,28 +180,35 @@ class CrdtMaxRegister:
         self._acl = acl
 
     async def write(self, number: int) -> int:
-        """Raise the value to `number` unless it is higher already, and return the value on this server."""
-        _require_whole("number", number)
-        return int((await _write(self._session, self._full, self._acl, DataType.MAXIMUM, b"%d" % number)).data or 0)
+        """Raise the value to `number`, unless it is already higher. Returns the resulting value on this server."""
+        _require_integer("number", number)
+        response = await _write(self._session, self._full, self._acl, DataType.MAXIMUM, b"%d" % number)
+        return int(response.data or 0)
 
     async def value(self) -> int | None:
         """Return the value on this server, or None if no client has written a value.
 
-        Creating the znode without data, as `Client.ensure_path` does, writes 0.
+        Creating the znode without data, as `Client.ensure_path` does, counts as writing 0.
         """
         response = await _read(self._session, self._full, DataType.MAXIMUM)
-        return int(response.data) if response is not None and response.data else None
+        if response is None or not response.data:
+            return None
+        return int(response.data)
 
 
 class Texts(NamedTuple):
-    """The current `texts` of a register. Pass `seen` to `CrdtRegister.write` to replace exactly these texts."""
+    """The content of a `CrdtRegister`.
+
+    - `texts`: the current texts. There are several if clients have written concurrently.
+    - `seen`: an opaque version. Pass it to `CrdtRegister.write` to replace exactly these texts.
+    """
 
     texts: tuple[str, ...]
     seen: bytes
 
 
 class CrdtRegister:
-    """One line of text, or several texts if clients have written at the same time. `Crdts.register` returns it."""
+    """A register for one line of text, which keeps all the texts of concurrent writes. `Crdts.register` returns it."""
 
     def __init__(self, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
         self._session = session
@@ -185,29 +216,43 @@ class CrdtRegister:
         self._acl = acl
 
     async def read(self) -> Texts:
-        """Return the current texts, which are empty if no client has written a text."""
+        """Return the current texts. There are none if no client has written to the register."""
         response = await _read(self._session, self._full, DataType.REGISTER)
-        return Texts((), NOTHING_SEEN) if response is None else _texts_of(response)
+        return Texts((), NOTHING_SEEN) if response is None else _parse_texts(response)
 
     async def write(self, text: str, seen: bytes | None = None) -> Texts:
-        """Replace the texts that were read with `seen`, or by default all texts that this server has.
+        """Replace the register's texts with a new text.
 
-        A text that this server has not received yet is not replaced. An empty `text` clears the register: a read then
-        returns no texts, unless another client has written a text at the same time.
+            current = await register.read()
+            await register.write("blue", current.seen)
 
-        Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied.
+        A text that this server has not received yet is never replaced.
+
+        Arguments:
+
+        - `text`: one line of text. An empty text clears the register, so that a read returns no texts unless another
+          client has written concurrently.
+        - `seen`: `Texts.seen` from an earlier call, to replace only the texts that this call returned. By default, all
+          texts that this server has are replaced.
+
+        Returns the texts after the write.
+
+        Raises:
+
+        - `ConnectionLost`: the reply was lost, so the write may or may not have been applied.
         """
         require_type("text", text, str)
-        return _texts_of(await _write(self._session, self._full, self._acl, DataType.REGISTER, text.encode(), seen))
+        response = await _write(self._session, self._full, self._acl, DataType.REGISTER, text.encode(), seen)
+        return _parse_texts(response)
 
 
-def _texts_of(response: CrdtResponse) -> Texts:
-    text = (response.data or b"").decode()
-    return Texts(tuple(text.split("\n")) if text else (), response.seen or NOTHING_SEEN)
+def _parse_texts(response: CrdtResponse) -> Texts:
+    lines = response.data.decode().split("\n") if response.data else []
+    return Texts(tuple(lines), response.seen or NOTHING_SEEN)
 
 
 class CrdtSet:
-    """A set of names that only grows. Each element is a child of the set's znode. `Crdts.grow_only_set` returns it."""
+    """A grow-only set of names. Each element is a child of the set's znode. `Crdts.grow_only_set` returns it."""
 
     def __init__(self, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
         self._session = session
@@ -215,35 +260,41 @@ class CrdtSet:
         self._acl = acl
 
     async def add(self, element: str) -> None:
-        """Add `element`, which must be a valid name of a znode. Adding it again has no effect."""
-        path = self._path_of(element)
+        """Add `element`, which must be a valid znode name. Adding is idempotent."""
+        path = self._build_element_path(element)
         try:
             await _write(self._session, path, self._acl, DataType.SET, b"")
-        except NoNode:
+        except NoNode:  # the set's own znode is missing
             await _write(self._session, self._full, self._acl, DataType.SET, b"")
             await _write(self._session, path, self._acl, DataType.SET, b"")
 
     async def contains(self, element: str) -> bool:
-        """Return whether this server has `element`."""
-        return await _read(self._session, self._path_of(element), DataType.SET) is not None
+        """Return whether the set on this server contains `element`."""
+        response = await _read(self._session, self._build_element_path(element), DataType.SET)
+        return response is not None
 
     async def elements(self) -> frozenset[str]:
-        """Return the elements that this server has. The set is empty if its znode does not exist."""
+        """Return the elements of the set on this server. The set is empty if its znode does not exist."""
         if await _read(self._session, self._full, DataType.SET) is None:
             return frozenset()
-        return frozenset(await ChildPages(self._session, self._full).read_all())
+        names = await ChildPages(self._session, self._full).read_all()
+        return frozenset(names)
 
-    def _path_of(self, element: str) -> str:
+    def _build_element_path(self, element: str) -> str:
+        """Validate an element, and return the path of its znode on the server."""
         require_type("element", element, str)
-        shown = self._session.chroot.to_client(self._full)
+        client_path = self._session.chroot.to_client(self._full)
         if not element or "/" in element:
-            raise ValueError(f"{shown}: an element is the name of a znode, without a slash, not {element!r}")
-        validate_path(join(shown, element))
+            raise ValueError(f"{client_path}: an element is the name of a znode, without a slash, not {element!r}")
+        validate_path(join(client_path, element))
         return join(self._full, element)
 
 
 class Crdts:
-    """The data types of CRDT subtrees; see `coord_client.crdt`. `Client.crdt` is this object."""
+    """Gives access to the counters, registers and sets in CRDT subtrees, as `Client.crdt`.
+
+    `coord_client.crdt` describes their guarantees.
+    """
 
     def __init__(self, session: Session, acl: tuple[ACL, ...]) -> None:
         self._session = session
@@ -253,7 +304,7 @@ class Crdts:
     def counter(self, path: str) -> CrdtCounter:
         """Return the counter at `path`, in a subtree with `kind=crdt type=counter`.
 
-        The ordinary counter, which needs no policy and gives unique values, is `Client.counter`.
+        For an ordinary counter, which needs no policy and returns unique values, use `Client.counter`.
         """
         return CrdtCounter(self._additions, self._session, self._session.chroot.to_server(path), self._acl)
 

@@ -1,6 +1,6 @@
 """Converts the values of records, configurations and items to the data of znodes, and back. No I/O.
 
-Each recipe names the type of its values with the argument `kind`. `bytes` are stored unchanged. Each other type is
+Each recipe takes the type of its values as the argument `kind`. `bytes` are stored unchanged. All other types are
 stored as JSON: see `coord_client.recipes._json_codec`.
 """
 
@@ -15,7 +15,7 @@ V = TypeVar("V")
 
 
 class Codec(Protocol[V]):
-    """The conversion of one type. `path` is the znode that an error names."""
+    """Encodes and decodes the values of one type. `path` is the znode to name in error messages."""
 
     def encode(self, path: str, value: V) -> bytes:
         """Return the data of a value. Raises `InvalidRecord` or `TypeError` unless `decode` would return that value."""

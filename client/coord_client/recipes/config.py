@@ -3,19 +3,20 @@
     await client.put("/config/limits", b'{"mails": 10}', make_parents=True)
 
     async with client.config("/config/limits", dict[str, int], default={}) as config:
-        print(config.value["mails"])                       # from memory, at any time
+        print(config.value["mails"])                       # a local read, at any time
 
-`config.changes()` gives the current state, and then each newer state.
+`config.changes()` yields the current state, and then each newer state.
 
-If the data is invalid, `value` keeps the last valid value, and `refused` holds the data and the error. If the client
-may no longer read the znode, the value stays too, `refused` has `NoAuth`, and `is_live` is False. Both cases are logged
-as warnings. If the znode is deleted, `value` is the default again; without a default, the last valid value stays.
+If the data is invalid, `value` keeps the last valid value, and `refused` holds the invalid data and the error. If the
+client may no longer read the znode, the value is also kept, `refused` holds a `NoAuth`, and `is_live` is False. Both
+cases are logged as warnings. If the znode is deleted, `value` falls back to the default, or keeps the last valid value
+if there is no default.
 
-Without a connection, the value stays, and `is_live` is False until the znode is read again. The client needs up to two
-thirds of the session timeout to notice a silent network, so a live value can be that old. The value may skip versions.
-It returns to an older version only if the cluster was restored or replaced.
+While the client is disconnected, the value is kept, and `is_live` is False until the znode has been read again. The
+client needs up to two thirds of the session timeout to notice a silent network, so even a live value can be that old.
+The value may skip versions, but it goes back to an older version only if the cluster was restored or replaced.
 
-A configuration uses one-shot watches, so it also works with ZooKeeper's servers.
+A configuration uses one-shot watches, so it also works with ZooKeeper servers.
 """
 
 from __future__ import annotations
@@ -50,17 +51,22 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 START_TIMEOUT: Final = 2.0
-"""Seconds after which a configuration of a client with `wait=False` begins with its default. The wait for a connection
-counts from `connect`, so several configurations wait only once. A read on a connection counts from its own start.
-That is enough for a handshake across continents, and for the election of a leader."""
+"""Seconds after which a configuration starts with its default, if the client was opened with `wait=False`.
+
+The wait for a connection counts from `connect`, so several configurations share one wait. Once there is a connection,
+the read gets this much time of its own. It is enough for a handshake across continents, and for a leader election."""
 
 CHECK_INTERVAL: Final = 10.0
-"""Seconds between two checks of the znode's `Stat`. No event reports a new ACL, and a server drops a watch without an
-event if the znode changes while the client may not read it."""
+"""Seconds between two checks of the znode's `Stat`. Polling is needed because no event reports a new ACL, and because a
+server silently drops a watch if the znode changes while the client may not read it."""
 
 
 class RejectedData(NamedTuple):
-    """Invalid data of a configuration. If the client may not read the znode, `data` is empty and `stat` is None."""
+    """Data that a configuration could not use, and the reason.
+
+    `data` and `stat` are the znode's content and metadata. If the client may not read the znode, `data` is empty and
+    `stat` is None.
+    """
 
     data: bytes
     stat: Stat | None
@@ -69,9 +75,12 @@ class RejectedData(NamedTuple):
 
 
 class ConfigState(NamedTuple, Generic[T]):
-    """The value of a configuration and its status at one time.
+    """The value and the status of a configuration at one point in time, as `ConfigCache.changes` yields it.
 
-    `ConfigCache` explains `value`, `stat`, `refused` and `is_live`.
+    - `value`: the latest valid value, or the default.
+    - `stat`: the znode's `Stat` when it had that value; None if the znode does not exist, or has had no valid value.
+    - `refused`: the znode's current data and the error, if that data is invalid or unreadable; otherwise None.
+    - `is_live`: whether the value is following the znode's changes.
     """
 
     value: T
@@ -82,10 +91,15 @@ class ConfigState(NamedTuple, Generic[T]):
 
 @made_by("client.config(path)")
 class ConfigCache(Generic[T]):
-    """A configuration in memory. `Client.config` opens it.
+    """A local cache of one znode's parsed data, which follows the znode's changes.
 
-    After the end of its scope, `is_live` is False, and a read of the value raises `RuntimeError`. With the async
-    client, each use in another thread raises `RuntimeError` too.
+    `Client.config` opens it:
+
+        async with client.config("/config/limits", dict[str, int], default={}) as config:
+            print(config.value.get("mails"))
+
+    After the block has ended, `is_live` is False, and reading the value raises `RuntimeError`. The async client's cache
+    also raises `RuntimeError` if it is used from another thread.
     """
 
     def __init__(self, *, client: BaseClient, path: str, parse: Callable[[bytes], T], default: T) -> None:
@@ -94,7 +108,7 @@ class ConfigCache(Generic[T]):
         self._client = client
         self._parse = parse
         self._default = default
-        """`...` if there is no default. The scope then begins only with a valid value."""
+        """`...` if there is no default. Opening the configuration then requires a valid value."""
         self._state = ConfigState(default, None, None, is_live=False)
         self._since = anyio.current_time()
         self._znode: Znode | None = None
@@ -102,9 +116,9 @@ class ConfigCache(Generic[T]):
         self._transport: Transport | None = None
         """Connection of the latest read."""
         self._zxid = 0
-        """Zxid up to which the latest read has shown all writes."""
-        self._unchanged: Watch | None = None
-        """Watch that was set before the latest read or check; None while a read or check is under way."""
+        """The latest read reflects all writes up to this zxid."""
+        self._change_watch: Watch | None = None
+        """The watch that was set before the latest read or check; None while a read or check is in progress."""
         self._reading = anyio.Lock()
         """Held during a read. Tasks wake in any order, so concurrent reads could store the older result last."""
         self._readers: list[Mailbox[ConfigState[T]]] = []
@@ -112,29 +126,30 @@ class ConfigCache(Generic[T]):
 
     @property
     def value(self) -> T:
-        """Latest valid value, or the default."""
+        """The latest valid value, or the default."""
         return self._current().value
 
     @property
     def stat(self) -> Stat | None:
-        """`Stat` of the znode when it had `value`; None if the znode does not exist or had no valid value yet."""
+        """The znode's `Stat` when it had `value`; None if the znode does not exist, or has had no valid value yet."""
         return self._current().stat
 
     @property
     def version(self) -> int | None:
-        """Version of the znode that holds `value`. Pass it to `set` so that a newer value is not overwritten."""
-        return stat.version if (stat := self.stat) is not None else None
+        """The znode's version when it had `value`, or None. Pass it to `set` to avoid overwriting a newer value."""
+        stat = self.stat
+        return None if stat is None else stat.version
 
     @property
     def refused(self) -> RejectedData | None:
-        """Current data of the znode and the error, if the data is invalid or unreadable; otherwise None."""
+        """The znode's current data and the error, if that data is invalid or unreadable; otherwise None."""
         return self._current().refused
 
     @property
     def is_live(self) -> bool:
-        """Whether the znode was read on the current connection, so that `value` follows its changes.
+        """Whether `value` is following the znode's changes, because the znode was read on the current connection.
 
-        This is also False after a pause of the process that the session may not have survived.
+        This is also False after the process was paused for so long that the session may have expired.
         """
         session = self._client.session
         session.require_own_loop()
@@ -142,16 +157,20 @@ class ConfigCache(Generic[T]):
 
     @property
     def since(self) -> float:
-        """Time at which `is_live` last changed or the scope began, on the clock of `anyio.current_time()`."""
+        """Time at which `is_live` last changed, or at which the cache was opened, on the `anyio.current_time` clock."""
         self._client.session.require_own_loop()
         return self._since
 
     @scope_function
     async def changes(self) -> AsyncIterator[Stream[ConfigState[T]]]:
-        """`async with config.changes() as changes: async for state in changes: …`
+        """Subscribe to the changes of the configuration.
 
-        Yields the current state, then each newer one. A slow reader skips states that were replaced in the meantime,
-        but always receives the newest. The iteration ends with the configuration's scope, or with its client.
+            async with config.changes() as changes:
+                async for state in changes:
+                    print(state.value, state.is_live)
+
+        The stream yields the current `ConfigState`, and then each newer one. A slow reader skips intermediate states,
+        but always receives the newest. The stream ends when the configuration or its client is closed.
         """
         reader: Mailbox[ConfigState[T]] = Mailbox(1, self._client.session.require_answer)
         reader.put(self._current())
@@ -159,7 +178,10 @@ class ConfigCache(Generic[T]):
             yield reader
 
     async def refresh(self) -> None:
-        """Read the znode now, so that `value` includes this client's own writes. Raises the errors of a connection."""
+        """Read the znode now, so that `value` includes this client's own writes.
+
+        Raises connection errors such as `ConnectionLost`, like any other read.
+        """
         self._current()
         await self._read()
 
@@ -180,13 +202,18 @@ class ConfigCache(Generic[T]):
             await self._read()
         else:
             with anyio.move_on_after(START_TIMEOUT), suppress(*TEMPORARY):
-                await self._read(max(0, session.started_at + START_TIMEOUT - anyio.current_time()))
+                connect_timeout = max(0, session.started_at + START_TIMEOUT - anyio.current_time())
+                await self._read(connect_timeout)
             if self._transport is None:
                 log.warning("%s: using the default until a server answers: %s", self.path, session.last_error)
-        value, _, refused, _ = self._state
-        if refused is not None and (value is ... or refused.stat is None):
-            raise refused.error
-        if value is ...:
+
+        has_value = self._state.value is not ...
+        refused = self._state.refused
+        if refused is not None:
+            is_unreadable = refused.stat is None
+            if is_unreadable or not has_value:
+                raise refused.error
+        if not has_value:
             raise NoNode(self.path, "create the znode, or pass a default")
 
     async def _follow(self) -> None:
@@ -208,47 +235,55 @@ class ConfigCache(Generic[T]):
 
     async def _watch(self) -> None:
         """Set a watch, read the znode if it has changed, and wait for the watch or for the next check."""
-        stat, watch = None, Watch()  # this watch never fires
+        stat = None
+        watch = Watch()  # a placeholder that never fires, in case the ACL refuses a real watch
         try:
             with suppress(NoAuth):
                 stat, watch = await self._client.exists_and_watch(self.path)
-            if not self._state.is_live or stat != (self._znode and self._znode.stat):
+            known_stat = None if self._znode is None else self._znode.stat
+            if not self._state.is_live or stat != known_stat:
                 await self._read()
-            self._unchanged = watch
+
+            self._change_watch = watch
             with anyio.move_on_after(CHECK_INTERVAL):
                 await watch.wait()
         except CoordError:
             self._mark_stale()
             raise
         finally:
-            self._unchanged = None
+            self._change_watch = None
             watch.cancel()
 
-    def _shows(self, zxid: int) -> bool:
-        """Return whether the state has all writes up to `zxid`, which the client has seen in an answer or an event."""
+    def _has_caught_up(self, zxid: int) -> bool:
+        """Return whether the state reflects all writes up to `zxid`, which the client has seen in a reply or event."""
         if self._transport is None or self._transport is not self._client.session.transport:
             return False
-        is_unchanged = self._state.is_live and self._unchanged is not None and not self._unchanged.has_fired
+        is_unchanged = self._state.is_live and self._change_watch is not None and not self._change_watch.has_fired
         return is_unchanged or self._zxid >= zxid
 
-    async def _read(self, timeout: float | None = None, *, needed: int | None = None) -> None:
-        """Read the znode, and store the result. `timeout`: seconds to wait for a connection.
+    async def _read(self, timeout: float | None = None, *, min_zxid: int | None = None) -> None:
+        """Read the znode, and store the result. Wait at most `timeout` seconds for a connection.
 
-        With `needed`, the read of another task is enough if it has shown the writes up to that zxid.
+        With `min_zxid`, the read is skipped if another task's read has already caught up with that zxid.
         """
         session = self._client.session
         while True:
             with suppress(ClusterReset):
                 await session.wait_connected(timeout)
                 async with self._reading:
-                    if needed is not None and self._shows(needed):
+                    if min_zxid is not None and self._has_caught_up(min_zxid):
                         return
-                    transport, zxid = session.transport, session.seen_zxid
+
+                    transport = session.transport
+                    zxid = session.seen_zxid
                     if transport is not self._transport:
-                        await self._client.sync(self.path)  # the server may lag behind the value that is known
+                        await self._client.sync(self.path)  # the new server may lag behind the value that we have
                     result = await self._fetch()
+
+                    # If the connection has changed during the read, discard the result and read again.
                     if transport is not None and transport is session.transport:
-                        self._transport, self._zxid = transport, zxid
+                        self._transport = transport
+                        self._zxid = zxid
                         self._store(result)
                         return
 
@@ -260,29 +295,45 @@ class ConfigCache(Generic[T]):
 
     def _store(self, result: Znode | NoNode | NoAuth) -> None:
         """Publish the result of a read, if it differs from the previous result."""
-        known, self._znode = self._znode, result if isinstance(result, Znode) else None
-        value, stat, refused, was_live = self._state
         if isinstance(result, NoAuth):
-            if refused is None or refused.stat is not None:
-                log.warning("%s: keeping the last value: the ACL does not let this client read the znode", self.path)
-                self._publish(ConfigState(value, stat, RejectedData(b"", None, result), is_live=False))
+            self._on_unreadable(result)
         elif isinstance(result, NoNode):
-            if known is not None or not was_live:
-                self._publish(ConfigState(value if self._default is ... else self._default, None, None, is_live=True))
-        elif known is None or (known.data, known.stat.mzxid) != (result.data, result.stat.mzxid):
-            self._publish(self._parsed(result))
-        elif not was_live:
+            self._on_missing()
+        else:
+            self._on_found(result)
+
+    def _on_unreadable(self, error: NoAuth) -> None:
+        self._znode = None
+        refused = self._state.refused
+        was_unreadable = refused is not None and refused.stat is None
+        if not was_unreadable:
+            log.warning("%s: keeping the last value: the ACL does not let this client read the znode", self.path)
+            self._publish(self._state._replace(refused=RejectedData(b"", None, error), is_live=False))
+
+    def _on_missing(self) -> None:
+        existed = self._znode is not None
+        self._znode = None
+        if existed or not self._state.is_live:
+            value = self._state.value if self._default is ... else self._default
+            self._publish(ConfigState(value, None, None, is_live=True))
+
+    def _on_found(self, znode: Znode) -> None:
+        previous = self._znode
+        self._znode = znode
+        if previous is None or previous.data != znode.data or previous.stat.mzxid != znode.stat.mzxid:
+            self._publish(self._parse_state(znode))
+        elif not self._state.is_live:
             self._publish(self._state._replace(is_live=True))
 
-    def _parsed(self, znode: Znode) -> ConfigState[T]:
+    def _parse_state(self, znode: Znode) -> ConfigState[T]:
         """Return the state for a new version of the znode."""
         data, stat = znode
         try:
             return ConfigState(call_application(self._parse, data), stat, None, is_live=True)
         except Exception as error:  # `parse` may raise anything for invalid data
-            kind = type(error).__name__  # the error's text may quote the data, which may be secret
+            error_type = type(error).__name__  # the error's text may quote the data, which may be secret
             message = "%s: ignored version %d, which cannot be parsed: %s; `config.refused.error` has the reason"
-            log.warning(message, self.path, stat.version, kind)
+            log.warning(message, self.path, stat.version, error_type)
             return self._state._replace(refused=RejectedData(data, stat, error), is_live=True)
 
     def _mark_stale(self) -> None:
@@ -298,16 +349,16 @@ class ConfigCache(Generic[T]):
 
 
 class _ConfigCopy(NamedTuple):
-    """A configuration as a `Copy`."""
+    """Adapts a configuration to the `Copy` protocol, through which a new grant waits for local caches to catch up."""
 
     cache: ConfigCache[Any]
 
     def is_behind(self, zxid: int) -> bool:
-        return not self.cache._shows(zxid)
+        return not self.cache._has_caught_up(zxid)
 
     async def catch_up(self, zxid: int) -> None:
         try:
-            await self.cache._read(needed=zxid)
+            await self.cache._read(min_zxid=zxid)
         except ApiError as error:
             if isinstance(error, TEMPORARY):
                 raise
@@ -318,11 +369,13 @@ class _ConfigCopy(NamedTuple):
 def parser_for(
     path: str, kind: object, parse: Callable[[bytes], Any] | None, converter: Converter | None
 ) -> Callable[[bytes], Any]:
-    """Return the function that converts the data, for the arguments of `Client.config`. Raises `TypeError`."""
+    """Return the function that parses the znode's data, given the arguments of `Client.config`. Raises `TypeError`."""
     if inspect.isroutine(kind) or isinstance(kind, partial):
         raise TypeError(f"{path}: the second argument is the type of the value; pass a function as `parse=`")
     if parse is None:
-        return partial(codec_for(path, kind, converter).decode, path)
+        codec = codec_for(path, kind, converter)
+        return partial(codec.decode, path)
+
     if kind is not bytes or converter is not None:
         raise TypeError(f"{path}: `parse` replaces the type and the converter; pass only one of them")
     if not callable(parse):
@@ -338,7 +391,7 @@ async def config(
 ) -> AsyncIterator[ConfigCache[Any]]:
     """Open a configuration: see `Client.config`."""
     client.session.require_own_loop()
-    client.session.chroot.to_server(path)  # refuses an invalid path, also during an outage
+    client.session.chroot.to_server(path)  # validates the path, even while no server is reachable
     cache = ConfigCache(client=client, path=path, parse=parse, default=default)
     try:
         await cache._start()

@@ -6,16 +6,15 @@
 
     load = client.counter("/load", default=0.0)     # floats, because the default is a float
 
-The number is stored as text in the znode's data, in the format of kazoo's `Counter`, so that kazoo's clients can use
-the same counter. A znode without data has the default value. Curator's counters are binary (4 or 8 bytes) and are
-refused.
+The number is stored as text in the znode's data. This is the format of kazoo's `Counter`, so kazoo clients can share
+the counter. A znode without data has the default value. Curator's counters are binary (4 or 8 bytes), and are refused.
 
-Expiry: with `ttl`, the servers delete the znode when it had no addition for that many seconds, and the counter has its
-default value again. The servers look for such znodes every 10 s. The addition that creates the znode sets the znode's
-ttl. For a rate limit, put the number of the time window into the path.
+Expiry: with `ttl`, the servers delete the znode after that many seconds without an addition, which resets the counter
+to its default. The servers look for expired znodes every 10 s. The TTL is set by the addition that creates the znode.
+For a rate limit, put the number of the time window into the path.
 
-The servers compute the sum, so an addition is one request, however many clients add. It counts exactly once, like any
-other write. `add` needs coord's servers.
+The servers compute the sum, so an addition is a single request, however many clients are adding. Like any other write,
+it takes effect exactly once. `add` needs coord's servers.
 """
 
 from typing import Generic, NamedTuple, TypeVar
@@ -36,7 +35,7 @@ Number = TypeVar("Number", int, float)
 
 
 class Added(NamedTuple, Generic[Number]):
-    """Result of `add`: the new `value` and the `previous` value. No other addition happened between the two values."""
+    """The result of `Counter.add`: the new `value` and the `previous` value, with no other addition between them."""
 
     value: Number
     previous: Number
@@ -44,7 +43,10 @@ class Added(NamedTuple, Generic[Number]):
 
 @made_by("client.counter(path)")
 class Counter(Generic[Number]):
-    """A number in a znode, with exactly-once additions. `Client.counter` returns it."""
+    """A number that many clients share, and to which each addition is applied exactly once.
+
+    `Client.counter` returns it.
+    """
 
     def __init__(self, *, client: BaseClient, path: str, default: int | float, ttl: float | None) -> None:
         require_type("default", default, int, float)
@@ -56,13 +58,17 @@ class Counter(Generic[Number]):
         self.default: Number = self._kind(default)
         """Value of the counter before the first addition."""
         self._client = client
-        mode = CreateMode.PERSISTENT if ttl is None else CreateMode.PERSISTENT_WITH_TTL
-        self._znode = Parent(path, mode=mode, ttl_ms=round((ttl or 0) * 1000))
+        if ttl is None:
+            self._znode = Parent(path, mode=CreateMode.PERSISTENT, ttl_ms=0)
+        else:
+            self._znode = Parent(path, mode=CreateMode.PERSISTENT_WITH_TTL, ttl_ms=round(ttl * 1000))
 
     async def value(self) -> Number:
-        """Return the number, or the default if the znode does not exist.
+        """Return the current value, or the default if the znode does not exist.
 
-        Raises `InvalidRecord` if the znode's data is not a number.
+        Raises:
+
+        - `InvalidRecord`: the znode's data is not a number.
         """
         try:
             data, _ = await self._client.get(self.path)
@@ -74,16 +80,32 @@ class Counter(Generic[Number]):
             raise InvalidRecord(self.path, f"{data[:MAX_NUMBER_LENGTH]!r} is not {self._kind.__name__}") from None
 
     async def add(self, amount: Number, *, fence: Check | None = None) -> Added[Number]:
-        """Add `amount`, which may be negative. Creates the znode and its parents if they are missing.
+        """Add to the counter atomically. The znode and its parents are created if they are missing.
 
-        `fence`: see `Held.fence`. Raises `InvalidRecord` if the znode's data is not a number, and `BadArguments` if
-        the sum would have more than 64 characters.
+            added = await client.counter("/visits").add(1)
+            print(added.previous, added.value)
+
+        Arguments:
+
+        - `amount`: the number to add, which may be negative.
+        - `fence`: with `fence=held.fence()`, the amount is added only if that lock is still held.
+
+        Returns the counter's values after and before this addition.
+
+        Raises:
+
+        - `InvalidRecord`: the znode's data is not a number.
+        - `BadArguments`: the sum would have more than 64 characters.
+        - `LockLost`: the fence was refused.
         """
-        amount = self._number(amount)
-        texts = repr(amount), repr(self.default)
-        if max(map(len, texts)) > MAX_NUMBER_LENGTH:
+        amount = self._convert(amount)
+        amount_text = repr(amount)
+        default_text = repr(self.default)
+        if len(amount_text) > MAX_NUMBER_LENGTH or len(default_text) > MAX_NUMBER_LENGTH:
             raise ValueError(f"{self.path}: a number has at most {MAX_NUMBER_LENGTH} characters")
-        addition = Extension(self.path, OpCode.ADD, lambda full: AddRequest(full, *texts, self._kind is float))
+        is_float = self._kind is float
+        addition = Extension(self.path, OpCode.ADD, lambda full: AddRequest(full, amount_text, default_text, is_float))
+
         await self._client.session.require_extensions(f"{self.path}: a counter needs coord's servers")
         try:
             results, _ = await commit_below(self._client, self._znode, [addition, *fencing(fence)])
@@ -94,10 +116,12 @@ class Counter(Generic[Number]):
                 raise
             remedy = "use `client.crdt.counter` in a subtree with type=counter, or choose another path"
             raise ExtensionError(self.path, f"`client.counter` does not work in a CRDT subtree; {remedy}") from None
+
         previous = self._kind(str(results[0]))
         return Added(previous + amount, previous)
 
-    def _number(self, number: int | float) -> Number:
+    def _convert(self, number: int | float) -> Number:
+        """Convert a number to the counter's type. Raises `ValueError` for a float in a counter of integers."""
         if self._kind is int and not isinstance(number, int):
             raise ValueError(f"{self.path}: the counter holds integers; to use {number!r}, pass a float as its default")
         return self._kind(number)

@@ -25,7 +25,7 @@ from coord_client import (
     SessionExpired,
 )
 from coord_client._session.lineage import Lineage
-from coord_client.recipes.replicated._backlog import MAX_PAUSE
+from coord_client.recipes.replicated._backlog import MAX_PAUSE_FACTOR
 from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, block, on_both_backends
@@ -254,7 +254,7 @@ async def test_update_that_keeps_losing_pauses_for_random_times_after_each_secon
     pauses = [round((later - earlier) / commit_seconds - 1, 2) for earlier, later in pairwise(runs)]
     assert set(pauses[::2]) == {0}
     assert len(set(pauses[1::2])) > 5
-    assert MAX_PAUSE / 2 < max(pauses) <= MAX_PAUSE
+    assert MAX_PAUSE_FACTOR / 2 < max(pauses) <= MAX_PAUSE_FACTOR
 
 
 @on_both_backends

@@ -30,12 +30,12 @@ from tests.sim.programs.replicated import ALL_KEYS_NAMED, OWN_REFUSAL
 @bug(scenarios.CONTENDED_REPLICAS, rules.SERIAL, is_slow=True)
 def absent_keys_are_not_checked(patch: pytest.MonkeyPatch) -> None:
     """An update commits although another client has created a record that the function has found absent."""
-    checks = _batch.checks_of
+    checks = _batch.build_checks
 
     def only_present(path: str, pzxid: int, mzxids: dict[str, int]) -> object:
         return checks(path, pzxid, {key: mzxid for key, mzxid in mzxids.items() if mzxid})
 
-    patch.setattr(_batch, "checks_of", only_present)
+    patch.setattr(_batch, "build_checks", only_present)
     on_refusal = Backlog.on_refusal
 
     def try_again(self: Backlog, batch: Batch, suspects: list[Update], error: Exception) -> None:
@@ -49,8 +49,8 @@ def absent_keys_are_not_checked(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CONTENDED_REPLICAS, rules.SERIAL, is_slow=True)
 def listing_is_not_checked(patch: pytest.MonkeyPatch) -> None:
     """An update commits although the keys over which its function has iterated have changed."""
-    checks = _batch.checks_of
-    patch.setattr(_batch, "checks_of", lambda path, _, mzxids: checks(path, ANY_ZXID, mzxids))
+    checks = _batch.build_checks
+    patch.setattr(_batch, "build_checks", lambda path, _, mzxids: checks(path, ANY_ZXID, mzxids))
 
 
 @bug(scenarios.REPLICAS, rules.SERIAL, rules.WHOLE, is_slow=True)
@@ -120,11 +120,11 @@ def job_of_a_raising_function_is_kept(patch: pytest.MonkeyPatch) -> None:
             finally:
                 jobs.extend(draft._attempt.jobs)
 
-        attempt = _draft.run(remember, *arguments)
+        attempt = _draft.run_attempt(remember, *arguments)
         attempt.jobs = jobs
         return attempt
 
-    patch.setattr(_mapping, "run", keep_jobs)
+    patch.setattr(_mapping, "run_attempt", keep_jobs)
 
 
 @bug(scenarios.CONTENDED_REPLICAS, rules.WHOLE, is_slow=True)
@@ -183,7 +183,7 @@ def replica_is_empty_during_a_reload(patch: pytest.MonkeyPatch) -> None:
     load = Replica._load
 
     async def forget_first(self: Replica, *, is_strict: bool) -> None:
-        old, self.moment = self.moment, Moment(self._full)
+        old, self.moment = self.moment, Moment(self._server_path)
         self._on_changed(set(old.records))
         await load(self, is_strict=is_strict)
 

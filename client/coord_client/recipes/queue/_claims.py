@@ -29,7 +29,7 @@ from coord_protocol.queues import (
 from coord_protocol.requests import OpCode
 
 SETTLED_AT_ONCE: Final = 100
-"""Number of free items in one transaction. If another client takes one of them, the transaction is repeated."""
+"""Number of free items settled per transaction. If another client takes one of them, the transaction is retried."""
 
 
 class ItemClaim(NamedTuple):
@@ -47,11 +47,11 @@ class ItemClaim(NamedTuple):
     """Watch of the claim's znode."""
 
 
-def settlement(claim: str, verdict: Verdict) -> Extension:
-    """Return the operation that ends the claim whose znode is `claim`: see `SettleRequest`."""
+def settlement(claim_path: str, verdict: Verdict) -> Extension:
+    """Return the operation that ends the claim at `claim_path`. See `SettleRequest`."""
     # The text of an exception can have lone surrogates, which UTF-8 cannot encode.
     error = verdict.error[:MAX_TEXT_LENGTH].encode(errors="replace").decode()
-    return Extension(claim, OpCode.SETTLE, lambda full: SettleRequest(full, verdict.how, verdict.delay_ms, error))
+    return Extension(claim_path, OpCode.SETTLE, lambda full: SettleRequest(full, verdict.how, verdict.delay_ms, error))
 
 
 class Claims:
@@ -63,112 +63,152 @@ class Claims:
         self._retry_delay_ms = retry_delay_ms
         self.health = ConsumerHealth(retry_delay_ms / 1000)
         self._first_waiter = anyio.Lock(fast_acquire=True)
-        """A connection gets one event for a free item. So only one task waits for it, and the others wait behind."""
+        """A connection gets one event per free item, so only one task waits for that event. Other tasks queue here."""
 
     async def require_coord(self) -> None:
         await self._client.session.require_extensions(f"{self.directory}: a queue needs coord's servers")
 
-    async def settle(self, claim: str, verdict: Verdict) -> None:
-        """End the claim whose znode is `claim`. Raises `NoNode` if the claim has ended."""
-        send, end = partial(commit, self._client.session, self._client.default_acl, ()), [settlement(claim, verdict)]
-        if not verdict.is_attempt:
-            end = [settlement(claim, Verdict(Settlement.UNDO)), settlement(parent_of(claim), verdict)]
+    async def settle(self, claim_path: str, verdict: Verdict) -> None:
+        """End the claim at `claim_path`. Raises `NoNode` if the claim has already ended."""
+        if verdict.is_attempt:
+            operations = [settlement(claim_path, verdict)]
+        else:
+            undo_claim = settlement(claim_path, Verdict(Settlement.UNDO))
+            move_item = settlement(parent_of(claim_path), verdict)
+            operations = [undo_claim, move_item]
+
+        send = partial(commit, self._client.session, self._client.default_acl, ())
         if verdict.is_lost:
             with suppress(*LOSS_MARK_REFUSALS):
-                await send(first=[loss_mark(claim), *end])
+                await send(first=[loss_mark(claim_path), *operations])
                 return
-        await send(first=end)
+        await send(first=operations)
 
     async def settle_free(self, names: Collection[str] | None, how: Settlement) -> list[str]:
-        """Move or delete the named items, or else all items. Skip held items, and return the other names."""
-        client, settled = self._client, []
+        """Move or delete the named items, or all items if `names` is None. Held items are skipped.
+
+        Returns the names of the settled items.
+        """
         await self.require_coord()
-        found = sorted(filter(is_item_name, await self._candidates(names)))
-        for start in range(0, len(found), SETTLED_AT_ONCE):
-            batch = found[start : start + SETTLED_AT_ONCE]
-            while batch:
-                operations = [settlement(join(self.directory, name), Verdict(how)) for name in batch]
-                try:
-                    await commit(client.session, client.default_acl, operations)
-                except (NoNode, NotEmpty, NodeExists) as error:
-                    batch.remove(split(error.path)[1])
-                else:
-                    settled += batch
-                    break
+        candidates = await self._find_candidates(names)
+        item_names = sorted(name for name in candidates if is_item_name(name))
+
+        settled = []
+        for start in range(0, len(item_names), SETTLED_AT_ONCE):
+            settled += await self._settle_batch(item_names[start : start + SETTLED_AT_ONCE], how)
         return settled
 
-    async def _candidates(self, names: Collection[str] | None) -> Collection[str]:
-        """Return the names to settle. Each missing name costs a request, so many names are compared with a list."""
+    async def _settle_batch(self, names: list[str], how: Settlement) -> list[str]:
+        """Settle items in one transaction, retrying without each item that is refused. Return the settled names."""
+        remaining = names.copy()
+        while remaining:
+            operations = [settlement(join(self.directory, name), Verdict(how)) for name in remaining]
+            try:
+                await commit(self._client.session, self._client.default_acl, operations)
+            except (NoNode, NotEmpty, NodeExists) as error:
+                _, refused_name = split(error.path)
+                remaining.remove(refused_name)
+            else:
+                break
+        return remaining
+
+    async def _find_candidates(self, names: Collection[str] | None) -> Collection[str]:
+        """Return the names that are worth trying to settle.
+
+        Each missing item costs a retry, so a long list of names is first checked against the directory.
+        """
         if names is not None and len(names) <= SETTLED_AT_ONCE:
             return names
+
         await self._client.sync(self.directory)
         try:
             children = await self._client.get_children(self.directory, in_pages=True)
         except NoNode:
             return []
-        return children if names is None else [name for name in children if name in names]
+        if names is None:
+            return children
+        return [name for name in children if name in names]
 
     async def claim_now(self) -> ItemClaim | None:
-        """Claim the first due item, or return None."""
+        """Claim the first due item. Return None if no item is due."""
         while True:
             with suppress(SessionExpired):  # a claim ends with its session, so even a sent claim can be repeated
-                found = await self._request(waits=False)
-                return found if isinstance(found, ItemClaim) else None
+                outcome = await self._send_claim(waits=False)
+                return outcome if isinstance(outcome, ItemClaim) else None
 
     async def claim(self, deadline: float) -> ItemClaim | None:
-        """Claim the first due item, or wait for one until `deadline`. The deadline does not end a request."""
-        found = await self._request(waits=True)
-        if isinstance(found, ItemClaim):
-            return found
+        """Claim the first due item, waiting for one until `deadline`. Return None at the deadline.
+
+        The deadline ends only the waiting. It does not interrupt a request that has been sent.
+        """
+        outcome = await self._send_claim(waits=True)
+        if isinstance(outcome, ItemClaim):
+            return outcome
+
         try:
             with anyio.CancelScope(deadline=deadline) as waiting:
                 await self._first_waiter.acquire()
             if waiting.cancelled_caught:
                 return None
+
             try:
-                while not isinstance(found, ItemClaim):
-                    if not await _wait_for_item(found, deadline):
+                while not isinstance(outcome, ItemClaim):
+                    if not await _wait_for_item(outcome, deadline):
                         return None
-                    found = await self._request(waits=True)
-                return found
+                    outcome = await self._send_claim(waits=True)
+                return outcome
             finally:
                 self._first_waiter.release()
         finally:
-            if isinstance(found, Watch):
-                found.cancel()
+            if isinstance(outcome, Watch):
+                outcome.cancel()
 
-    async def _request(self, *, waits: bool) -> ItemClaim | Watch | None:
-        """Send one claim. If no item is free, return the watch for a free item, or None if the server has set none."""
-        session, watch = self._client.session, Watch()
-        full = session.chroot.to_server(self.directory)
+    async def _send_claim(self, *, waits: bool) -> ItemClaim | Watch | None:
+        """Send one claim request, and return the claim.
+
+        If no item is free, returns the watch that fires when an item becomes free, or None if the server set no watch.
+        """
+        session = self._client.session
+        watch = Watch()
+        server_path = session.chroot.to_server(self.directory)
+        holder_name = self._client.name[:MAX_TEXT_LENGTH]
         health = self.health.at(anyio.current_time())
-        record = ClaimRequest(full, self._client.name[:MAX_TEXT_LENGTH], self._retry_delay_ms, waits, health)
-        request = Request(OpCode.CLAIM, record.encode(), full, watch=watch)
+        record = ClaimRequest(server_path, holder_name, self._retry_delay_ms, waits, health)
+        request = Request(OpCode.CLAIM, record.encode(), server_path, watch=watch)
+
         await session.wait_connected()
         await self.require_coord()
-        session_id, request.is_bound = session.session_id, True
+        session_id = session.session_id
+        request.is_bound = True
         try:
-            response = _response_of(await session.call(request))
+            response = _decode_response(await session.call(request))
             if not response.path:
                 return watch if response.is_watched else None
+
             path = session.chroot.to_client(response.path)
             claim = ItemClaim(path, request.zxid, session_id, response.attempt, response.data, response.error, watch)
-            return claim if response.is_watched and response.data is not None else await self._complete(claim)
+            if response.is_watched and response.data is not None:
+                return claim
+            return await self._complete(claim)
         except BaseException:
             watch.cancel()
-            if request.xid and not request.err:
+            if request.xid and not request.err:  # it was sent and not refused, so it may have claimed an item
                 await clean_up(self._client, partial(self._undo, request))
             raise
 
     async def _complete(self, claim: ItemClaim) -> ItemClaim | None:
-        """Read and watch what a reply lacks. Return None if another client has deleted the claim meanwhile."""
-        client, item = self._client, parent_of(claim.path)
+        """Read the data and set the watch that the claim's reply lacked.
+
+        Returns None if another client has deleted the claim in the meantime.
+        """
+        client = self._client
+        item_path = parent_of(claim.path)
         claim.watch.cancel()
         try:
-            data, _ = await client.get(item)
+            data, _ = await client.get(item_path)
             error = b""
             with suppress(NoNode):
-                error, _ = await client.get(join(item, ERROR))
+                error, _ = await client.get(join(item_path, ERROR))
             _, watch = await client.get_and_watch(claim.path)
         except NoNode:
             return None
@@ -177,22 +217,29 @@ class Claims:
         return claim._replace(data=data, error=error.decode(errors="replace"), watch=watch)
 
     async def _undo(self, request: Request) -> None:
-        """Return the item of a claim whose caller has stopped waiting, and take back the attempt."""
+        """Give back the item of a claim whose caller has stopped waiting. The attempt does not count."""
         session = self._client.session
         await session.wait_for_outcome(request)
-        if request.state is RequestState.ANSWERED and not request.err and (path := _response_of(request).path):
-            await self.settle(session.chroot.to_client(path), Verdict(Settlement.UNDO))
+        if request.state is not RequestState.ANSWERED or request.err:
+            return
+
+        response = _decode_response(request)
+        if response.path:
+            await self.settle(session.chroot.to_client(response.path), Verdict(Settlement.UNDO))
 
 
 async def _wait_for_item(watch: Watch | None, deadline: float) -> bool:
     """Wait until an item may be free. Return False at the deadline."""
     with anyio.CancelScope(deadline=deadline):
-        await (anyio.sleep(RETRY_PAUSE) if watch is None else watch.wait())
+        if watch is None:
+            await anyio.sleep(RETRY_PAUSE)
+        else:
+            await watch.wait()
         return True
     return False
 
 
-def _response_of(request: Request) -> ClaimResponse:
-    if len(request.frame) == ANSWER_OFFSET:  # the recalled outcome of a claim without an item
+def _decode_response(request: Request) -> ClaimResponse:
+    if len(request.frame) == ANSWER_OFFSET:  # the recalled outcome of a claim that got no item has no body
         return ClaimResponse("", 0, None, "", is_watched=False)
     return ClaimResponse.decode(request.frame, ANSWER_OFFSET)

@@ -15,7 +15,7 @@ from coord_client._runtime.callbacks import call_application
 from coord_client._session.watches import WatchEvent
 from coord_client.recipes._codec import Codec
 from coord_client.recipes.queue._claims import ItemClaim, settlement
-from coord_client.recipes.queue._producer import milliseconds
+from coord_client.recipes.queue._producer import to_milliseconds
 from coord_client.recipes.queue._retries import Verdict
 from coord_protocol.errors import CoordError, LockLost, NoNode, SessionExpired
 from coord_protocol.paths import parent_of, split
@@ -27,42 +27,47 @@ _CLAIM_DELETED: Final = "the item or our claim was deleted"
 
 
 class ItemState(Enum):
-    """How far a held item is settled."""
+    """The state of an item, from its claim to its settlement."""
 
     TAKEN = auto()
-    """The body has not begun."""
+    """The item is claimed, but the consumer's block has not started yet."""
 
     HELD = auto()
+    """The consumer's block is running."""
 
     SETTLING = auto()
-    """A call waits for the transaction that ends the claim."""
+    """`consume` or `requeue` is waiting for the transaction that ends the claim."""
 
     IN_DOUBT = auto()
-    """That call has ended without an outcome. The transaction may still be applied."""
+    """`consume` or `requeue` has ended without an outcome. Its transaction may still be applied."""
 
     SETTLED = auto()
     """The item has left its directory."""
 
     GIVEN_BACK = auto()
-    """The body is cancelled, and its end returns the item to the queue as after a failed attempt."""
+    """`release` has cancelled the block. When the block ends, the item returns to the queue as a failed attempt."""
 
     HANDED_OVER = auto()
-    """The item is given back in a planned stop. The attempt does not count, as the item has not failed."""
+    """`release` was called during a graceful shutdown. The item has not failed, so the attempt does not count."""
 
 
 class Item(Grant, Generic[V]):
-    """An item that this client holds. A job that returns counts as finished, and its item is consumed.
+    """An item that this client has taken from a queue, and holds while it processes it.
 
-    A job that may take longer than its queue's `grace_period` can check `should_stop`, save its progress, and call
-    `release`.
+    `Queue.take` and `Queue.run` provide the item. A job that returns normally counts as finished, and its item is
+    consumed.
+
+    A job that may run longer than its queue's `grace_period` should check `should_stop` regularly. During a graceful
+    shutdown, it can then save its progress and call `release`.
     """
 
     _is_job = True
 
     def __init__(self, client: BaseClient, claim: ItemClaim, codec: Codec[V], grace_period: float) -> None:
-        """Begin the grant for a claim. The caller must remove it from the session's grants."""
+        """Start the grant for a claim. The caller must later remove it from the session's grants."""
         assert claim.data is not None, "an unreadable item is not given to the application"
-        session, path = client.session, parent_of(claim.path)
+        session = client.session
+        path = parent_of(claim.path)
         super().__init__(
             f"<{path}, attempt {claim.attempt}>",
             claim.token,
@@ -74,19 +79,20 @@ class Item(Grant, Generic[V]):
         self.path: str = path
         """Path of the item's znode."""
         self.name: str = split(path)[1]
-        """Znode name `item-<priority>-<number>`, which `put` has returned. The item keeps it, also as a dead letter."""
+        """The name that `put` returned: `item-<priority>-<number>`. It never changes, even for a dead letter."""
         self.data: bytes = claim.data
         """Data of the item, as it is stored."""
         self.attempt: int = claim.attempt
-        """Number of times that the item was taken, including this time. A requeued item counts from 1 again."""
+        """Number of times that the item has been taken, including this time. A requeued item starts again at 1."""
         self.last_error: str | None = claim.error or None
-        """Type and message of the error that has ended the latest failed attempt; None if no attempt had an error."""
+        """Type and message of the error that ended the latest failed attempt; None if no attempt had an error."""
         self._client = client
         self._claim = claim
         self._codec = codec
         self._state = ItemState.TAKEN
         self._delay_ms: int | None = None
-        """The delay that `release` has named."""
+        """The delay that was passed to `release`, if any."""
+
         session.grants.add(self)
         if claim.session_id != session.session_id:
             self._lose(SESSION_EXPIRED)
@@ -94,7 +100,7 @@ class Item(Grant, Generic[V]):
 
     @property
     def value(self) -> V:
-        """The item's data as an object of the queue's type. Raises `InvalidRecord` if the data cannot be decoded."""
+        """The item's data, decoded as the queue's type. Raises `InvalidRecord` if the data cannot be decoded."""
         return self._decoded
 
     @cached_property
@@ -107,36 +113,62 @@ class Item(Grant, Generic[V]):
         return self._state in (ItemState.SETTLED, ItemState.GIVEN_BACK, ItemState.HANDED_OVER)
 
     async def consume(self, *operations: Op, fence: Check | None = None) -> None:
-        """Delete the item now, in one transaction with `operations`. Leave the body after this.
+        """Delete the item now, atomically with other writes, so that those writes happen exactly once.
 
-        If one of `operations` fails, raises its error, with `op_index` counted within `operations`; we still hold the
-        item then. Raises `LockLost` if we no longer held the item. `fence`: the fence of another grant.
+        The end of the block consumes the item anyway, so call this only to add operations. Leave the block afterwards.
+
+            async with queue.take() as item:
+                await item.consume(Create("/results/" + item.name, b"done"))
+
+        Arguments:
+
+        - `operations`: operations to apply in the same transaction, such as `Create` and `Set`.
+        - `fence`: with `fence=held.fence()`, the transaction also fails if that lock has been lost.
+
+        Raises:
+
+        - `LockLost`: this client no longer holds the item, or the fence was refused.
+        - `ApiError`: one of the operations failed. The error's `op_index` is its position in `operations`, and this
+          client still holds the item.
+        - `RuntimeError`: the item was already consumed, requeued or released.
         """
         await self._settle(Settlement.CONSUME, [*operations, *fencing(fence)])
 
     async def requeue(self) -> None:
-        """Move the item to the end of its queue, with all its attempts again. Leave the body after this.
+        """Move the item to the end of its queue, and reset its attempts. Leave the block afterwards.
 
-        A dead letter returns to the queue from which it came. Raises `LockLost` if we no longer held the item.
+        A dead letter returns to the queue that it came from.
+
+        Raises:
+
+        - `LockLost`: this client no longer holds the item.
+        - `RuntimeError`: the item was already consumed, requeued or released.
         """
         await self._settle(Settlement.TO_ITEMS, [])
 
     def release(self, *, delay: float | None = None) -> None:
-        """Return the item to the queue. The body is cancelled without a grace period, as it need not finish the job.
+        """Give up the job, and return the item to the queue.
 
-        `delay`: seconds before the next attempt, in place of the queue's growing delay. To store an error with the
-        item, raise the error directly after this call.
+        The block ends without a grace period, because it no longer needs to finish the job. In async code, the block is
+        cancelled. In a thread, its next blocking call raises `ScopeEnded`. To store an error with the item, raise that
+        error directly after this call.
 
-        The take counts like a failed attempt, except in a planned stop. After the end of the body, the call does
-        nothing.
+        The take counts as a failed attempt, except during a graceful shutdown. After the block has ended, this call
+        does nothing.
+
+        Arguments:
+
+        - `delay`: seconds before the next attempt. By default, the queue's exponential backoff applies.
         """
         self._client.session.require_own_loop()
-        delay_ms = self._delay_ms if delay is None else milliseconds(self.path, delay=delay)
-        if self._phase is not Phase.RELEASED:
-            if self._state is not ItemState.SETTLED:
-                self._state = ItemState.HANDED_OVER if self._phase is Phase.STOPPING else ItemState.GIVEN_BACK
-                self._delay_ms = delay_ms
-            self._finish()
+        delay_ms = self._delay_ms if delay is None else to_milliseconds(self.path, "delay", delay)
+        if self._phase is Phase.RELEASED:
+            return
+
+        if self._state is not ItemState.SETTLED:
+            self._state = ItemState.HANDED_OVER if self._phase is Phase.STOPPING else ItemState.GIVEN_BACK
+            self._delay_ms = delay_ms
+        self._finish()
 
     @property
     def _may_be_cancelled(self) -> bool:
@@ -145,25 +177,26 @@ class Item(Grant, Generic[V]):
         return is_late and not self._has_missed_cancellation
 
     async def _settle(self, how: Settlement, operations: Sequence[Op]) -> None:
-        """Remove the item from its directory, in one transaction with `operations`: see `consume`."""
+        """Remove the item from its directory, in one transaction with `operations`. See `consume`."""
         if self.is_over:
             raise RuntimeError(f"{self.path} was already consumed or released")
         if self._loss is not None:
             raise self._error(self._loss)
-        # The settlement comes first, so that it makes room in a full quota. It deletes the claim, so a check of the
-        # item's own fence would fail. A check that succeeds takes its place, so that `op_index` stays correct.
-        own, directory = self._claim.path, Check(parent_of(self.path))
-        operations = [directory if isinstance(each, Check) and each.path == own else each for each in operations]
-        client, before, self._state = self._client, self._state, ItemState.SETTLING
+
+        operations = self._replace_own_fence(operations)
+        previous_state = self._state
+        self._state = ItemState.SETTLING
         try:
-            await commit(client.session, client.default_acl, operations, first=[settlement(own, Verdict(how))])
+            # The settlement comes first, so that it frees space for the other operations if the quota is full.
+            end_claim = settlement(self._claim.path, Verdict(how))
+            await commit(self._client.session, self._client.default_acl, operations, first=[end_claim])
         except CoordError as error:
             if error.definite and self._state is ItemState.SETTLING:
-                self._state = before
-            is_gone = isinstance(error, NoNode) and error.op_index is None  # only the settlement has no index
-            if is_gone:
+                self._state = previous_state
+            is_claim_gone = isinstance(error, NoNode) and error.op_index is None  # only the settlement has no index
+            if is_claim_gone:
                 self._lose(_CLAIM_DELETED)
-            if is_gone or isinstance(error, SessionExpired):
+            if is_claim_gone or isinstance(error, SessionExpired):
                 raise self._error(self._loss or str(error)) from error
             raise
         else:
@@ -174,6 +207,18 @@ class Item(Grant, Generic[V]):
             if self._state is not ItemState.SETTLED and self._claim.watch.has_fired:
                 self._lose(_CLAIM_DELETED)
 
+    def _replace_own_fence(self, operations: Sequence[Op]) -> list[Op]:
+        """Return `operations` with a check that always passes in place of the item's own fence.
+
+        The settlement deletes the claim, so a check of the claim would fail. Removing the check would shift `op_index`.
+        """
+        passing_check = Check(parent_of(self.path))
+        replaced = []
+        for operation in operations:
+            is_own_fence = isinstance(operation, Check) and operation.path == self._claim.path
+            replaced.append(passing_check if is_own_fence else operation)
+        return replaced
+
     def _on_claim_changed(self, event: WatchEvent) -> None:
         if self._state in (ItemState.TAKEN, ItemState.HELD):
             self._lose(f"another client changed its znode: {event.type.name}")
@@ -182,6 +227,8 @@ class Item(Grant, Generic[V]):
 
     def _error(self, reason: str) -> LockLost:
         is_definite = self._state not in (ItemState.SETTLING, ItemState.IN_DOUBT)
-        error = super()._error(reason if is_definite else f"{reason}; it may have been consumed by us")
+        if not is_definite:
+            reason = f"{reason}; it may have been consumed by us"
+        error = super()._error(reason)
         error.definite = is_definite
         return error

@@ -27,7 +27,7 @@ from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.queue._claims import Claims, ItemClaim
 from coord_client.recipes.queue._item import Item, ItemState
-from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer, milliseconds
+from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer, to_milliseconds
 from coord_client.recipes.queue._retries import RetryPolicy, Verdict
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import ApiError, LockLost, NoAuth, NoNode, WaitTimeout
@@ -37,7 +37,7 @@ from coord_protocol.queues import DEAD, ITEMS, MAX_RETRY_DELAY_MS, Settlement
 V = TypeVar("V")
 
 DEFAULT_MAX_ATTEMPTS: Final = 10
-"""With the default delays, these attempts last about four minutes. So a short outage of a database loses no item."""
+"""With the default delays, these attempts span about four minutes, so that items survive a short database outage."""
 
 _HOLDER_DIED: Final = "its last consumer has died, or has lost the item"
 _GIVEN_BACK: Final = "its last attempt was given back or cancelled"
@@ -45,7 +45,16 @@ _GIVEN_BACK: Final = "its last attempt was given back or cancelled"
 
 @made_by("client.queue(path)")
 class Queue(Generic[V]):
-    """A queue with at-least-once delivery, which `Client.queue` returns. Several tasks may share the object."""
+    """A work queue that hands each item to one consumer at a time, and delivers it at least once.
+
+    `Client.queue` returns it. The queue is safe to share between tasks.
+
+        queue = client.queue("/jobs")
+        await queue.put(b"resize 7.jpg")
+
+        async with queue.take() as item:
+            print(item.value)
+    """
 
     def __init__(
         self,
@@ -62,24 +71,28 @@ class Queue(Generic[V]):
         require_type("max_attempts", max_attempts, int, optional=True)
         if max_attempts is not None and max_attempts < 1:
             raise ValueError(f"{path}: max_attempts must be at least 1, or None, not {max_attempts}")
+
         self.path = path
         """Path of the queue's znode."""
         self.max_attempts = max_attempts
-        """Number of attempts after which an item moves to `dead_letters`; None: no limit."""
+        """Number of attempts after which an item moves to `dead_letters`; None for no limit."""
         self.retry_delay = retry_delay
         """Seconds between the second and the third attempt of an item."""
         self.grace_period = grace_period
-        """Seconds after the start of a planned stop at which a job is cancelled."""
+        """Seconds that a running job has to finish after a graceful shutdown begins."""
         self._client = client
         self._codec: Codec[V] = codec
         self.producer: Producer[V] = Producer(client, join(path, ITEMS), codec)
         """Internal: the part of the queue that `Draft.put` uses. It may change in any release."""
-        self._policy = RetryPolicy(max_attempts, milliseconds(path, retry_delay=retry_delay))
+        self._policy = RetryPolicy(max_attempts, to_milliseconds(path, "retry_delay", retry_delay))
         self._claims = Claims(client, join(path, ITEMS), self._policy.first_delay_ms)
 
     @cached_property
     def dead_letters(self) -> Queue[V]:
-        """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
+        """The items that have used up their attempts, as a queue with unlimited attempts.
+
+        To retry dead letters, use `Item.requeue` or `requeue_dead_letters`.
+        """
         dead = Queue(
             client=self._client,
             path=self.path,
@@ -97,15 +110,26 @@ class Queue(Generic[V]):
     async def put(
         self, value: V, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0, fence: Check | None = None
     ) -> str:
-        """Add an item with `value`, and return its name when it is committed. Creates missing parents.
+        """Add an item to the queue. Missing parent znodes are created.
 
-        The item keeps its name: see `Item.name`. Logs, `coord queue` and `coord history` show it.
+            name = await queue.put(b"resize 7.jpg", priority=50, delay=60)
 
-        `priority`: 0 is taken first, 999 last. Raises `ValueError` for another number. `delay`: seconds before the
-        item is due. Time without a leader does not count. `fence`: see `Held.fence`.
+        Arguments:
 
-        A value that a consumer could not read again is not sent: it raises `InvalidRecord`, or `TypeError` in a queue
-        of bytes.
+        - `value`: the item's content, of the queue's type.
+        - `priority`: a number from 0, which is taken first, to 999, which is taken last. The default is 100.
+        - `delay`: seconds before the item is due; 0 by default. Time in which the cluster has no leader does not count.
+        - `fence`: with `fence=held.fence()`, the item is added only if that lock is still held.
+
+        Returns the item's name once the item is committed. The name never changes, and appears in `Item.name`, in logs,
+        in `coord queue` and in `coord history`.
+
+        Raises:
+
+        - `InvalidRecord`: a consumer could not decode the value. Nothing is sent.
+        - `TypeError`: the queue holds bytes, and the value has another type.
+        - `ValueError`: the priority or the delay is out of range.
+        - `LockLost`: the fence was refused.
         """
         [name] = await self.put_all([value], priority, delay=delay, fence=fence)
         return name
@@ -113,114 +137,169 @@ class Queue(Generic[V]):
     async def put_all(
         self, values: Iterable[V], priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0, fence: Check | None = None
     ) -> list[str]:
-        """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
+        """Add several items in one transaction, so that either all of them are added or none.
 
-        Returns the names of the items. `put` explains `priority`, `delay` and `fence`.
+        Arguments:
+
+        - `values`: the contents of the items. The whole transaction may be at most 1 MB.
+        - `priority`: a number from 0, which is taken first, to 999, which is taken last. The default is 100.
+        - `delay`: seconds before the items are due; 0 by default.
+        - `fence`: with `fence=held.fence()`, the items are added only if that lock is still held.
+
+        Returns the names of the items. Raises the same errors as `put`.
         """
         if isinstance(values, str | bytes | bytearray | memoryview | Mapping):
             name = type(values).__name__
             raise TypeError(f"{self.path}: put_all takes several values, not one {name}; pass a list, or call `put`")
-        if not (operations := self.producer.operations(values, priority, delay)):
+
+        operations = self.producer.build_operations(values, priority, delay)
+        if not operations:
             return []
+
         await self._claims.require_coord()
         committed = await commit(self._client.session, self._client.default_acl, [*operations, *fencing(fence)])
-        return [split(result)[1] for result in committed.results if isinstance(result, str)]
+        item_paths = [result for result in committed.results if isinstance(result, str)]
+        return [split(path)[1] for path in item_paths]
 
     async def size(self) -> int:
         """Return the number of items, including those that are held or delayed."""
         try:
-            return (await self._client.get(self._claims.directory)).stat.num_children
+            directory = await self._client.get(self._claims.directory)
         except NoNode:
             return 0
+        return directory.stat.num_children
 
     async def requeue_dead_letters(self) -> int:
-        """Move the dead letters back to the queue, with all their attempts again. Return their number.
+        """Move the dead letters back to the queue, and reset their attempts.
 
-        Dead letters that a client holds stay.
+        A dead letter that a client currently holds is skipped.
+
+        Returns the number of moved items.
         """
-        return len(await self.dead_letters._claims.settle_free(None, Settlement.TO_ITEMS))
+        moved = await self.dead_letters._claims.settle_free(None, Settlement.TO_ITEMS)
+        return len(moved)
 
     async def requeue(self, names: Iterable[str]) -> list[str]:
         """Move the items and dead letters with these `names` to the end of the queue.
 
-        They are due at once, and have all attempts again.
+        The items are due immediately, and their attempts are reset. An item is skipped if it does not exist, or if a
+        client holds it.
 
-        Returns the names of the moved items. An item that is missing, or that a client holds, is skipped.
+        Returns the names of the moved items.
         """
         return await self._settle_named(names, Settlement.TO_ITEMS)
 
     async def drop(self, names: Iterable[str]) -> list[str]:
         """Delete the items and dead letters with these `names`.
 
-        Returns the names of the deleted items. An item that is missing, or that a client holds, is skipped.
+        An item is skipped if it does not exist, or if a client holds it.
+
+        Returns the names of the deleted items.
         """
         return await self._settle_named(names, Settlement.CONSUME)
 
     async def _settle_named(self, names: Iterable[str], how: Settlement) -> list[str]:
+        """Look for the names among the dead letters first, and then among the queue's items."""
         if isinstance(names, str):
             raise TypeError(f"{self.path}: pass a list of names, not one str")
-        wanted = set(names)
-        settled = await self.dead_letters._claims.settle_free(wanted, how)
-        if rest := wanted.difference(settled):
-            settled += await self._claims.settle_free(rest, how)
+
+        requested = set(names)
+        settled = await self.dead_letters._claims.settle_free(requested, how)
+        remaining = requested.difference(settled)
+        if remaining:
+            settled += await self._claims.settle_free(remaining, how)
         return settled
 
     # Consumers.
 
     @takes_work
     async def run(self, work: Callable[[Item[V]], Awaitable[object]]) -> NoReturn:
-        """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
+        """Run a consumer that takes items one at a time and calls `work` with each of them.
 
-        A cancellation is a planned stop: `work` finishes its item, and no further item is taken. If `work` has not
-        ended after the queue's `grace_period`, it is cancelled, and the item returns to the queue.
+            await queue.run(send_mail)
 
-        An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
-        expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent all takes.
+        If `work` returns, its item is consumed. If it raises, the error is logged and counts as a failed attempt. The
+        consumer keeps running through connection loss and session expiry, and the call never returns normally.
+
+        Cancelling the call in async code, or interrupting it in a thread, starts a graceful shutdown: `work` finishes
+        its current item, and no further item is taken. If `work` is still running after the queue's `grace_period`, it
+        is stopped and the item returns to the queue. An async function is stopped by cancellation. In a thread, the
+        next blocking call raises `ScopeEnded`.
+
+        Arguments:
+
+        - `work`: a function that takes an `Item`. It is an async function for the async client, and a plain function
+          for the threads client.
+
+        Raises:
+
+        - `ClientClosed`: the client was closed.
+        - `ApiError`: an error such as `NoAuth` prevents all takes.
         """
         require_async(self.path, work)
         await in_foreground(self._client, self.path, partial(self._consume, work))
 
     @takes_work
     def running(self, work: Callable[[Item[V]], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
-        """`async with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
+        """Run a consumer in the background for the duration of a block.
 
-        The end of the scope is a planned stop: it waits until `work` has finished its item.
+            async with queue.running(send_mail):
+                await serve_requests()
+
+        The consumer calls `work` with each item, as `run` does, but errors are logged instead of raised. Leaving the
+        block starts a graceful shutdown, which waits until `work` has finished its current item.
         """
         require_async(self.path, work)
         return in_background(self._client, self.path, partial(self._consume, work))
 
     @scope_function
     async def take(self, *, timeout: float | None = None) -> AsyncIterator[Item[V]]:
-        """`async with queue.take() as item: …`: take the first item that is free and due.
+        """Take the first item that is free and due, and hold it for the duration of a block.
 
-        Raises `WaitTimeout` if no item was free for `timeout` seconds, and `OperationTimeout` if no server answers
-        then. We hold nothing after these errors. With a `timeout` of 0, the call waits for no item; it may raise
-        `ConnectionLost`. On exit, raises `LockLost` if we no longer hold the item. An item that this client may not
-        read raises `NoAuth`, and counts as a failed attempt.
+            async with queue.take(timeout=30) as item:
+                print(item.value)
 
-        A planned stop of the client, or of a grant around the call, waits for the body. Later calls get no item.
+        If the block ends normally, the item is consumed. If it raises, the take counts as a failed attempt.
 
-        After its timeout, the call waits up to one more second for the server's last answer.
+        A graceful shutdown of the client, or of a grant such as a lock around this call, waits for the block to finish.
+        Calls that are made later get no item.
+
+        Arguments:
+
+        - `timeout`: seconds to wait for an item; None, the default, waits forever. With 0, the call takes only an item
+          that is already free. After the timeout, the call waits up to one more second for the server's last answer.
+
+        Raises:
+
+        - `WaitTimeout`: no item became free within the timeout. The client holds no item.
+        - `OperationTimeout`: no server answered at the end of the timeout. The client holds no item.
+        - `ConnectionLost`: the timeout is 0, and there is no connection.
+        - `NoAuth`: this client may not read the item. This counts as a failed attempt.
+        - `LockLost`: at the end of the block, if this client no longer holds the item.
         """
-        claim = await self._next_claim(timeout)
-        item, failure = Item(self._client, claim, self._codec, self.grace_period), None
+        claim = await self._claim_next_item(timeout)
+        item = Item(self._client, claim, self._codec, self.grace_period)
         grants = self._client.session.grants
+        failure: Exception | None = None
         try:
-            await anyio.lowlevel.checkpoint_if_cancelled()  # a cancellation before the body costs no attempt
+            await anyio.lowlevel.checkpoint_if_cancelled()  # a cancellation before the block costs no attempt
             async with block_of(item):
                 item._state = ItemState.HELD
                 try:
                     yield item
                 except Exception as error:
                     is_given_back = item._state is ItemState.GIVEN_BACK and not isinstance(error, LockLost)
-                    failure = error if item.lost is None or is_given_back else None
+                    if item.lost is None or is_given_back:
+                        failure = error
                     raise
-            if not item.is_over and grants.are_all_tasks_cancelled and is_cancelled_by_asyncio():
-                raise anyio.get_cancelled_exc_class()  # the body has swallowed it, and so is not finished
-            if not item.is_over and item._may_be_cancelled and item.lost is None:
-                log.warning("%s: the job has outlasted its grace_period, and is repeated", item.path)
-            elif not item.is_over:
-                await item.consume()
+
+            if not item.is_over:
+                if grants.are_all_tasks_cancelled and is_cancelled_by_asyncio():
+                    raise anyio.get_cancelled_exc_class()  # the block swallowed its cancellation, so it is unfinished
+                if item._may_be_cancelled and item.lost is None:
+                    log.warning("%s: the job has outlasted its grace_period, and is repeated", item.path)
+                else:
+                    await item.consume()
         finally:
             is_lost = item._loss is not None or item._may_be_cancelled
             grants.remove(item)
@@ -228,28 +307,31 @@ class Queue(Generic[V]):
             if item._state is ItemState.SETTLED:
                 self._claims.health.on_success()
             else:
-                verdict = self._verdict(item, failure)._replace(is_lost=is_lost)
-                await clean_up(self._client, partial(self._return, claim, verdict))
+                verdict = self._choose_verdict(item, failure)
+                await self._give_back(claim, verdict._replace(is_lost=is_lost))
 
-    def _verdict(self, item: Item[V], failure: Exception | None) -> Verdict:
-        """Decide what follows a body that has not consumed its item. `failure`: the error that it has raised."""
+    def _choose_verdict(self, item: Item[V], failure: Exception | None) -> Verdict:
+        """Decide what happens to an item that was not consumed. `failure` is the error that its block raised."""
         if item._state in (ItemState.TAKEN, ItemState.HANDED_OVER):
             return Verdict(Settlement.UNDO, item._delay_ms or 0)
         if item._state is ItemState.GIVEN_BACK or failure is not None:
-            return self._on_failure(item._claim, failure, item._delay_ms)
-        return self._policy.verdict(item.attempt, "")  # a cancellation or a loss says nothing about this consumer
+            return self._record_failure(item._claim, failure, item._delay_ms)
+        # The block was cancelled or lost its item, which says nothing about this consumer's health.
+        return self._policy.choose_verdict(item.attempt, "")
 
     async def _consume(self, work: Callable[[Item[V]], Awaitable[object]], runner: Runner) -> NoReturn:
-        taken: list[Item[V]] = []
+        """The loop of `run` and `running`."""
+        current_item: Item[V] | None
 
-        async def note_and_work(item: Item[V]) -> None:
-            taken.append(item)
+        async def process(item: Item[V]) -> None:
+            nonlocal current_item
+            current_item = item
             await work(item)
 
         while True:
-            taken.clear()
+            current_item = None
             try:
-                await runner.call(self.take, note_and_work)
+                await runner.call(self.take, process)
             except (Exception, anyio.get_cancelled_exc_class()) as error:
                 if is_own_cancellation(error):
                     raise
@@ -257,71 +339,102 @@ class Queue(Generic[V]):
                     continue
                 if self._client.session.is_closed or ended_block() is not None:
                     raise
-                if taken:
-                    log.exception("%s: attempt %d has failed", taken[0].path, taken[0].attempt)
+
+                if current_item is not None:
+                    log.exception("%s: attempt %d has failed", current_item.path, current_item.attempt)
                 elif isinstance(error, NoAuth) and parent_of(error.path) == self._claims.directory:
-                    log.error("%s", error)
+                    log.error("%s", error)  # only this item is unreadable
                 else:
                     raise
 
-    async def _next_claim(self, timeout: float | None) -> ItemClaim:
+    async def _claim_next_item(self, timeout: float | None) -> ItemClaim:
         """Claim an item that this client can read, and that has an attempt left. Raises `WaitTimeout` and `NoAuth`."""
-        with request_deadline(timeout, self.path) as until, self._client.session.grants.waiting_for_work():
-            find = partial(retry_forever, partial(self._claims.claim, until))
-            while claim := await (self._claims.claim_now() if timeout == 0 else find()):
-                if not self._client.session.grants.admits_job(current_blocks()):
-                    claim.watch.cancel()
-                    await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.UNDO)))
-                    with self._client.session.states.until_closed():
-                        await anyio.sleep_until(until)
-                    break
-                if self._policy.is_exhausted_by(claim.attempt - 1):
-                    claim.watch.cancel()
-                    verdict = Verdict(Settlement.TO_DEAD, is_attempt=False)
-                    await clean_up(self._client, partial(self._return, claim, verdict))
-                elif claim.data is None:
-                    error = NoAuth(parent_of(claim.path), "this consumer may not read the item; correct the item's ACL")
-                    await clean_up(self._client, partial(self._return, claim, self._on_failure(claim, error)))
-                    raise error
+        session = self._client.session
+        with request_deadline(timeout, self.path) as deadline, session.grants.waiting_for_work():
+            while True:
+                if timeout == 0:
+                    claim = await self._claims.claim_now()
                 else:
-                    await self._update_copies(claim)
-                    return claim
+                    claim = await retry_forever(partial(self._claims.claim, deadline))
+                if claim is None:
+                    break
+
+                if not session.grants.admits_job(current_blocks()):  # a graceful shutdown has begun
+                    claim.watch.cancel()
+                    await self._give_back(claim, Verdict(Settlement.UNDO))
+                    with session.states.until_closed():
+                        await anyio.sleep_until(deadline)
+                    break
+
+                earlier_attempts = claim.attempt - 1
+                if self._policy.is_exhausted_by(earlier_attempts):
+                    claim.watch.cancel()
+                    await self._give_back(claim, Verdict(Settlement.TO_DEAD, is_attempt=False))
+                    continue
+
+                if claim.data is None:
+                    error = NoAuth(parent_of(claim.path), "this consumer may not read the item; correct the item's ACL")
+                    await self._give_back(claim, self._record_failure(claim, error))
+                    raise error
+
+                await self._wait_for_local_caches(claim)
+                return claim
+
             if timeout != 0:
-                await self._client.session.require_answer(self.path)
+                await session.require_answer(self.path)
         raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
 
-    async def _update_copies(self, claim: ItemClaim) -> None:
-        """Wait until the client's copies in memory have caught up with a claim. An exception takes the claim back."""
+    async def _wait_for_local_caches(self, claim: ItemClaim) -> None:
+        """Wait until the client's local caches have caught up with a claim. After an exception, the claim is undone."""
         try:
             await retry_forever(partial(self._client.session.update_copies, parent_of(claim.path)))
         except BaseException:
             claim.watch.cancel()
-            await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.UNDO)))
+            await self._give_back(claim, Verdict(Settlement.UNDO))
             raise
 
-    def _on_failure(self, claim: ItemClaim, error: Exception | None, delay_ms: int | None = None) -> Verdict:
+    def _record_failure(self, claim: ItemClaim, error: Exception | None, delay_ms: int | None = None) -> Verdict:
+        """Count a failed attempt against this consumer's health, and return the verdict for the item."""
         self._claims.health.on_failure(parent_of(claim.path), anyio.current_time())
-        text = "" if error is None else "".join(format_exception_only(error)).strip()
-        return self._policy.verdict(claim.attempt, text, delay_ms)
 
-    async def _return(self, claim: ItemClaim, verdict: Verdict) -> None:
-        """End the claim of an item that was not consumed. If the item cannot move, it stays for a minute."""
-        item, dead = parent_of(claim.path), join(self.path, DEAD)
-        text = verdict.error
-        if verdict.how is Settlement.TO_DEAD and not text:  # the error of an earlier attempt alone would mislead
-            text = _GIVEN_BACK if verdict.is_attempt and not verdict.is_lost else _HOLDER_DIED
-            text += f"; earlier error: {claim.error}" if claim.error else ""
+        error_text = ""
+        if error is not None:
+            error_text = "".join(format_exception_only(error)).strip()
+        return self._policy.choose_verdict(claim.attempt, error_text, delay_ms)
+
+    async def _give_back(self, claim: ItemClaim, verdict: Verdict) -> None:
+        """End the claim of an item that was not consumed, even if the caller is cancelled."""
+        await clean_up(self._client, partial(self._apply_verdict, claim, verdict))
+
+    async def _apply_verdict(self, claim: ItemClaim, verdict: Verdict) -> None:
+        """Settle a claim. An item that cannot move to the dead letters stays in the queue, delayed by a minute."""
+        if verdict.how is not Settlement.TO_DEAD:
+            await self._claims.settle(claim.path, verdict)
+            return
+
+        item_path = parent_of(claim.path)
+        dead_directory = join(self.path, DEAD)
         try:
-            await self._claims.settle(claim.path, verdict._replace(error=text))
+            await self._claims.settle(claim.path, verdict._replace(error=_describe_last_attempt(claim, verdict)))
         except (*TEMPORARY, NoNode):
             raise
         except ApiError as error:
-            if verdict.how is not Settlement.TO_DEAD:
-                raise
             await self._claims.settle(claim.path, Verdict(Settlement.RETRY, MAX_RETRY_DELAY_MS, verdict.error))
-            log.error(
-                "%s: cannot move the item to %s: %s; it is kept, so delete it or remove the cause", item, dead, error
-            )
+            message = "%s: cannot move the item to %s: %s; it is kept, so delete it or remove the cause"
+            log.error(message, item_path, dead_directory, error)
         else:
-            if verdict.how is Settlement.TO_DEAD:
-                log.warning("%s: moved to %s after %d attempts", item, join(dead, split(item)[1]), self.max_attempts)
+            _, name = split(item_path)
+            log.warning("%s: moved to %s after %d attempts", item_path, join(dead_directory, name), self.max_attempts)
+
+
+def _describe_last_attempt(claim: ItemClaim, verdict: Verdict) -> str:
+    """Return the error to store with a dead letter."""
+    if verdict.error:
+        return verdict.error
+
+    # The last attempt raised nothing. Keeping only the error of an earlier attempt would be misleading.
+    was_given_back = verdict.is_attempt and not verdict.is_lost
+    description = _GIVEN_BACK if was_given_back else _HOLDER_DIED
+    if claim.error:
+        description += f"; earlier error: {claim.error}"
+    return description

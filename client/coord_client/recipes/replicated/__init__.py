@@ -14,23 +14,25 @@
         await accounts.update(transfer)
         print(accounts["ann"])
 
-The function of an update runs only in its caller's process, on a *draft* with private copies of the records. The
-servers store what the function wrote, unless a record that it read has changed meanwhile. After such a *conflict*, the
-function runs again. This is optimistic concurrency control (Kung and Robinson, 1981), as in FoundationDB.
+The function of an update runs only in the caller's process, on a *draft* that holds private copies of the records. The
+servers store what the function wrote, unless a record that it read has changed in the meantime. After such a
+*conflict*, the function runs again. This is optimistic concurrency control (Kung and Robinson, 1981), as in
+FoundationDB.
 
 Updates are strictly serializable. Their functions may use clocks and random numbers, and may differ between releases.
-A function must not block, because it runs in the client's event loop. It must have no effects outside of its draft,
-because it may run several times. For a side effect, put a job into a queue with `Draft.put`.
+A function must not block, because it runs in the client's event loop. It must have no side effects outside its draft,
+because it may run several times. To trigger a side effect, put a job into a queue with `Draft.put`.
 
-Each process has a *replica*: a copy of all records at one moment. The replica follows the changes of other clients.
+Each process has a *replica*: a local copy of all records as they were at one moment. The replica follows the changes
+that other clients make. On the servers, each record is a child znode:
 
     /bank/ann      data: {"balance":-5}
 
-A record of `Replicated.register` exists only while its process runs. With `Replicated.wait`, such records make groups,
-service discovery and barriers.
+A record that `Replicated.register` creates exists only while its process runs. Together with `Replicated.wait`, such
+records provide group membership, service discovery and barriers.
 
-Any client may read and write these znodes. Each child is a record, so keep locks and queues elsewhere. The recipe needs
-coord's servers.
+Any client may read and write these znodes. Every child counts as a record, so keep locks and queues elsewhere. The
+recipe needs coord's servers.
 
     _mapping          the class `Replicated`
     _draft            the argument of an update's function

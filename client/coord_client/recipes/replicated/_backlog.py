@@ -1,11 +1,11 @@
-"""The updates of one replica that have no outcome yet, and the decisions about them. No I/O.
+"""Tracks the pending updates of one replica, and decides which of them run, wait or finish. No I/O.
 
-After its function has run, an update continues in one of these cases:
+After an update's function has run, one of four things happens:
 
-    it changes nothing     It has its outcome if its reads still hold at a moment after its call.
-    its commit succeeds    It has its outcome when the replica shows that commit.
-    it has a conflict      It runs again. It pauses for a random time after conflicts 2, 4, 6, ….
-    its commit is refused  It fails if it was alone. Otherwise it gets its own commit, if it may be the cause.
+    it changed nothing     The update finishes if its reads are still valid at some moment after it was called.
+    its commit succeeds    The update finishes as soon as the replica shows that commit.
+    it has a conflict      The function runs again, with a random pause after every second conflict.
+    its commit is refused  The update fails if it was alone. Otherwise, each suspect retries in a commit of its own.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from coord_client.recipes.replicated._draft import Attempt, View
 from coord_client.recipes.replicated._moment import Moment
 from coord_protocol.errors import CoordError
 
-MAX_BATCH: Final = 0.1
-"""Seconds after which a batch runs no further function, so that other tasks get the event loop."""
+MAX_BATCH_SECONDS: Final = 0.1
+"""Time after which a batch stops running further functions, so that other tasks can use the event loop."""
 
-MAX_PAUSE: Final = 2
-"""Longest pause after a conflict, as a multiple of the time of one commit.
+MAX_PAUSE_FACTOR: Final = 2
+"""Longest pause after a conflict, as a multiple of the duration of one commit.
 
 A longer pause mainly delays the updates that have had conflicts. In a benchmark with three writers of one key, a limit
 of 16 made their waits four times as long.
@@ -34,7 +34,7 @@ of 16 made their waits four times as long.
 
 
 class Backlog:
-    """The updates whose callers wait, in the order of their calls. `clock` returns the time in seconds."""
+    """The updates whose callers are waiting, in the order of their calls. `clock` returns the time in seconds."""
 
     def __init__(self, clock: Callable[[], float], rng: Random) -> None:
         self._clock = clock
@@ -43,67 +43,77 @@ class Backlog:
         self._batch_began_at = 0.0
 
     def fill(self, batch: Batch) -> float:
-        """Add the next updates to a batch. Return the earliest time at which there is further work."""
-        now = self._batch_began_at = self._clock()
-        next_at = inf
+        """Add the next updates to a batch. Return the time at which the first paused update may run, or infinity."""
+        now = self._clock()
+        self._batch_began_at = now
+        next_due_at = inf
         for update in list(self.updates):
-            is_long = (batch.writers or batch.readers) and self._clock() > now + MAX_BATCH
-            if is_long or batch.is_full or (update.is_suspect and batch.writers):
+            has_updates = bool(batch.writers or batch.readers)
+            if has_updates and self._clock() > now + MAX_BATCH_SECONDS:
                 break
-            next_at = min(next_at, self._offer(update, batch, now))
-        return next_at
+            if batch.is_full or (update.is_suspect and batch.writers):
+                break
 
-    def _offer(self, update: Update, batch: Batch, now: float) -> float:
-        """Add an update to a batch, unless it must wait. Return the end of that wait, or infinity."""
-        if now < update.paused_until:
-            return update.paused_until
+            if now < update.paused_until:
+                next_due_at = min(next_due_at, update.paused_until)
+            else:
+                self._add_to_batch(update, batch)
+        return next_due_at
+
+    def _add_to_batch(self, update: Update, batch: Batch) -> None:
+        """Add an update as a reader or a writer. A writer fails instead if its caller has lost a grant."""
         attempt = update.attempt_in(batch.view)
         if not update.needs_commit(attempt):
             batch.readers.append(update)
-        elif lost := ended_among(update.blocks):
-            self.fail([update], refusal_by(lost))
+        elif lost_grant := ended_among(update.blocks):
+            self.fail([update], refusal_by(lost_grant))
         else:
             batch.add_writer(update, attempt)
-        return inf
 
     def on_committed(self, batch: Batch) -> None:
-        """Finish the writers of a batch, whose commit the replica shows."""
+        """Finish the writers of a batch, once the replica shows their commit."""
         for update in batch.writers:
             self._finish(update)
 
     def on_conflict(self, batch: Batch, moment: Moment) -> None:
-        """Handle a commit that has failed, because of a change that `moment` shows."""
-        now, view = self._clock(), View(moment)
+        """Handle a commit that failed because of another client's change, which `moment` includes."""
+        now = self._clock()
+        commit_duration = now - self._batch_began_at
         # All updates get the same pause, so that they share their next commit too.
-        paused_until = now + self._rng.uniform(0, MAX_PAUSE) * (now - self._batch_began_at)
+        paused_until = now + self._rng.uniform(0, MAX_PAUSE_FACTOR) * commit_duration
+
+        view = View(moment)
         for update in batch.writers:
-            if update.attempt is not None and not update.attempt.holds_in(view):
+            if update.attempt is not None and not update.attempt.is_valid_in(view):
                 update.conflicts += 1
-                # The reply to a conflict has the newest records, so the attempt directly after it has the best chance.
+                # The reply to a conflict brings the newest records, so an immediate retry has the best chance.
                 if update.conflicts % 2 == 0:
                     update.paused_until = paused_until
 
     def on_refusal(self, batch: Batch, suspects: list[Update], error: Exception) -> None:
-        """Handle a commit that has failed, because of an operation of `suspects`."""
+        """Handle a commit that failed because of an operation that belongs to one of `suspects`."""
         if len(batch.writers) == 1:
             self.fail(suspects, error)
         for update in suspects:
             update.is_suspect = True
 
     def finish_readers(self, batch: Batch, moment: Moment) -> None:
-        """Finish the readers of a batch. `moment` has all writes that were committed before the batch."""
+        """Finish the readers of a batch. `moment` includes all writes that were committed before the batch."""
         view = View(moment)
         for update in batch.readers:
-            if update in self.updates and not update.needs_commit(update.attempt_in(view)):
+            if update not in self.updates:
+                continue  # its caller has stopped waiting
+            attempt = update.attempt_in(view)
+            if not update.needs_commit(attempt):
                 self._finish(update)
 
     def fail(self, updates: Iterable[Update], error: Exception) -> None:
-        """Finish updates with an error. It is definite for the updates that are in no unanswered or applied commit."""
+        """Finish updates with an error. The error is definite unless the update's commit may have been applied."""
         for update in list(updates):
-            own = copy(error)  # each caller adds its traceback
-            if isinstance(own, CoordError):
-                own.definite = not update.is_sent
-            update.attempt = Attempt(error=own)
+            own_error = copy(error)  # each caller adds its own traceback
+            if isinstance(own_error, CoordError):
+                own_error.definite = not update.is_sent
+            update.attempt = Attempt(error=own_error)
             self._finish(update)
 
     def _finish(self, update: Update) -> None:

@@ -1,7 +1,7 @@
-"""Joins the concurrent updates of one replica into one transaction. No I/O.
+"""Combines the concurrent updates of one replica into a single transaction. No I/O.
 
-Each function sees the writes of the functions before it. The transaction first checks that no znode has changed which a
-function has read. Then it writes each changed record once, creates the jobs, and checks the fences.
+Each function sees the writes of the functions before it. The transaction first checks that the znodes that the
+functions have read are unchanged. It then writes each changed record once, creates the jobs, and checks the fences.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from coord_protocol.paths import join
 from coord_protocol.requests import CreateMode, OpCode
 
 FULL_BYTES: Final = 128 * 1024
-"""Estimated size at which a batch takes no further update. The last update may have the rest of a request's 1 MiB."""
+"""Estimated size at which a batch takes no more updates. The last update may use the rest of a request's 1 MiB."""
 
-_OPERATION_BYTES: Final = 200  # an operation with a usual path, or a job with a usual value
+_OPERATION_BYTES: Final = 200  # an operation with a typical path, or a job with a typical value
 
 
 @dataclass(slots=True, eq=False)
@@ -61,13 +61,15 @@ class Update:
     """Whether a commit with this update is in progress, or has succeeded."""
 
     def attempt_in(self, view: View) -> Attempt:
-        """Return an attempt that is valid in `view`. The function runs only if the latest attempt is not."""
-        if self.attempt is None or not self.attempt.holds_in(view):
+        """Return an attempt that is valid in `view`. The function runs again only if the latest attempt is outdated."""
+        if self.attempt is None or not self.attempt.is_valid_in(view):
             self.attempt = self.run(view)
         return self.attempt
 
     def needs_commit(self, attempt: Attempt) -> bool:
-        return bool(attempt.writes or attempt.jobs or (self.fence and attempt.error is None))
+        if attempt.writes or attempt.jobs:
+            return True
+        return bool(self.fence) and attempt.error is None  # only the servers can check a fence
 
 
 class _Step(NamedTuple):
@@ -94,10 +96,11 @@ class Batch:
         self.writers: list[Update] = []
         """The updates that the commit applies."""
         self.readers: list[Update] = []
-        """The updates that have changed nothing. They are not in the commit, so that they cause no conflict."""
+        """The updates that changed nothing. They are left out of the commit, so that they cause no conflict."""
         self._updates_by_key: dict[str, list[Update]] = {}
         """The writers that have read each key."""
-        self._is_listed = False
+        self._has_listed_keys = False
+        """Whether a writer has counted or iterated over the keys."""
         self._steps: list[_Step] = []
         """The jobs and fences; after `build_operations`, all operations."""
         self._expected = _Zxids(ANY_ZXID, {})
@@ -105,7 +108,9 @@ class Batch:
 
     @property
     def is_full(self) -> bool:
-        return self._bytes >= FULL_BYTES or bool(self.writers and self.writers[0].is_suspect)
+        if self.writers and self.writers[0].is_suspect:
+            return True  # a suspect gets a commit of its own
+        return self._bytes >= FULL_BYTES
 
     def add_writer(self, update: Update, attempt: Attempt) -> None:
         """Add an update whose attempt is valid in `view`."""
@@ -113,58 +118,87 @@ class Batch:
         self.view.write(attempt.writes)
         for key in attempt.reads:
             self._updates_by_key.setdefault(key, []).append(update)
-        self._is_listed |= attempt.listing is not None
+        if attempt.listing is not None:
+            self._has_listed_keys = True
         self._steps += [_Step(operation, [update]) for operation in (*attempt.jobs, *update.fence)]
-        self._bytes += _OPERATION_BYTES * (len(attempt.reads) + len(attempt.writes) + len(attempt.jobs))
-        self._bytes += sum([len(data) for data in attempt.writes.values() if data])
+
+        operation_count = len(attempt.reads) + len(attempt.writes) + len(attempt.jobs)
+        data_bytes = sum([len(data) for data in attempt.writes.values() if data])
+        self._bytes += operation_count * _OPERATION_BYTES + data_bytes
 
     def build_operations(self, registered: Mapping[str, tuple[Check, ...]]) -> list[Op | Extension]:
-        """Return the operations of the commit. The moment may change after this call.
+        """Return the operations of the commit. The replica's moment may change after this call.
 
-        `registered`: the keys whose znodes are created as ephemeral znodes, each with the fence for that creation.
+        `registered` maps each key whose znode must be created as an ephemeral znode to the fence for that creation.
         """
-        moment, changes = self.view.moment, []
-        self._expected = self._zxids_in(moment)
-        for key, new in self.view.writes.items():
-            path, old = join(self._path, escape(key)), moment.data_of(key)
-            if new == old:
-                continue
-            change: Op
-            if new is None:
-                change = Delete(path)
-            else:
-                change = Create(path, new, ephemeral=key in registered) if old is None else Set(path, new)
-            fence = registered.get(key, ()) if old is None else ()
-            changes += [_Step(operation, self._updates_by_key[key]) for operation in (change, *fence)]
-        if creators := [update for step in changes if isinstance(step.operation, Create) for update in step.updates]:
-            parent = Parent(self._path, mode=CreateMode.PERSISTENT)
-            changes[:0] = [_Step(operation, creators) for operation in ensuring(self._client, parent)]
-        checks = [_Step(check, self.writers) for check in checks_of(self._path, *self._expected)]
-        self._steps[:0] = [*checks, *changes]
+        self._expected = self._read_zxids(self.view.moment)
+        writes = self._build_writes(registered)
+        parents = self._build_parents(writes)
+        checks = [_Step(check, self.writers) for check in build_checks(self._path, *self._expected)]
+        self._steps = [*checks, *parents, *writes, *self._steps]
         return [step.operation for step in self._steps]
+
+    def _build_writes(self, registered: Mapping[str, tuple[Check, ...]]) -> list[_Step]:
+        """Return the steps that create, change or delete the records whose data has changed."""
+        steps = []
+        for key, new_data in self.view.writes.items():
+            old_data = self.view.moment.data_of(key)
+            if new_data == old_data:
+                continue
+
+            path = join(self._path, escape(key))
+            operations: list[Op]
+            if new_data is None:
+                operations = [Delete(path)]
+            elif old_data is None:
+                operations = [Create(path, new_data, ephemeral=key in registered), *registered.get(key, ())]
+            else:
+                operations = [Set(path, new_data)]
+            steps += [_Step(operation, self._updates_by_key[key]) for operation in operations]
+        return steps
+
+    def _build_parents(self, writes: list[_Step]) -> list[_Step]:
+        """Return the steps that create the mapping's znode if it is missing. They are needed only for new records."""
+        creators = []
+        for step in writes:
+            if isinstance(step.operation, Create):
+                creators += step.updates
+        if not creators:
+            return []
+
+        parent = Parent(self._path, mode=CreateMode.PERSISTENT)
+        return [_Step(operation, creators) for operation in ensuring(self._client, parent)]
 
     def mark(self, *, is_sent: bool) -> None:
         for update in self.writers:
             update.is_sent = is_sent
 
-    def suspects_of(self, error: Exception) -> list[Update]:
+    def find_suspects(self, error: Exception) -> list[Update]:
         """Return the updates that may have caused the commit's error."""
-        index = error.op_index if isinstance(error, ApiError) else None
-        return self.writers if index is None else self._steps[index].updates
+        if isinstance(error, ApiError) and error.op_index is not None:
+            return self._steps[error.op_index].updates
+        return self.writers
 
     def checks_would_pass(self, moment: Moment, changed: Iterable[str]) -> bool:
         """Return whether the checks pass in `moment`, and none of their keys is among the `changed` keys."""
-        return self._zxids_in(moment) == self._expected and self._updates_by_key.keys().isdisjoint(changed)
+        return self._read_zxids(moment) == self._expected and self._updates_by_key.keys().isdisjoint(changed)
 
-    def _zxids_in(self, moment: Moment) -> _Zxids:
-        mzxids = {key: stored.mzxid if (stored := moment.records.get(key)) else 0 for key in self._updates_by_key}
-        return _Zxids(moment.pzxid if self._is_listed else ANY_ZXID, mzxids)
+    def _read_zxids(self, moment: Moment) -> _Zxids:
+        """Return the zxids in `moment` of everything that the writers have read."""
+        mzxids = {}
+        for key in self._updates_by_key:
+            stored = moment.records.get(key)
+            mzxids[key] = 0 if stored is None else stored.mzxid
+        pzxid = moment.pzxid if self._has_listed_keys else ANY_ZXID
+        return _Zxids(pzxid, mzxids)
 
 
-def checks_of(path: str, pzxid: int, mzxids: dict[str, int]) -> Iterator[Extension]:
-    """Yield the operations that raise `BadVersion` unless the mapping and these keys have these zxids."""
-    names, zxids = [escape(key) for key in mzxids], list(mzxids.values())
+def build_checks(path: str, pzxid: int, mzxids: dict[str, int]) -> Iterator[Extension]:
+    """Yield the operations that fail with `BadVersion` unless the mapping and these keys have these zxids."""
+    names = [escape(key) for key in mzxids]
+    zxids = list(mzxids.values())
+    # Even without keys, one operation is needed to check `pzxid`.
     for start in range(0, max(1, len(names)), MAX_CHECKED_CHILDREN):
-        part = slice(start, start + MAX_CHECKED_CHILDREN)
-        record = partial(CheckChildrenRequest, pzxid=pzxid, names=names[part], mzxids=zxids[part])
-        yield Extension(path, OpCode.CHECK_CHILDREN, record)
+        end = start + MAX_CHECKED_CHILDREN
+        build_request = partial(CheckChildrenRequest, pzxid=pzxid, names=names[start:end], mzxids=zxids[start:end])
+        yield Extension(path, OpCode.CHECK_CHILDREN, build_request)

@@ -1,7 +1,7 @@
-"""The one task of a replica. It sends the commits that the `Backlog` chooses, and applies the new changes.
+"""The background task of a replica, which sends the commits that the `Backlog` chooses and applies new changes.
 
-Each write is pipelined with a read of the changes. So one round trip gives the replica its own writes, or after a
-conflict the writes of the winner.
+Each commit is pipelined with a read of the changes, so a single round trip gives the replica its own writes or, after a
+conflict, the writes of the winner.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ from coord_protocol.errors import (
     SessionExpired,
 )
 
-_OF_THE_SESSION: Final = (ClientClosed, ConnectionLost, ClusterReset, SessionExpired)
-"""Errors of a commit that none of its updates has caused."""
+_SESSION_ERRORS: Final = (ClientClosed, ConnectionLost, ClusterReset, SessionExpired)
+"""Errors that come from the session, and not from any of the updates in a commit."""
 
 
 class Committer:
     """Runs the updates of the records below `path`.
 
-    `on_changed` gets the keys that have changed in the replica. It is also called, without keys, after a failed step.
+    `on_changed` is called with the keys that have changed in the replica, and with an empty set after a failed step.
     """
 
     def __init__(self, client: BaseClient, path: str, on_changed: Callable[[set[str]], None]) -> None:
@@ -65,7 +65,7 @@ class Committer:
         self._has_ended = False
 
     async def submit(self, update: Update) -> None:
-        """Wait until `update.attempt` has the outcome. After a cancellation, no further commit has the update."""
+        """Wait until `update.attempt` has the outcome. If this call is cancelled, later commits omit the update."""
         if is_in_cancelled_block():
             await anyio.lowlevel.checkpoint()
         if self._has_ended:
@@ -78,12 +78,14 @@ class Committer:
             self._backlog.updates.pop(update, None)
 
     def is_behind(self, zxid: int) -> bool:
-        """See `Copy`. A replica that the servers refuse is not live, and delays no grant."""
+        """Implement `Copy`. A replica whose reads the servers refuse is not live, and must not delay a grant."""
         is_refused = self.failure is not None and not isinstance(self.failure, TEMPORARY)
-        return not (self.replica.shows(zxid) or is_refused or self._has_ended)
+        if is_refused or self._has_ended:
+            return False
+        return not self.replica.shows(zxid)
 
     async def catch_up(self, zxid: int) -> None:
-        """See `Copy`."""
+        """Implement `Copy`: wait until the replica is no longer behind `zxid`."""
         while self.is_behind(zxid):
             stepped = self._stepped
             await self._session.wait_connected()
@@ -97,8 +99,10 @@ class Committer:
                 try:
                     await self._step()
                     self.failure = None
-                except (SessionExpired, ClusterReset) as error:  # the other updates continue in the next session
-                    backlog.fail([update for update in backlog.updates if update.is_sent], error)
+                except (SessionExpired, ClusterReset) as error:
+                    # Updates that were not sent continue in the next session.
+                    sent = [update for update in backlog.updates if update.is_sent]
+                    backlog.fail(sent, error)
                 except CoordError as error:
                     if self.failure is None and isinstance(error, ApiError):
                         log.warning("%s: cannot follow the changes; the records may be outdated: %s", self._path, error)
@@ -128,71 +132,83 @@ class Committer:
 
     async def _step(self) -> None:
         """Send the most urgent request, or wait for work."""
-        replica, backlog = self.replica, self._backlog
+        replica = self.replica
         self._changed.clear()
         await self._session.wait_connected()
         if not replica.is_loaded:
             await replica.catch_up()
+
         batch = Batch(self._client, self._path, replica.moment)
-        next_at = backlog.fill(batch)
+        next_due_at = self._backlog.fill(batch)
         if batch.writers:
             await self._commit(batch)
         elif batch.readers:
             await replica.sync()
-            backlog.finish_readers(batch, replica.moment)
+            self._backlog.finish_readers(batch, replica.moment)
         elif replica.is_outdated:
             await replica.catch_up()
         else:
             self._woken = new_event()
-            with anyio.CancelScope(deadline=next_at):
+            with anyio.CancelScope(deadline=next_due_at):
                 await self._woken.wait()
 
     async def _commit(self, batch: Batch) -> None:
-        replica, backlog, read = self.replica, self._backlog, self.replica.next_read()
+        """Commit a batch, and handle its outcome: a conflict, a refusal or success."""
+        read = self.replica.next_read()
         try:
             zxid = await self._send(batch, read)
         except BadVersion:  # only a check raises it: the writes have no versions, and a fence raises `LockLost`
             await self._on_conflict(batch, read)
             return
         except Exception as error:
-            if batch.writers[0].is_sent or isinstance(error, _OF_THE_SESSION):
+            if batch.writers[0].is_sent or isinstance(error, _SESSION_ERRORS):
                 raise
-            backlog.on_refusal(batch, batch.suspects_of(error), error)
-            await replica.catch_up(read=read)
+            self._backlog.on_refusal(batch, batch.find_suspects(error), error)
+            await self.replica.catch_up(read=read)
             return
+        await self._on_committed(batch, zxid, read)
+
+    async def _on_committed(self, batch: Batch, zxid: int, read: Request) -> None:
+        """Bring the replica up to a successful commit, and then finish the batch's updates."""
         for key, data in batch.view.writes.items():
             if key in self.registered and data is not None:
                 self.registered[key].data = data
+
         try:
-            await replica.catch_up(zxid, read)
+            await self.replica.catch_up(zxid, read)
         except CoordError as error:
-            unseen = copy(error)
-            unseen.add_note("the update was committed, but the replica cannot show it yet; do not repeat the update")
-            backlog.fail(batch.writers, unseen)
+            explained = copy(error)
+            explained.add_note("the update was committed, but the replica cannot show it yet; do not repeat the update")
+            self._backlog.fail(batch.writers, explained)
             raise
-        backlog.on_committed(batch)
-        backlog.finish_readers(batch, replica.moment)
+
+        self._backlog.on_committed(batch)
+        self._backlog.finish_readers(batch, self.replica.moment)
 
     async def _send(self, batch: Batch, read: Request) -> int:
         """Commit a batch, and return its zxid. After an error, `is_sent` says whether it may have taken effect."""
-        operations = batch.build_operations({key: each.fence for key, each in self.registered.items()})
+        fences = {key: registration.fence for key, registration in self.registered.items()}
+        operations = batch.build_operations(fences)
         send = partial(commit, self._session, self._client.default_acl, operations, then=[read])
         blocks = tuple(block for update in batch.writers for block in update.blocks)
+
         batch.mark(is_sent=True)
         try:
             with self.replica.lineage.pinned(self._path):
-                return (await on_behalf_of(blocks, send)).zxid
+                committed = await on_behalf_of(blocks, send)
+                return committed.zxid
         except Exception as error:
-            # A fence or a lost block refuses the whole transaction, although its error is not definite. An error
-            # that is no `CoordError` comes from an argument that cannot be encoded.
-            is_unknown = isinstance(error, CoordError) and not error.definite
-            batch.mark(is_sent=is_unknown and not isinstance(error, LockLost))
+            # `LockLost` means that the whole transaction was refused, even if the error is not definite. An error that
+            # is not a `CoordError` comes from an argument that could not be encoded.
+            is_indefinite = isinstance(error, CoordError) and not error.definite
+            batch.mark(is_sent=is_indefinite and not isinstance(error, LockLost))
             raise
 
     async def _on_conflict(self, batch: Batch, read: Request) -> None:
         await self.replica.catch_up(self._session.lineage.zxid, read)
         self._backlog.on_conflict(batch, self.replica.moment)
         if batch.checks_would_pass(self.replica.moment, self._changed):
-            self.replica.unload()  # the history has not shown the change, so each further commit would fail too
+            # The history has missed the conflicting change. Without a reload, every later commit would fail too.
+            self.replica.unload()
         else:
             self._backlog.finish_readers(batch, self.replica.moment)

@@ -23,38 +23,49 @@ V = TypeVar("V")
 J = TypeVar("J")
 
 Writes = dict[str, bytes | None]
-"""The new data of records by their keys; None for a deletion."""
+"""The new data of records, by key; None for a deletion."""
 
 
 class View:
-    """The records of a moment, together with writes that are not committed yet."""
+    """The records at one moment, overlaid with writes that are not committed yet."""
 
     def __init__(self, moment: Moment) -> None:
         self.moment = moment
         self.writes: Writes = {}
         self._toggled: frozenset[str] = frozenset()
-        """Keys that the writes have added or deleted."""
+        """Keys whose existence differs from `moment`, because the writes have added or deleted them."""
 
     @property
     def listing(self) -> object:
-        """A value that is equal only for views with the same keys. Zxids may repeat in the moment of another load."""
+        """A fingerprint of the set of keys. It includes the moment, because zxids may repeat after a reload."""
         return self.moment, self.moment.pzxid, self._toggled
 
     def get(self, key: str) -> Stored | None:
         if key not in self.writes:
             return self.moment.records.get(key)
-        return None if (data := self.writes[key]) is None else Stored(data, 0)
+        data = self.writes[key]
+        return None if data is None else Stored(data, 0)
 
     def list_keys(self) -> list[str]:
         records = self.moment.records
-        return [key for key in records if key not in self._toggled] + sorted(self._toggled.difference(records))
+        kept = [key for key in records if key not in self._toggled]
+        added = sorted(self._toggled.difference(records))
+        return kept + added
 
     def count(self) -> int:
         records = self.moment.records
-        return len(records) + sum(-1 if key in records else 1 for key in self._toggled)
+        deleted = [key for key in self._toggled if key in records]
+        added_count = len(self._toggled) - len(deleted)
+        return len(records) + added_count - len(deleted)
 
     def write(self, writes: Writes) -> None:
-        if toggled := {key for key, data in writes.items() if (data is None) != (self.get(key) is None)}:
+        toggled = set()
+        for key, data in writes.items():
+            existed = self.get(key) is not None
+            will_exist = data is not None
+            if existed != will_exist:
+                toggled.add(key)
+        if toggled:
             self._toggled ^= toggled
         self.writes |= writes
 
@@ -80,13 +91,19 @@ class Attempt:
     result: Any = None
     error: Exception | None = None
 
-    def holds_in(self, view: View) -> bool:
+    def is_valid_in(self, view: View) -> bool:
         """Return whether the function would see the same records in `view`, so that it need not run again."""
         if self.listing is not None and self.listing != view.listing:
             return False
-        if self.owners and any(view.moment.owners.get(key) != owner for key, owner in self.owners.items()):
-            return False
-        return all((stored.data if (stored := view.get(key)) else None) == data for key, data in self.reads.items())
+        for key, owner in self.owners.items():
+            if view.moment.owners.get(key) != owner:
+                return False
+        for key, seen_data in self.reads.items():
+            stored = view.get(key)
+            current_data = None if stored is None else stored.data
+            if current_data != seen_data:
+                return False
+        return True
 
 
 class _Decoded(NamedTuple):
@@ -108,10 +125,21 @@ class AnyQueue(Protocol[J]):
 
 
 class Draft(CallbackArgument, MutableMapping[str, V]):
-    """The records as the function of an update sees them. The function may change the mapping, and the objects in it.
+    """A mutable mapping through which the function of an update reads and changes the records.
 
-    A draft is valid only while its function runs. Reading a value may raise `InvalidRecord`, and each use of a key may
-    raise `NoAuth`. The keys have no defined order.
+    The function may change the mapping itself, and the objects in it:
+
+        def deposit(draft):
+            draft["ann"].balance += 5
+
+        await accounts.update(deposit)
+
+    A draft is valid only while its function runs. The keys are in no particular order.
+
+    Raises:
+
+    - `InvalidRecord`: a value that is read cannot be decoded.
+    - `NoAuth`: the client may not read the record of a key that is used.
     """
 
     def __init__(self, client: BaseClient, record_type: RecordType[V], view: View, attempt: Attempt) -> None:
@@ -121,39 +149,54 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         """None after the function has ended."""
         self._attempt = attempt
         self._values: dict[str, V] = {}
-        """The objects that the function has got or assigned."""
+        """The objects that the function has read or assigned."""
         self._assigned: set[str] = set()
         self._deleted: set[str] = set()
         self._decoded: dict[str, _Decoded] = {}
-        """The stored records that the function has got. `_writes` adds the records that the function has replaced."""
+        """The stored records that the function has read. `_collect_writes` adds those that it has only replaced."""
         self._dropped: set[str] = set()
-        """The keys of `drop_unknown_fields`."""
+        """The keys that were passed to `drop_unknown_fields`."""
 
     def put(self, queue: AnyQueue[J], value: J, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0) -> None:
-        """Add an item with `value` to `queue`, in the transaction of this update.
+        """Add an item to a queue in the same transaction as this update, to trigger a side effect after the commit.
 
-        The queue must belong to the same client. `Queue.put` explains `priority` and `delay`.
+        Arguments:
+
+        - `queue`: a `Queue` of the same client, outside the path of the records.
+        - `value`: the item's content, of the queue's type.
+        - `priority`: a number from 0, which is taken first, to 999, which is taken last. The default is 100.
+        - `delay`: seconds before the item is due; 0 by default.
         """
-        self._current_view()
-        if not isinstance(producer := getattr(queue, "producer", None), Producer):
+        self._require_view()
+        producer = getattr(queue, "producer", None)
+        if not isinstance(producer, Producer):
             raise wrong_type("queue", queue, "a Queue")
         if producer.client is not self._client:
             raise ValueError(f"{producer.directory}: this queue belongs to another client than its update")
         if producer.directory.startswith(join(self._type.path, "")):
             raise ValueError(f"{producer.directory}: keep queues outside of the records' path")
-        self._attempt.jobs += producer.operations([value], priority, delay)
+
+        self._attempt.jobs += producer.build_operations([value], priority, delay)
 
     def drop_unknown_fields(self, key: str) -> None:
-        """Let this update write or delete the record of `key` without the fields that this release does not know.
+        """Allow this update to discard the fields of the record `key` that this release's class does not know.
 
-        Raises `KeyError` unless the record exists, or this update has deleted it.
+        By default, an update preserves the fields that another release has written, and raises `InvalidRecord` if it
+        would lose one.
+
+        Raises:
+
+        - `KeyError`: the record does not exist, and this update has not deleted it.
         """
         if key in self or key not in self._deleted:
-            self[key] = self[key]
+            self[key] = self[key]  # forces a write, and raises `KeyError` for a missing record
         self._dropped.add(key)
 
     def __contains__(self, key: object) -> bool:
-        return (self._read(key) is not None or key in self._values) and key not in self._deleted
+        is_stored = self._read(key) is not None
+        if key in self._deleted:
+            return False
+        return is_stored or key in self._values
 
     def __getitem__(self, key: str) -> V:
         if key not in self:
@@ -175,13 +218,17 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         self._deleted.add(key)
 
     def __iter__(self) -> Iterator[str]:
-        keys = [key for key in self._list().list_keys() if key not in self._deleted]
-        return iter(keys + [key for key in self._values if self._attempt.reads[key] is None])
+        view = self._view_for_listing()
+        kept = [key for key in view.list_keys() if key not in self._deleted]
+        added = [key for key in self._values if self._attempt.reads[key] is None]
+        return iter(kept + added)
 
     def __len__(self) -> int:
+        view = self._view_for_listing()
         reads = self._attempt.reads
-        added = sum(reads[key] is None for key in self._values)
-        return self._list().count() + added - sum(reads[key] is not None for key in self._deleted)
+        added = [key for key in self._values if reads[key] is None]
+        deleted = [key for key in self._deleted if reads[key] is not None]
+        return view.count() + len(added) - len(deleted)
 
     def clear(self) -> None:
         """Delete all records."""
@@ -191,19 +238,21 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
     def __repr__(self) -> str:
         return f"<draft of {self._type.path}>"
 
-    def _current_view(self) -> View:
+    def _require_view(self) -> View:
         if self._view is None:
             raise RuntimeError(f"{self._type.path}: a draft is valid only while the update's function runs")
         return self._view
 
-    def _list(self) -> View:
-        view = self._current_view()
+    def _view_for_listing(self) -> View:
+        """Return the view, and note that the attempt now depends on the whole set of keys."""
+        view = self._require_view()
         self._attempt.listing = view.listing
         return view
 
     def _read(self, key: Any) -> Stored | None:
+        """Return the stored record, and note that the attempt now depends on it."""
         require_type("key", key, str)
-        stored = self._current_view().get(key)
+        stored = self._require_view().get(key)
         self._attempt.reads[key] = None if stored is None else stored.data
         if stored is HIDDEN:
             raise NoAuth(self._type.path_of(key))
@@ -213,16 +262,20 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         data = self._attempt.reads[key]
         assert data is not None, "only an existing record is decoded"
         value = self._type.decode(key, data)
+
         path = self._type.path_of(key)
         known = self._type.codec.encode_unchecked(path, value)
-        unknown = None if known == data else UnknownFields(path, data, known)
-        self._decoded[key] = _Decoded(value, known, unknown or None)
+        unknown = None
+        if known != data:
+            unknown = UnknownFields(path, data, known) or None  # the JSON may also differ only in its formatting
+        self._decoded[key] = _Decoded(value, known, unknown)
         return value
 
-    def _is_stored(self, key: str, data: bytes) -> bool:
-        """Return whether a record that the function has only got needs no write. `data` is its JSON now.
+    def _is_unchanged(self, key: str, data: bytes) -> bool:
+        """Return whether a record that the function has read but not assigned needs no write. `data` is its JSON now.
 
-        The znode may lack a field. Then a default that differs in each read must be written.
+        If the znode lacks a field whose default differs on each read, the record counts as changed, so that this
+        default is stored.
         """
         stored = self._attempt.reads[key]
         assert stored is not None, "a decoded record exists"
@@ -230,55 +283,74 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
             return False
         return data == stored or self._type.decode(key, stored) == self._values[key]
 
-    def _writes(self) -> Writes:
+    def _collect_writes(self) -> Writes:
         """Return the records that the function has changed. Raises `InvalidRecord`."""
-        reads, got = self._attempt.reads, self._decoded.copy()
+        reads = self._attempt.reads
+        read_records = self._decoded.copy()
         writes: Writes = dict.fromkeys(sorted(self._deleted))
         for key, value in self._values.items():
             data = self._type.encode(key, value)
-            if key in self._assigned or not self._is_stored(key, data):
+            if key in self._assigned or not self._is_unchanged(key, data):
                 writes[key] = data
-            if key not in got and reads[key] is not None:
+
+            # A record that was replaced without being read may have unknown fields too.
+            if key not in read_records and reads[key] is not None:
                 with suppress(InvalidRecord):  # overwriting repairs an invalid record
                     self._decode(key)
+
         if any(decoded.unknown for decoded in self._decoded.values()):
-            self._keep_unknown_fields(writes, got)
+            kept = self._add_unknown_fields(writes, read_records)
+            self._refuse_lost_fields(writes, read_records, kept)
         return {key: data for key, data in writes.items() if data != reads[key]}
 
-    def _keep_unknown_fields(self, writes: Writes, got: dict[str, _Decoded]) -> None:
-        """Add the unknown fields of the records to `writes`. Raises `InvalidRecord` if a field may be lost.
+    def _add_unknown_fields(self, writes: Writes, read_records: dict[str, _Decoded]) -> set[UnknownFields]:
+        """Add the records' unknown fields to `writes`. Raises `InvalidRecord` if a field cannot be preserved.
 
-        `got`: the stored records that the function has got.
+        Returns the unknown fields that still belong to an object in the draft.
         """
-        by_id = {id(decoded.value): decoded for decoded in got.values()}
+        by_identity = {id(decoded.value): decoded for decoded in read_records.values()}
         kept: set[UnknownFields] = set()
         for key, value in self._values.items():
-            # A decoded object has its own fields under any key. Another object gets the fields of its key.
-            source = by_id.get(id(value)) or self._decoded.get(key)
-            if source is not None and source.unknown and type(source.value) is type(value):
-                kept.add(source.unknown)
-                if (data := writes.get(key)) is not None and key not in self._dropped:
-                    writes[key] = source.unknown.added_to(key, data, partial(self._type.is_decoded_to, value))
+            # A decoded object keeps its own fields under any key. A new object inherits the fields of its key.
+            source = by_identity.get(id(value)) or self._decoded.get(key)
+            if source is None or not source.unknown or type(source.value) is not type(value):
+                continue
+
+            kept.add(source.unknown)
+            data = writes.get(key)
+            if data is not None and key not in self._dropped:
+                writes[key] = source.unknown.merge_into(key, data, partial(self._type.decodes_to, value))
+        return kept
+
+    def _refuse_lost_fields(self, writes: Writes, read_records: dict[str, _Decoded], kept: set[UnknownFields]) -> None:
+        """Raise `InvalidRecord` if the function may have moved a record's content without its unknown fields."""
         reads = self._attempt.reads
-        written = {key for key, data in writes.items() if data not in (None, reads[key])}
-        has_created = any(reads[key] is None for key in written)
-        for key, (_, _, unknown) in got.items():
-            if unknown and unknown not in kept and key not in self._dropped:
-                # The function may have copied the record to a new key, or moved a nested object into another record.
-                if unknown.nested and any(other != key for other in written):
-                    raise unknown.refusal(key, min(unknown.nested.values()))
-                if unknown.own and has_created:
-                    raise unknown.refusal(key, min(unknown.own))
+        written_keys = {key for key, data in writes.items() if data not in (None, reads[key])}
+        has_created_record = any(reads[key] is None for key in written_keys)
+        for key, decoded in read_records.items():
+            unknown = decoded.unknown
+            if not unknown or unknown in kept or key in self._dropped:
+                continue
+
+            # The function may have moved a nested object into another record.
+            if unknown.nested and any(other != key for other in written_keys):
+                raise unknown.build_error(key, min(unknown.nested.values()))
+            # The function may have copied the record to a new key.
+            if unknown.top_level and has_created_record:
+                raise unknown.build_error(key, min(unknown.top_level))
 
 
-def run(function: Callable[[Draft[V]], Any], client: BaseClient, record_type: RecordType[V], view: View) -> Attempt:
+def run_attempt(
+    function: Callable[[Draft[V]], Any], client: BaseClient, record_type: RecordType[V], view: View
+) -> Attempt:
     """Call the function of an update with a new draft. An attempt with an error has no writes and no jobs."""
     attempt = Attempt()
     draft = Draft(client, record_type, view, attempt)
     try:
         attempt.result = call_application(function, draft)
-        attempt.writes = call_application(Draft._writes, draft)
-    except Exception as error:  # the caller of the update gets it
-        attempt.error, attempt.jobs = error, []
+        attempt.writes = call_application(Draft._collect_writes, draft)
+    except Exception as error:  # `Replicated.update` raises it to its caller
+        attempt.error = error
+        attempt.jobs = []
     draft._view = None
     return attempt

@@ -7,7 +7,7 @@ from urllib.parse import unquote_to_bytes
 from coord_protocol.paths import is_valid_path
 
 _is_plain: Final = re.compile(r"[-\w:@][-\w:@.]*", re.ASCII).fullmatch
-"""Recognizes the usual keys. Checking each character with `is_valid_path` takes 1 µs per character."""
+"""Fast path for typical keys. Checking each character with `is_valid_path` takes 1 µs per character."""
 
 
 def escape(key: str) -> str:
@@ -25,14 +25,14 @@ def escape(key: str) -> str:
         return "%"
     if key in {".", ".."}:
         return key.replace(".", "%2E")
-    return "".join(each if _is_allowed_in_name(each) else _percent(each) for each in key)
+    return "".join(character if _is_allowed_in_name(character) else _percent_encode(character) for character in key)
 
 
 def _is_allowed_in_name(character: str) -> bool:
     return character == "." or (character != "%" and is_valid_path(f"/{character}"))
 
 
-def _percent(character: str) -> str:
+def _percent_encode(character: str) -> str:
     return "".join(f"%{byte:02X}" for byte in character.encode("utf-8", "surrogatepass"))
 
 
@@ -44,8 +44,10 @@ def unescape(name: str) -> str | None:
     """
     if "%" not in name:
         return name
+    if name == "%":
+        return ""
     try:
-        key = "" if name == "%" else unquote_to_bytes(name).decode("utf-8", "surrogatepass")
+        key = unquote_to_bytes(name).decode("utf-8", "surrogatepass")
     except UnicodeDecodeError:
         return None
     return key if escape(key) == name else None

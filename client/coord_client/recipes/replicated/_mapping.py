@@ -26,7 +26,7 @@ from coord_client.recipes._common.background import running
 from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.replicated._batch import Update
 from coord_client.recipes.replicated._committer import Committer
-from coord_client.recipes.replicated._draft import Attempt, Draft, View, run
+from coord_client.recipes.replicated._draft import Attempt, Draft, View, run_attempt
 from coord_client.recipes.replicated._moment import Snapshot, Stored, decode
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._registration import Registration
@@ -45,16 +45,23 @@ Keys = set[str]
 
 @made_by("client.replicated(path)")
 class Replicated(Generic[V]):
-    """This process's replica of a mapping from strings to records; see `coord_client.recipes.replicated`.
+    """A mapping from strings to records that all clients share, with local reads and transactional updates.
 
-    `Client.replicated` opens it, and any number of tasks may use it. It supports `replica[key]`, `in`, `len` and
-    iteration. These reads come from memory. Each read of a value returns a new object, so changing that object has no
-    effect. It raises `InvalidRecord` if the record cannot be decoded, and `NoAuth` if the client may not read it.
+    `Client.replicated` opens this process's replica, which is safe to share between tasks:
 
-    Two reads may show different moments, unless one task makes them without a pause. `snapshot`, `keys`, `values` and
-    `items` show one moment.
+        async with client.replicated("/limits", int) as limits:
+            await limits.set("mails", 10)
+            print(limits["mails"])
 
-    The async client's replica raises `RuntimeError` in other threads. Give such a thread a `snapshot`.
+    The replica supports `replica[key]`, `in`, `len` and iteration, all of which read from memory. Each read of a value
+    returns a new object, so changing that object has no effect: use `update` instead. A read raises `InvalidRecord` if
+    the record cannot be decoded, and `NoAuth` if the client may not read the record.
+
+    The replica may change between two reads, unless one async task makes both without awaiting anything in between. For
+    a consistent view of several records, use `snapshot`, `keys`, `values` or `items`.
+
+    The async client's replica raises `RuntimeError` if it is used from another thread. Pass that thread a `snapshot`.
+    `coord_client.recipes.replicated` describes the guarantees.
     """
 
     def __init__(self, *, client: BaseClient, record_type: RecordType[V]) -> None:
@@ -65,14 +72,14 @@ class Replicated(Generic[V]):
         self._committer = Committer(client, self.path, self._on_changed)
         self._streams: list[_KeyChanges] = []
         self._moved = new_event()
-        """Set at the next change or failure of the replica, and at its end."""
+        """Set when the replica next changes, fails or is closed."""
         self._is_open = True
         self._is_in_function = False
 
     # Reads.
 
     def __getitem__(self, key: str) -> V:
-        """Return the record of `key`. Raises `KeyError`."""
+        """Return the record for `key`. Raises `KeyError` if there is no such record."""
         require_type("key", key, str)
         return decode(self._type, key, self._records()[key])
 
@@ -81,7 +88,7 @@ class Replicated(Generic[V]):
     @overload
     def get(self, key: str, default: R) -> V | R: ...
     def get(self, key: str, default: R | None = None) -> V | R | None:
-        """Return the record of `key`, or `default` if there is no such record."""
+        """Return the record for `key`, or `default` if there is no such record."""
         if key not in self:
             return default
         return self[key]
@@ -98,7 +105,7 @@ class Replicated(Generic[V]):
         return iter(list(self._records()))
 
     def snapshot(self) -> Snapshot[V]:
-        """Return all records at this moment. The call copies one reference for each record."""
+        """Return an immutable view of all records as they are now. This copies one reference per record."""
         return Snapshot(self._type, self._records().copy())
 
     def keys(self) -> KeysView[str]:
@@ -115,36 +122,59 @@ class Replicated(Generic[V]):
 
     @property
     def is_live(self) -> bool:
-        """Whether the replica gets each change as soon as its server has that change.
+        """Whether the replica is following changes, so that it gets each change as soon as its server has it.
 
-        This is False without a connection, after a pause of the process that the session may not have survived, and
-        until the replica has all changes that it has missed.
+        This is False while the client is disconnected, and until the replica has caught up with the changes that it has
+        missed. It is also False after the process was paused for so long that the session may have expired.
         """
-        committer, session = self._committer, self._client.session
+        session = self._client.session
         session.require_own_loop()
-        is_connected = self._client.state is SessionState.CONNECTED and not session.is_closed
-        is_following = is_connected and committer.replica.is_caught_up and committer.failure is None
-        return is_following and anyio.current_time() < session.deadline
+        if self._client.state is not SessionState.CONNECTED or session.is_closed:
+            return False
+        if not self._committer.replica.is_caught_up or self._committer.failure is not None:
+            return False
+        return anyio.current_time() < session.deadline
 
     async def sync(self, *, timeout: float | None = None) -> None:
-        """Wait until the replica shows all writes that were committed before this call, by any client.
+        """Wait until the replica shows all writes that any client committed before this call.
 
-        Raises `OperationTimeout` after `timeout` seconds.
+        Arguments:
+
+        - `timeout`: seconds to wait. With None, the default, only the client's `retry_timeout` applies.
+
+        Raises:
+
+        - `OperationTimeout`: the replica did not catch up in time.
         """
         await self.update(lambda _: None, timeout=timeout)
 
     async def wait(self, condition: Callable[[Snapshot[V]], object], *, timeout: float | None = None) -> Snapshot[V]:
-        """Wait until `condition` is true for a snapshot, and return that snapshot. Moments may be skipped.
+        """Wait until the records meet a condition, for example until enough members have registered.
 
-        Each snapshot has all writes that were committed before this call. The call continues through lost connections.
+            members = await servers.wait(lambda snapshot: len(snapshot) >= 3, timeout=60)
 
-        After `timeout` seconds, the call syncs and checks the condition one last time. It then raises `WaitTimeout`, or
-        `OperationTimeout` if no server answers. Raises `NoAuth` if the client may no longer read the records.
+        Every snapshot that is checked includes all writes that were committed before this call. Intermediate states may
+        be skipped. The call keeps waiting through connection loss.
+
+        Arguments:
+
+        - `condition`: a function that takes a `Snapshot`, and returns whether the wait is over.
+        - `timeout`: seconds to wait; None, the default, waits forever. At the timeout, the call syncs and checks the
+          condition one last time.
+
+        Returns the first snapshot that meets the condition.
+
+        Raises:
+
+        - `WaitTimeout`: the condition was still false at the timeout.
+        - `OperationTimeout`: no server answered at the timeout.
+        - `NoAuth`: the client may no longer read the records.
         """
-        self._records()
+        self._require_usable()
         try:
             with request_deadline(timeout, self.path) as deadline:
-                if (snapshot := await self._wait_until(condition, deadline)) is not None:
+                snapshot = await self._wait_until(condition, deadline)
+                if snapshot is not None:
                     return snapshot
         except OperationTimeout:
             if self._committer.replica.answered_at <= deadline:
@@ -153,25 +183,32 @@ class Replicated(Generic[V]):
         raise WaitTimeout(f"{self.path}: the condition has not become true in {timeout:g} s")
 
     async def _wait_until(self, condition: Callable[[Snapshot[V]], object], deadline: float) -> Snapshot[V] | None:
-        """Return the first snapshot that meets `condition`; None if a sync ends after `deadline` without one."""
+        """Return the first snapshot that meets `condition`; None if it is still false after a sync past `deadline`."""
         needs_sync = True
         while True:
             if needs_sync:
                 await retry_forever(self.sync)  # also raises the error of a replica that has failed or ended
-            if call_application(condition, snapshot := self.snapshot()):
+
+            snapshot = self.snapshot()
+            if call_application(condition, snapshot):
                 return snapshot
             if needs_sync and anyio.current_time() >= deadline:
                 return None
+
             with anyio.CancelScope(deadline=deadline):
                 await self._moved.wait()
             needs_sync = anyio.current_time() >= deadline or not self.is_live
 
     @scope_function
     async def changes(self) -> AsyncIterator[Stream[Keys]]:
-        """`async with replica.changes() as changes: async for keys in changes: …`
+        """Subscribe to the keys of the records that change.
 
-        The first step yields all keys. Each further step waits for changes, and yields the keys that were written or
-        deleted since the previous step. So a slow reader skips moments, and misses no key.
+            async with replica.changes() as changes:
+                async for keys in changes:
+                    print({key: replica.get(key) for key in keys})
+
+        The stream first yields the set of all keys. Each later step waits for a change, and yields the keys that were
+        written or deleted since the previous step. A slow reader may skip intermediate states, but never misses a key.
         """
         stream = _KeyChanges(set(self._records()), self._client.session.require_answer)
         with stream.subscribed(self._streams, is_closed=self._client.session.is_closed):
@@ -182,31 +219,52 @@ class Replicated(Generic[V]):
     async def update(
         self, function: Callable[[Draft[V]], R], *, fence: Check | None = None, timeout: float | None = None
     ) -> R:
-        """Call `function` with a `Draft`, commit its changes atomically, and return its result.
+        """Read and change any number of records in one atomic transaction.
 
-        The function runs again after a conflict. If it raises an exception, nothing changes, and this call raises that
-        exception. The replica shows the update when the call returns. `fence`: see `Held.fence`.
+            def transfer(draft):
+                draft["ann"].balance -= 5
+                draft["bob"].balance += 5
 
-        Raises `InvalidRecord` for a value that would not be read again as an equal value. Raises `RequestTooLarge` if
-        the changed records and all keys that were read exceed one request, which is 1 MiB by default.
+            await accounts.update(transfer)
 
-        The call continues through lost connections. It raises `OperationTimeout` after `timeout` seconds, or after
-        the client's `retry_timeout` without a server. An update takes effect once or not at all
-        after a cancellation, and after an error that is not `definite`.
+        The function runs again after a conflict, so it must have no side effects. If it raises an exception, nothing
+        changes, and this call raises that exception. When the call returns, the replica already shows the update.
+
+        The call keeps going through connection loss. The update takes effect either once or not at all if the call
+        raises an error that is not `definite`, is cancelled in async code, or is interrupted in a thread.
+
+        Arguments:
+
+        - `function`: a plain function that takes a `Draft`. It runs in the client's event loop, and must not block.
+        - `fence`: with `fence=held.fence()`, the update is committed only if that lock is still held.
+        - `timeout`: seconds to wait for the result. With None, the default, only the client's `retry_timeout` applies.
+
+        Returns the function's result.
+
+        Raises:
+
+        - `InvalidRecord`: a new value would not be decoded to an equal value.
+        - `RequestTooLarge`: the changed records and the keys that were read do not fit into one request, which is 1 MiB
+          by default.
+        - `OperationTimeout`: the timeout has passed, or no server was reachable for the client's `retry_timeout`.
+        - `LockLost`: the fence was refused.
         """
-        self._records()
+        self._require_usable()
         if not callable(function):
             raise wrong_type("function", function, "a function that takes a draft")
-        attempt = partial(self._run, copy_context(), function)
-        update = Update(attempt, fencing(fence), current_blocks(), new_event())
+
+        run_function = partial(self._run, copy_context(), function)
+        update = Update(run_function, fencing(fence), current_blocks(), new_event())
         with within(timeout) as scope:
             with suppress(ClusterReset):  # the function has not run yet
                 await self._client.session.wait_connected()
             await self._committer.submit(update)
+
         if scope.cancelled_caught:
             outcome = "it may still take effect" if update.is_sent else "it has had no effect"
             problem = f"{self.path}: no result of an update in {timeout:g} s; {outcome}"
             raise OperationTimeout(problem, definite=not update.is_sent)
+
         assert update.attempt is not None, "a finished update has an outcome"
         if update.attempt.error is not None:
             raise update.attempt.error
@@ -214,42 +272,73 @@ class Replicated(Generic[V]):
         return result
 
     async def set(self, key: str, value: V, *, fence: Check | None = None, timeout: float | None = None) -> None:
-        """Create or replace the record of `key` by `value`. `update` explains `fence`, `timeout` and the errors."""
+        """Create or replace one record. This is a shortcut for `update`, and raises the same errors.
+
+        Arguments:
+
+        - `key`: the record's key, which may be any string.
+        - `value`: the new record.
+        - `fence`: with `fence=held.fence()`, the record is written only if that lock is still held.
+        - `timeout`: seconds to wait for the result. With None, the default, only the client's `retry_timeout` applies.
+        """
         await self.update(lambda draft: draft.update({key: value}), fence=fence, timeout=timeout)
 
     async def delete(self, key: str, *, fence: Check | None = None, timeout: float | None = None) -> bool:
-        """Delete the record of `key`. Return False if it did not exist. `update` explains `fence` and `timeout`."""
+        """Delete one record. This is a shortcut for `update`, and raises the same errors.
 
-        def delete(draft: Draft[V]) -> bool:
-            if exists := key in draft:
-                del draft[key]
-            return exists
+        Arguments:
 
-        return await self.update(delete, fence=fence, timeout=timeout)
+        - `key`: the record's key.
+        - `fence`: with `fence=held.fence()`, the record is deleted only if that lock is still held.
+        - `timeout`: seconds to wait for the result. With None, the default, only the client's `retry_timeout` applies.
+
+        Returns whether the record existed.
+        """
+
+        def delete_if_present(draft: Draft[V]) -> bool:
+            if key not in draft:
+                return False
+            del draft[key]
+            return True
+
+        return await self.update(delete_if_present, fence=fence, timeout=timeout)
 
     @scope_function
     async def register(self, key: str, value: V, *, fence: Check | None = None) -> AsyncIterator[None]:
-        """`async with servers.register(name, Server(…)): …`: keep `value` as the record of `key` during the block.
+        """Publish a record for the duration of a block, for service discovery or group membership.
 
-        The record is an ephemeral znode. If the process dies, the servers delete the record when its session expires.
-        A running process creates a deleted record again, with the latest value that this replica has written to `key`.
-        It logs a warning if that is refused. The block is never cancelled, because a registration excludes no other
-        process. After a normal exit with a connection, this replica no longer has the record.
+            async with servers.register("web-1", Server("10.0.0.7", 8080)):
+                await serve_requests()
 
-        The call replaces another process's registration of `key`, which is usually from before a restart. Raises
-        `NodeExists` if `key` has an ordinary record, and `ValueError` if this replica has registered `key` already.
+        The record is an ephemeral znode, so if the process dies, the servers delete the record when its session
+        expires. While the block runs, a deleted record is created again, with the latest value that this replica wrote
+        for the key. If the servers refuse that, a warning is logged. The block is never interrupted, because a
+        registration provides no mutual exclusion. If the block ends normally while the client is connected, the record
+        has disappeared from this replica by the end of the `with` statement.
 
-        While another process has replaced this registration, an update that writes `key` raises `NodeExists`.
+        The call replaces another process's registration of the same key, which is usually left over from before a
+        restart. While this registration has itself been replaced, an update that writes the key raises `NodeExists`.
 
-        With a `fence` (see `Held.fence`), the record is created only while that grant holds, also by an update.
+        Arguments:
+
+        - `key`: the record's key, which should be unique to this process.
+        - `value`: the record's initial value.
+        - `fence`: with `fence=held.fence()`, the record is created only while that lock is held. This also applies if
+          an update creates the record again.
+
+        Raises:
+
+        - `NodeExists`: the key has an ordinary, persistent record.
+        - `ValueError`: this replica has already registered the key.
         """
         require_type("key", key, str)
-        self._records()
+        self._require_usable()
         if is_in_cancelled_block():
             await anyio.lowlevel.checkpoint()
         registered = self._committer.registered
         if key in registered:
             raise ValueError(f"{self.path}: this replica has registered {key!r} already; change the record with `set`")
+
         registration = Registration(self._client, self.path, key, self._type.encode(key, value), fencing(fence))
         registered[key] = registration
         try:
@@ -261,8 +350,15 @@ class Replicated(Generic[V]):
         finally:
             del registered[key]
             await clean_up(self._client, registration.end)
+        await self._wait_for_deletion(key, registration)
+
+    async def _wait_for_deletion(self, key: str, registration: Registration) -> None:
+        """Wait briefly until the replica shows that the record of an ended registration is gone."""
         with anyio.move_on_after(REPLY_TIMEOUT):  # the deletion has fired the replica's watch, so this takes one read
-            while self.is_live and (stored := self._records().get(key)) and stored.mzxid <= registration.deleted_mzxid:
+            while self.is_live:
+                stored = self._records().get(key)
+                if stored is None or stored.mzxid > registration.deleted_mzxid:
+                    return
                 await self._moved.wait()
 
     def __repr__(self) -> str:
@@ -270,28 +366,34 @@ class Replicated(Generic[V]):
 
     def _records(self) -> dict[str, Stored]:
         """Return the records of the current moment. Raises `RuntimeError` if the caller may not use them."""
-        self._client.session.require_own_loop()  # another thread would see a part of an update
+        self._require_usable()
+        return self._committer.replica.moment.records
+
+    def _require_usable(self) -> None:
+        """Raise `RuntimeError` in another thread, after the replica was closed, or inside the function of an update."""
+        self._client.session.require_own_loop()  # another thread could see a partly applied update
         if not self._is_open:
             raise RuntimeError(f"{self.path}: the replica was used outside of its scope; open it again")
         if self._is_in_function:
             raise RuntimeError(f"{self.path}: the function of an update must use its draft, not the replica")
-        return self._committer.replica.moment.records
 
     def _run(self, context: Context, function: Callable[[Draft[V]], Any], view: View) -> Attempt:
         """Run a function with the context variables of its caller, such as the precision of decimals."""
         self._is_in_function = True
         try:
-            attempt = context.run(run, function, self._client, self._type, view)
+            attempt = context.run(run_attempt, function, self._client, self._type, view)
         finally:
             self._is_in_function = False
-        # The commit checks the mzxid of each written key, so these owners cannot change before it.
-        attempt.owners = {
-            key: view.moment.owners.get(key) for key in attempt.writes if key in self._committer.registered
-        }
+
+        # The commit checks the mzxid of each written key, so it fails if one of these owners changes in the meantime.
+        registered = self._committer.registered
+        attempt.owners = {key: view.moment.owners.get(key) for key in attempt.writes if key in registered}
         for key, owner in attempt.owners.items():
             if owner not in (None, self._client.session_id):
                 cause = "another process has replaced this registration; leave the block of `register`"
-                attempt.error, attempt.writes, attempt.jobs = NodeExists(self._type.path_of(key), cause), {}, []
+                attempt.error = NodeExists(self._type.path_of(key), cause)
+                attempt.writes = {}
+                attempt.jobs = []
         return attempt
 
     def _on_changed(self, keys: Keys) -> None:
@@ -314,7 +416,8 @@ async def replicated(
     client: BaseClient, path: str, kind: object, converter: Converter | None
 ) -> AsyncIterator[Replicated[Any]]:
     """Open a replica: see `Client.replicated`."""
-    mapping = Replicated(client=client, record_type=RecordType(path, codec_for(path, kind, converter)))
+    record_type = RecordType(path, codec_for(path, kind, converter))
+    mapping = Replicated(client=client, record_type=record_type)
     replica = mapping._committer.replica
     try:
         await replica.catch_up()
@@ -327,7 +430,7 @@ async def replicated(
 
 
 class _KeyChanges(Mailbox[Keys]):
-    """The keys that have changed since the previous step of one reader. Its one item grows, so it never overflows."""
+    """The keys that have changed since a reader's previous step. They are merged into one item, so none is dropped."""
 
     def __init__(self, keys: Keys, require_answer: RequireAnswer) -> None:
         super().__init__(1, require_answer)

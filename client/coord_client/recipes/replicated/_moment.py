@@ -18,26 +18,26 @@ V = TypeVar("V")
 
 
 class Stored(NamedTuple):
-    """The znode of a record. `mzxid` differs after each write, also if the znode was deleted and created again."""
+    """The znode of a record. `mzxid` changes with each write, even if the znode was deleted and created again."""
 
     data: bytes
     mzxid: int
 
 
 HIDDEN: Final = Stored(b"<hidden>", HIDDEN_MZXID)
-"""Stands for a record that the client may not read."""
+"""Placeholder for a record that the client may not read."""
 
 
 class Moment:
-    """The children of the znode `full`, which is a path on the server. `apply` moves them to a later moment."""
+    """The children of the znode at `server_path`, at one point in time. `apply` advances them by one change."""
 
-    def __init__(self, full: str) -> None:
-        self._full = full
-        self._below = join(full, "")
+    def __init__(self, server_path: str) -> None:
+        self._server_path = server_path
+        self._child_prefix = join(server_path, "")
         self.records: dict[str, Stored] = {}
-        """Records by their keys. A child whose name `escape` never produces is no record."""
+        """Records by key. A child whose name `escape` never produces is not a record."""
         self.owners: dict[str, int] = {}
-        """The sessions of ephemeral records. A load finds them only for the keys that this replica has registered."""
+        """Session ids of ephemeral records. A load finds them only for the keys that this replica has registered."""
         self.pzxid = 0
         """`Stat.pzxid` of the znode; 0 if the znode does not exist."""
         self._has_warned = False
@@ -47,26 +47,30 @@ class Moment:
         stored = self.records.get(key)
         return None if stored is None else stored.data
 
-    def key_of(self, name: str) -> str | None:
-        """Return the key for the name of a child; None if the child is no record."""
+    def parse_key(self, name: str) -> str | None:
+        """Return the key for the name of a child; None if the child is not a record."""
         key = unescape(name)
         if key is None and not self._has_warned:
             self._has_warned = True
-            log.warning("%s: ignoring the child %r, whose name is no encoded key; write %% as %%25", self._full, name)
+            message = "%s: ignoring the child %r, whose name is no encoded key; write %% as %%25"
+            log.warning(message, self._server_path, name)
         return key
 
     def apply(self, change: ChangeRecord) -> str | None:
         """Apply a change of the subtree. Return the key of the changed record; None for other znodes."""
-        if change.path == self._full:
+        if change.path == self._server_path:
             self.pzxid = 0 if change.type == EventType.DELETED else change.stat.pzxid
             return None
-        name = change.path[len(self._below) :]
-        if "/" in name:
+
+        name = change.path[len(self._child_prefix) :]
+        if "/" in name:  # a descendant of a record
             return None
         if change.type != EventType.DATA_CHANGED:
             self.pzxid = change.zxid
-        if (key := self.key_of(name)) is None:
+        key = self.parse_key(name)
+        if key is None:
             return None
+
         self.owners.pop(key, None)
         if change.type == EventType.DELETED:
             self.records.pop(key, None)
@@ -78,8 +82,9 @@ class Moment:
 
     def differences(self, other: Moment) -> set[str]:
         """Return the keys whose records differ in the two moments."""
-        changed = {key for key, stored in self.records.items() if other.records.get(key) != stored}
-        return changed | (other.records.keys() - self.records.keys())
+        added_or_changed = {key for key, stored in self.records.items() if other.records.get(key) != stored}
+        deleted = other.records.keys() - self.records.keys()
+        return added_or_changed | deleted
 
 
 def decode(record_type: RecordType[V], key: str, stored: Stored) -> V:
@@ -91,9 +96,10 @@ def decode(record_type: RecordType[V], key: str, stored: Stored) -> V:
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Snapshot(Mapping[str, V]):
-    """All records at one moment, as a mapping that never changes. Any thread may use it.
+    """An immutable mapping that gives a consistent view of all records at one moment. Any thread may use it.
 
-    Each read of a value decodes a new object, and may raise `InvalidRecord` or `NoAuth`. The keys are not sorted.
+    `Replicated.snapshot` returns it. Each read of a value decodes a new object, and may raise `InvalidRecord` or
+    `NoAuth`. The keys are not sorted.
     """
 
     _type: RecordType[V]

@@ -15,7 +15,7 @@ V = TypeVar("V")
 
 @dataclass(frozen=True, slots=True)
 class RecordType(Generic[V]):
-    """Converts the records below `path`. Errors name the znode of their key."""
+    """Encodes and decodes the records below `path`. Error messages name the record's znode."""
 
     path: str
     codec: Codec[V]
@@ -29,7 +29,8 @@ class RecordType(Generic[V]):
     def decode(self, key: str, data: bytes) -> V:
         return self.codec.decode(self.path_of(key), data)
 
-    def is_decoded_to(self, value: V, data: bytes) -> bool:
+    def decodes_to(self, value: V, data: bytes) -> bool:
+        """Return whether decoding `data` gives `value`."""
         try:
             return bool(self.codec.decode(self.path, data) == value)
         except InvalidRecord:

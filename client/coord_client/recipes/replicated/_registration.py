@@ -10,7 +10,7 @@ from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.transaction import Create, Delete, Extension, Op, commit
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import TEMPORARY
-from coord_client.recipes.replicated._batch import checks_of
+from coord_client.recipes.replicated._batch import build_checks
 from coord_client.recipes.replicated._keys import escape
 from coord_protocol.errors import ApiError, BadVersion, CoordError, LockLost, NodeExists, SessionExpired
 from coord_protocol.extensions import ANY_ZXID
@@ -30,20 +30,23 @@ class Registration:
         """The latest data that this replica has committed for the key."""
         self.fence = fence
         self.deleted_mzxid = 0
-        """`Stat.mzxid` of the znode that `end` has deleted; 0 if it has deleted no znode."""
+        """`Stat.mzxid` of the znode that `end` deleted; 0 if it deleted nothing."""
         self._may_exist = False
         """Whether a creation has succeeded, or has an unknown outcome."""
         self._session_id = 0
-        """The latest session of this client that has owned the znode. A lagging server shows it after its expiry."""
+        """This client's latest session that owned the znode. A lagging server may still show it after it expired."""
         self._has_warned = False
 
     async def begin(self) -> None:
-        """Create the znode, in place of another session's znode. Raises `NodeExists` for a persistent znode."""
+        """Create the znode, replacing that of another session. Raises `NodeExists` for a persistent znode."""
         stat = None
         while True:
+            # Delete and create in one transaction, so that the other session cannot recreate its znode in between.
+            deletion = self._build_deletion(stat) if stat is not None else []
             with suppress(NodeExists, BadVersion, SessionExpired):
-                # One transaction: otherwise the other session could create its znode again in between.
-                return await self._create(self._deletion(stat) if stat else [])
+                await self._create(deletion)
+                return
+
             stat = await self._client.exists(self._path)
             if stat is not None and not stat.ephemeral_owner:
                 raise NodeExists(self._path, "it is a persistent record; delete it, or register another key")
@@ -51,18 +54,16 @@ class Registration:
     async def keep(self) -> None:
         """Create the znode if it is missing, and otherwise wait for its next change.
 
-        This replaces no znode, because two processes with the same key would then replace each other without end.
+        This never replaces a znode, because two processes with the same key would then replace each other forever.
         """
         stat, watch = await self._client.exists_and_watch(self._path)
         try:
-            if stat is not None and self._is_ours(stat):
-                self._session_id, self._has_warned = stat.ephemeral_owner, False
-            elif stat is not None and not stat.ephemeral_owner:
-                self._warn("its key has an ordinary record; delete that record")
-            elif stat is not None and stat.ephemeral_owner != self._session_id:
-                self._warn("another process has registered its key; give each process its own key")
             with suppress(NodeExists):
-                await (self._create([]) if stat is None else watch.wait())
+                if stat is None:
+                    await self._create([])
+                else:
+                    self._check_owner(stat)
+                    await watch.wait()
         except (ApiError, LockLost) as error:
             if not isinstance(error, TEMPORARY):
                 self._warn(error)
@@ -73,16 +74,30 @@ class Registration:
     async def end(self) -> None:
         """Delete the znode, unless another session owns it."""
         if not self._may_exist:
-            return  # a znode of this session belongs to another replica
-        await self._client.sync(self._path)  # this server may lag behind the server that has received the creation
-        while (stat := await self._client.exists(self._path)) and self._is_ours(stat):
+            return  # if this session has such a znode, it belongs to another replica
+
+        await self._client.sync(self._path)  # this server may lag behind the server that received the creation
+        while True:
+            stat = await self._client.exists(self._path)
+            if stat is None or not self._is_ours(stat):
+                return
             with suppress(BadVersion):
-                await commit(self._client.session, (), self._deletion(stat))
+                await commit(self._client.session, (), self._build_deletion(stat))
                 self.deleted_mzxid = stat.mzxid
                 return
 
+    def _check_owner(self, stat: Stat) -> None:
+        """Remember the session if the existing znode is ours, and warn if it belongs to another client."""
+        if self._is_ours(stat):
+            self._session_id = stat.ephemeral_owner
+            self._has_warned = False
+        elif not stat.ephemeral_owner:
+            self._warn("its key has an ordinary record; delete that record")
+        elif stat.ephemeral_owner != self._session_id:
+            self._warn("another process has registered its key; give each process its own key")
+
     def _warn(self, reason: object) -> None:
-        """Log one warning, until the record is registered again."""
+        """Log a warning, but only once until the record is registered again."""
         if not self._has_warned:
             self._has_warned = True
             log.warning("%s: cannot register the record again: %s", self._path, reason)
@@ -90,21 +105,23 @@ class Registration:
     def _is_ours(self, stat: Stat) -> bool:
         return stat.ephemeral_owner != 0 and stat.ephemeral_owner == self._client.session_id
 
-    async def _create(self, before: list[Op | Extension]) -> None:
-        operations = [*before, Create(self._path, self.data, ephemeral=True), *self.fence]
-        might_exist, self._may_exist = self._may_exist, True
+    async def _create(self, first: list[Op | Extension]) -> None:
+        """Create the znode, in one transaction that starts with the operations `first`."""
+        operations = [*first, Create(self._path, self.data, ephemeral=True), *self.fence]
+        may_have_existed = self._may_exist
+        self._may_exist = True
         try:
-            # The parent is automatic, so that an empty group disappears. An update creates a persistent parent,
-            # because ordinary records are lasting state.
+            # The parent is automatic, so that an empty group disappears. An update creates a persistent parent instead,
+            # because ordinary records are meant to last.
             await commit_below(self._client, Parent(self._parent), operations)
         except CoordError as error:
             if error.definite or isinstance(error, LockLost):  # a lost grant refuses the whole transaction
-                self._may_exist = might_exist
+                self._may_exist = may_have_existed
             raise
 
-    def _deletion(self, stat: Stat) -> list[Op | Extension]:
-        """Return the operations that delete the znode with this `Stat`.
+    def _build_deletion(self, stat: Stat) -> list[Op | Extension]:
+        """Return the operations that delete the znode, provided that it still has this `Stat`.
 
-        They check its mzxid, because a znode that was created again may have the same version.
+        They check the mzxid, because a znode that was created again may have the same version.
         """
-        return [*checks_of(self._parent, ANY_ZXID, {self._key: stat.mzxid}), Delete(self._path)]
+        return [*build_checks(self._parent, ANY_ZXID, {self._key: stat.mzxid}), Delete(self._path)]

@@ -1,11 +1,11 @@
-"""Loads the records, and follows their changes, so that they are always the records of one moment.
+"""Loads the records and follows their changes, so that the replica always shows one consistent moment.
 
-A load reads the znodes in pages, which show different moments. After each page, it applies the changes since the start
-of the load. So each record has its latest value when the load ends, and the load needs only the newest part of the
-servers' history. The old moment stays visible until the load is complete.
+A load reads the znodes in pages, each of which shows a different moment. After each page, it applies the changes that
+have happened since the load started. Every record therefore has its latest value when the load ends, and the load needs
+only the newest part of the servers' history. The old moment stays visible until the load is complete.
 
-A replica that has missed many changes stops reading them once they have cost as much as a load, and loads again. So the
-time to catch up depends on the size of the records, and not on the number of changes.
+A replica that has missed many changes stops replaying them once they have cost as much as a load, and reloads instead.
+The time to catch up thus depends on the size of the records, not on the number of changes.
 """
 
 from __future__ import annotations
@@ -53,17 +53,18 @@ ZNODE_BYTES: Final = 100
 """Fixed cost of reading one record or one change. The unit of a cost is the time to read one byte of data."""
 
 PAGE_BYTES: Final = 50_000
-"""Cost of the round trip for a page of changes, in the same unit. A page is empty if other znodes have changed."""
+"""Cost of the round trip for a page of changes, in the same unit. Even an empty page costs this much: a page is empty
+if only unrelated znodes have changed."""
 
 LOAD_ROUND_TRIPS: Final = 3
-"""Number of round trips that the budget counts for a load, in addition to the cost of its records."""
+"""Number of round trips that the budget allows for a load, in addition to the cost of its records."""
 
 
 class Replica:
-    """The records below `path`. One task calls the methods.
+    """The records below `path`. Only one task at a time may call the methods.
 
-    `on_changed` gets the keys of changed records, when `moment` shows them. `on_outdated` is called when the servers
-    report a further change. `registered` are the keys whose owners a load must find.
+    `on_changed` is called with the keys of changed records as soon as `moment` shows them. `on_outdated` is called when
+    the server reports a further change. `registered` holds the keys whose owners a load must find.
     """
 
     def __init__(
@@ -75,23 +76,23 @@ class Replica:
         registered: Collection[str],
     ) -> None:
         self._client = client
-        self._session = session = client.session
+        self._session = client.session
         self._path = path
-        self._full = session.chroot.to_server(path)
+        self._server_path = self._session.chroot.to_server(path)
         self._on_changed = on_changed
         self._on_outdated = on_outdated
         self._registered = registered
         self.answered_at = -inf
-        """Time at which the latest page of changes has arrived."""
-        self.moment = Moment(self._full)
-        self.lineage = session.lineage
+        """Time at which the latest page of changes arrived."""
+        self.moment = Moment(self._server_path)
+        self.lineage = self._session.lineage
         """The lineage to which `moment` belongs."""
         self._reader: TransactionReader | None = None
         """Reads the changes after `moment`; None if a load is necessary."""
         self._budget: int | None = None
-        """Bytes of changes that the replica still reads before it loads again; None unless it is behind."""
+        """Bytes of changes that the replica may still read before it reloads instead; None unless it is behind."""
         self._caught_up_on: int | None = None
-        """Number of the connection that has brought the latest page; None if further changes follow that page."""
+        """Number of the connection that delivered the latest page; None if more changes follow that page."""
 
     @property
     def is_loaded(self) -> bool:
@@ -109,45 +110,54 @@ class Replica:
         return self._reader is None or not self._reader.is_watching
 
     def shows(self, zxid: int) -> bool:
-        """Return whether `moment` has all writes up to `zxid`, which the client has seen in an answer or an event."""
-        reader = self._reader
-        return reader is not None and not self.lineage.is_lost and (reader.is_watching or reader.zxid >= zxid)
+        """Return whether `moment` includes all writes up to `zxid`, which the client has seen in a reply or event."""
+        if self._reader is None or self.lineage.is_lost:
+            return False
+        return self._reader.is_watching or self._reader.zxid >= zxid
 
     def unload(self) -> None:
         """Stop following the changes. The next call of `catch_up` loads all records."""
         if self._reader is not None:
             self._reader.stop_watching()
-        self._reader = self._budget = None
+        self._reader = None
+        self._budget = None
 
     def next_read(self) -> Request:
-        """Return a read of the next changes. The caller sends it behind a write, and then passes it to `catch_up`."""
+        """Return a request for the next changes. The caller pipelines it after a write, and passes it to `catch_up`."""
         assert self._reader is not None, "a commit is based on a loaded replica"
         return self._reader.new_request()
 
     async def sync(self) -> None:
         """Apply all changes that were committed before this call, in one round trip."""
-        sync, read = Request(OpCode.SYNC, SyncRequest(self._full).encode(), is_repeatable=True), self.next_read()
+        sync = Request(OpCode.SYNC, SyncRequest(self._server_path).encode(), is_repeatable=True)
+        read = self.next_read()
         self._session.send_ahead(sync)
         self._session.send_ahead(read)
-        await self.catch_up((await self._session.call(sync)).zxid, read)
+        answer = await self._session.call(sync)
+        await self.catch_up(answer.zxid, read)
 
     async def catch_up(self, zxid: int = 0, read: Request | None = None) -> None:
-        """Apply at least one page of changes, and all changes up to `zxid`."""
-        with suppress(*_GAPS):
-            if self._reader is not None:
-                return await self._follow(self._reader, self._apply, zxid, read)
+        """Apply at least one page of changes, and all changes up to `zxid`. Reload if the history has a gap."""
+        if self._reader is not None:
+            with suppress(*_GAPS):
+                await self._follow(self._reader, self._apply, zxid, read)
+                return
+        await self._reload()
+
+    async def _reload(self) -> None:
+        """Load all records, and start over until a load succeeds."""
         self.unload()
         is_strict = True
         for attempt in count():
             try:
-                return await self._load(is_strict=is_strict)
+                await self._load(is_strict=is_strict)
+                return
             except _IncompleteHistory:
-                is_strict = False  # a record that stays hidden makes the history incomplete again and again
+                is_strict = False  # a record that stays hidden would make the history incomplete again and again
             except (*_GAPS, SessionExpired) as error:
-                if attempt:
+                if attempt > 0:
                     log.warning("%s: loading the records again: %s", self._path, error)
                     await anyio.sleep(RETRY_PAUSE)
-        raise AssertionError("unreachable")
 
     async def _follow(
         self,
@@ -166,25 +176,30 @@ class Replica:
                 raise _IncompleteHistory
             while changes := reader.take_transaction():
                 apply(changes)
-            if reader.next_change is not None:
+
+            if reader.next_change is not None:  # this was the last page, and it has set a watch
                 reader.next_change.add_callback(lambda _: self._on_outdated())
-                self._budget, self._caught_up_on = None, self._session.connections
+                self._budget = None
+                self._caught_up_on = self._session.connections
             else:
                 self._caught_up_on = None
-                if reader is self._reader:  # a load must not begin again
-                    self._spend(page)
+                if reader is self._reader:  # a load has no budget, because it must not restart itself
+                    self._charge_budget(page)
+
             if reader.zxid >= zxid:
                 return
             if not page.has_more:
                 await retry_forever(partial(self._client.sync, self._path))  # a new session's server may lag behind
             read = None
 
-    def _spend(self, page: ChangesPage) -> None:
+    def _charge_budget(self, page: ChangesPage) -> None:
         """Subtract the cost of a page from the budget. Raises `_FarBehind` if the budget is used up."""
         if self._budget is None:
-            records = sum(ZNODE_BYTES + len(each.data) for each in self.moment.records.values())
-            self._budget = LOAD_ROUND_TRIPS * PAGE_BYTES + records
-        self._budget -= PAGE_BYTES + sum(ZNODE_BYTES + len(change.data or b"") for change in page.changes)
+            records_cost = sum(ZNODE_BYTES + len(stored.data) for stored in self.moment.records.values())
+            self._budget = LOAD_ROUND_TRIPS * PAGE_BYTES + records_cost
+
+        changes_cost = sum(ZNODE_BYTES + len(change.data or b"") for change in page.changes)
+        self._budget -= PAGE_BYTES + changes_cost
         if self._budget <= 0:
             raise _FarBehind
 
@@ -193,45 +208,70 @@ class Replica:
             self._on_changed(keys)
 
     async def _load(self, *, is_strict: bool) -> None:
-        """Replace `moment` by a moment after this call. Raises one of `_GAPS` or `SessionExpired` to start again."""
-        session, moment = self._session, Moment(self._full)
+        """Replace `moment` with a newly loaded one. After one of `_GAPS` or `SessionExpired`, the caller must retry."""
+        session = self._session
+        moment = Moment(self._server_path)
         await session.require_extensions(f"{self._path}: replicated state needs coord's servers")
-        expiries, lineage = session.lifetime.expiries, session.lineage
+        expiries = session.lifetime.expiries
+        lineage = session.lineage
         await self._client.sync(self._path)
-        reader = TransactionReader(session, self._full, session.last_zxid, is_recursive=True)
+
+        reader = TransactionReader(session, self._server_path, session.last_zxid, is_recursive=True)
         try:
-            with suppress(NoNode):
-                moment.pzxid = (await self._client.get(self._path)).stat.pzxid
-            for key in list(self._registered):  # the pages have no owners
-                with suppress(NoAuth):
-                    if (stat := await self._client.exists(join(self._path, escape(key)))) and stat.ephemeral_owner:
-                        moment.owners[key] = stat.ephemeral_owner
+            await self._read_metadata(moment)
             before: str | None = ""
             while before is not None:
                 before = await self._read_page(moment, before)
                 await self._follow(reader, partial(_apply_to, moment), session.last_zxid, is_strict=is_strict)
             if session.lifetime.expiries != expiries:
-                raise SessionExpired  # a page may be from a server that lagged behind
+                raise SessionExpired  # a page may have come from a server that lagged behind
         except BaseException:
             reader.stop_watching()
             raise
-        old, self.moment, self.lineage, self._reader = self.moment, moment, lineage, reader
-        self._on_changed(moment.differences(old))
+
+        old_moment = self.moment
+        self.moment = moment
+        self.lineage = lineage
+        self._reader = reader
+        self._on_changed(moment.differences(old_moment))
+
+    async def _read_metadata(self, moment: Moment) -> None:
+        """Read what the pages of children lack: the parent's `pzxid`, and the owners of the registered keys."""
+        with suppress(NoNode):
+            parent = await self._client.get(self._path)
+            moment.pzxid = parent.stat.pzxid
+
+        for key in list(self._registered):
+            with suppress(NoAuth):
+                stat = await self._client.exists(join(self._path, escape(key)))
+                if stat is not None and stat.ephemeral_owner:
+                    moment.owners[key] = stat.ephemeral_owner
 
     async def _read_page(self, moment: Moment, before: str) -> str | None:
-        """Read the records whose names precede `before`. Return that name for the next page; None after the last."""
-        body = ReadChildrenRequest(self._full, before, omits_data=False).encode()
+        """Read one page of the records whose names sort before `before`, or the first page if `before` is "".
+
+        Returns the `before` for the next page, or None after the last page.
+        """
+        body = ReadChildrenRequest(self._server_path, before, omits_data=False).encode()
+        request = Request(OpCode.READ_CHILDREN, body, self._server_path, is_repeatable=True)
         try:
-            answer = await self._session.call(Request(OpCode.READ_CHILDREN, body, self._full, is_repeatable=True))
+            answer = await self._session.call(request)
         except NoNode:
             return None
+
         page = ChildrenData.decode(answer.frame, ANSWER_OFFSET)
         for name, data, mzxid in zip(page.names, page.data, page.mzxids, strict=False):
-            if (key := moment.key_of(name)) is not None:
+            key = moment.parse_key(name)
+            if key is not None:
                 moment.records[key] = HIDDEN if mzxid == HIDDEN_MZXID else Stored(data or b"", mzxid)
         return page.names[-1] if page.has_more and page.names else None
 
 
 def _apply_to(moment: Moment, changes: list[ChangeRecord]) -> set[str]:
     """Apply the changes of one transaction, and return the keys of the changed records."""
-    return {key for change in changes if (key := moment.apply(change)) is not None}
+    keys = set()
+    for change in changes:
+        key = moment.apply(change)
+        if key is not None:
+            keys.add(key)
+    return keys

@@ -1,10 +1,12 @@
-"""Keeps the fields of a stored record that this release's class does not have. No I/O.
+"""Preserves the fields of a stored record that this release's class does not have. No I/O.
 
-A field is *unknown* if the stored JSON has it, but the decoded object does not write it again.
+A field is *unknown* if the stored JSON has it, but encoding the decoded object does not write it back.
 
-An unknown field of the record itself is written again. An unknown field of a nested object is kept only while the
-record's field around that object is unchanged. After a change, the stored nested objects cannot be matched with the
-new ones, because they have no identity in JSON.
+An unknown top-level field is always written back. An unknown field of a nested object is preserved only as long as the
+top-level field that contains it is unchanged. After a change, the stored nested objects cannot be matched with the new
+ones, because objects have no identity in JSON.
+
+Fields are identified by *locations* such as `$.owner.name`.
 """
 
 from __future__ import annotations
@@ -18,68 +20,85 @@ from coord_protocol.errors import InvalidRecord
 
 
 class UnknownFields:
-    """The unknown fields of the record at `path`. `known` is the JSON that its decoded object writes."""
+    """The unknown fields of the record at `path`: those in the JSON `stored` that the re-encoded JSON `known` lacks."""
 
     def __init__(self, path: str, stored: bytes, known: bytes) -> None:
         self._path = path
-        self._stored: dict[str, Any] = _fields_of(json.loads(stored))
-        self._known: dict[str, Any] = _fields_of(json.loads(known))
-        self.own = [name for name in self._stored if name not in self._known]
-        """Names of the unknown fields of the record itself."""
+        self._stored = _parse_fields(stored)
+        self._known = _parse_fields(known)
+        self.top_level = [name for name in self._stored if name not in self._known]
+        """Locations of the unknown fields of the record itself."""
         self.nested: dict[str, str] = {}
-        """The place of one nested unknown field, for each of the record's fields that contains such fields."""
+        """For each top-level field that contains unknown fields, the location of one of them."""
+
         for name in self._known:
-            if places := Counter(_places(self._stored.get(name), name)) - Counter(_places(self._known[name], name)):
-                self.nested[name] = min(places)
+            stored_locations = Counter(_list_locations(self._stored.get(name), name))
+            known_locations = Counter(_list_locations(self._known[name], name))
+            unknown_locations = stored_locations - known_locations
+            if unknown_locations:
+                self.nested[name] = min(unknown_locations)
 
     def __bool__(self) -> bool:
-        return bool(self.own or self.nested)
+        return bool(self.top_level or self.nested)
 
-    def added_to(self, key: str, data: bytes, fits: Callable[[bytes], bool]) -> bytes:
-        """Return the new JSON for `key` with the unknown fields. Raises `InvalidRecord` if one would be lost.
+    def merge_into(self, key: str, data: bytes, decodes_to_new_value: Callable[[bytes], bool]) -> bytes:
+        """Return `data`, the new JSON for `key`, with the unknown fields added.
 
-        `fits` returns whether JSON is decoded to the new value. A class may read a field that it does not write, such
-        as the old name of a renamed field. That field is dropped, because it would undo the function's change.
+        Raises `InvalidRecord` if a field would be lost.
         """
-        fields = _fields_of(json.loads(data))
-        for name, place in self.nested.items():
+        fields = _parse_fields(data)
+        for name, location in self.nested.items():
             if name not in fields or fields[name] != self._known[name]:
-                raise self.refusal(key, place)
+                raise self.build_error(key, location)
             fields[name] = self._stored[name]
-        own = {name: self._stored[name] for name in self.own if name not in fields}
-        if not fits(_json_of(fields | own)):
-            own = {name: plain for name, plain in own.items() if fits(_json_of(fields | {name: plain}))}
-        if not fits(complete := _json_of(fields | own)):
-            raise self.refusal(key, min([*self.nested.values(), *own]))
-        return complete
 
-    def refusal(self, key: str, place: str) -> InvalidRecord:
-        """Return the error for an update of `key` that would lose the unknown field at `place`."""
+        def keeps_new_value(extra_fields: dict[str, Any]) -> bool:
+            return decodes_to_new_value(_format_fields(fields | extra_fields))
+
+        extra = {name: self._stored[name] for name in self.top_level if name not in fields}
+        if not keeps_new_value(extra):
+            # A class may read a field that it does not write, such as the old name of a renamed field. Drop such
+            # fields, because they would undo the function's change.
+            extra = {name: plain for name, plain in extra.items() if keeps_new_value({name: plain})}
+
+        merged = _format_fields(fields | extra)
+        if not decodes_to_new_value(merged):
+            raise self.build_error(key, min([*self.nested.values(), *extra]))
+        return merged
+
+    def build_error(self, key: str, location: str) -> InvalidRecord:
+        """Return the error for an update of `key` that would lose the unknown field at `location`."""
         return InvalidRecord(
             self._path,
-            f"the update would drop the field {place}, which this release does not know; run a release that knows the"
-            f" field, or call `draft.drop_unknown_fields({key!r})`",
+            f"the update would drop the field {location}, which this release does not know; run a release that knows"
+            f" the field, or call `draft.drop_unknown_fields({key!r})`",
         )
 
 
-def _fields_of(plain: Any) -> dict[str, Any]:
-    """Return the fields of a record by their places. A record that is no JSON object is its own only field."""
-    return {f"$.{name}": field for name, field in plain.items()} if isinstance(plain, dict) else {"$": plain}
+def _parse_fields(data: bytes) -> dict[str, Any]:
+    """Return a record's top-level fields by location. A record that is not a JSON object is the single field `$`."""
+    plain = json.loads(data)
+    if not isinstance(plain, dict):
+        return {"$": plain}
+    return {f"$.{name}": field for name, field in plain.items()}
 
 
-def _json_of(fields: dict[str, Any]) -> bytes:
-    """Return the record that has these results of `_fields_of`."""
-    plain = fields["$"] if "$" in fields else {place.removeprefix("$."): field for place, field in fields.items()}
-    # Another language may have written NaN or a lone surrogate, which our own records must not have.
+def _format_fields(fields: dict[str, Any]) -> bytes:
+    """Return the JSON of the record with these fields. This is the inverse of `_parse_fields`."""
+    plain = fields["$"] if "$" in fields else {name.removeprefix("$."): field for name, field in fields.items()}
+    # A client in another language may have written NaN or a lone surrogate, although our own encoder refuses both.
     return json.dumps(plain, ensure_ascii=False, separators=(",", ":")).encode(errors="backslashreplace")
 
 
-def _places(plain: Any, place: str) -> Iterator[str]:
-    """Yield the place of each field in a JSON value. It has no indexes, because each process orders a set anew."""
+def _list_locations(plain: Any, location: str) -> Iterator[str]:
+    """Yield the location of each field in a JSON value.
+
+    Locations omit list indexes, because each process may write the elements of a set in a different order.
+    """
     if isinstance(plain, list):
         for element in plain:
-            yield from _places(element, f"{place}[]")
+            yield from _list_locations(element, f"{location}[]")
     elif isinstance(plain, dict):
         for name, field in plain.items():
-            yield f"{place}.{name}"
-            yield from _places(field, f"{place}.{name}")
+            yield f"{location}.{name}"
+            yield from _list_locations(field, f"{location}.{name}")
