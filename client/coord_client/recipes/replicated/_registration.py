@@ -42,7 +42,7 @@ class Registration:
         stat = None
         while True:
             # Delete and create in one transaction, so that the other session cannot recreate its znode in between.
-            deletion = self._build_deletion(stat) if stat is not None else []
+            deletion: list[Op | Extension] = [] if stat is None else self._build_deletion(stat)
             with suppress(NodeExists, BadVersion, SessionExpired):
                 await self._create(deletion)
                 return
