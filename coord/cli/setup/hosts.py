@@ -1,13 +1,14 @@
 """The list of a cluster's hosts, from which the names in certificates and the addresses in settings are written."""
 
 import re
-import tomllib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, Self
+
+import tomli
 
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.setup.folder import toml
@@ -79,7 +80,7 @@ class Hosts:
         """Read the list in a cluster's folder. Raises `Failure`."""
         file = folder / HOSTS
         try:
-            match tomllib.loads(file.read_text(encoding="utf-8")):
+            match tomli.loads(file.read_text(encoding="utf-8")):
                 case {"aliases": [*aliases], "members": {**listed}, **unknown} if listed and not unknown:
                     members = {int(str(key)): parse_member(str(text)) for key, text in listed.items()}
                     if all(0 < member <= MAX_MEMBER_ID and address.port for member, address in members.items()):
