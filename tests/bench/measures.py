@@ -10,7 +10,7 @@ from typing import Literal
 
 from coord.cli.bench.load import Load, LoadError
 from coord.cli.bench.scenario import Scenario, run_scenario, znode_fixture
-from coord.cli.bench.workloads import build, key_path
+from coord.cli.bench.workloads import build_workload, key_path
 from coord_protocol.address import Address
 from tests.bench.ensembles import Ensemble, Kind
 from tests.bench.etcd import longest_gap, run_h2load
@@ -79,7 +79,7 @@ def _speed(ensemble: Ensemble, addresses: Sequence[Address], scenario: Scenario,
         return ensemble.cpu_seconds()
 
     if ensemble.kind.speaks_zookeeper:
-        workload = build(scenario.mix, ROOT, KEYS, bytes(scenario.size))
+        workload = build_workload(scenario.mix, ROOT, KEYS, bytes(scenario.size))
         load = Load(addresses, workload, sessions=scenario.sessions, outstanding=scenario.outstanding)
         measured = load.run(warmup, duration, meter)
         if measured.errors or measured.out_of_order or measured.went_back:

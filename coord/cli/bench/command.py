@@ -15,11 +15,13 @@ from coord.cli.common.tables import print_table
 from coord_protocol.errors import Code
 from coord_protocol.policies import Policy, parse_policy
 
+QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "p99.9": 0.999}
+
 
 @click.command(name="bench")
 @click.option(
     "--mix", type=Parsed("MIX", parse_mix), default="set", show_default=True,
-    help="set, get, sync+get, create, or percent of reads/writes such as 90/10.",
+    help="Operations to send: set, get, sync+get, create, or percentages of reads/writes such as 90/10.",
 )  # fmt: skip
 @click.option(
     "--sessions",
@@ -54,7 +56,7 @@ from coord_protocol.policies import Policy, parse_policy
 )  # fmt: skip
 @click.option(
     "--survive-loss", "survives_loss", is_flag=True,
-    help="Reconnect sessions that lose their connection, to the next server.",
+    help="Reconnect a session to the next server when it loses its connection.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON.")
 @connection_options
@@ -72,52 +74,59 @@ def bench(
     survives_loss: bool,
     as_json: bool,
 ) -> None:
-    """Load servers that speak ZooKeeper's protocol, and measure them. Sessions are spread over the servers.
+    """Benchmark servers that speak the ZooKeeper protocol. Sessions are spread over the servers.
 
-    The command creates its own subtree, and deletes it at the end. Exits with 1 if an answer was wrong: an error, a
-    reply out of order, a zxid that went back, or no answer at all.
+    The command creates its own subtree and deletes it at the end.
+
+    Exits with 1 if a server misbehaved: it returned an error, replied out of order, sent a lower zxid than before, or
+    did not answer at all.
     """
     if cluster.logins:  # its sessions would send the password in an `auth` request
         raise click.UsageError("bench does not log in with SASL: use the scheme digest, or a client certificate")
+
     scenario = Scenario(mix, sessions, outstanding, size, keys, policy)
     hosts = cluster.addresses
     tls = None if cluster.tls is None else cluster.tls.value
-    access = Access(tls, [(scheme, text.encode()) for scheme, text in cluster.auth], cluster.chroot)
+    credentials = [(scheme, secret.encode()) for scheme, secret in cluster.auth]
+    access = Access(tls, credentials, cluster.chroot)
     try:
         measured = run_scenario(
             hosts, scenario, warmup=warmup, duration=duration, survives_loss=survives_loss, access=access
         )
     except LoadError as error:
         raise click.ClickException(str(error)) from None
+
     if as_json:
-        click.echo(json.dumps({"hosts": [str(address) for address in hosts], **report(scenario, measured)}))
+        report = build_report(scenario, measured)
+        click.echo(json.dumps({"hosts": [str(address) for address in hosts], **report}))
     else:
-        print_table(table(scenario, measured))
-    if faults(measured):
+        print_table(build_table(scenario, measured))
+    if count_faults(measured):
         raise SystemExit(1)
 
 
-def report(scenario: Scenario, measured: LoadResult) -> dict[str, Any]:
+def build_report(scenario: Scenario, measured: LoadResult) -> dict[str, Any]:
     """Return all results as the document that `--json` prints. The keys name their units."""
     latencies = measured.latencies
+    latency_ns = {"mean": latencies.mean}
+    for name, share in QUANTILES.items():
+        latency_ns[name] = latencies.quantile(share)
+    latency_ns["max"] = latencies.highest
+
     return {
         "mix": scenario.mix,
         "sessions": scenario.sessions,
         "outstanding": scenario.outstanding,
         "size": scenario.size,
         "keys": scenario.keys,
-        "policy": scenario.policy and str(scenario.policy),
+        "policy": None if scenario.policy is None else str(scenario.policy),
         "seconds": round(measured.seconds, 3),
         "operations": latencies.count,
         "operations_per_second": round(latencies.count / measured.seconds, 1),
-        "latency_ms": {
-            "mean": round(latencies.mean / 1e6, 4),
-            **{name: round(latencies.quantile(share) / 1e6, 4) for name, share in QUANTILES.items()},
-            "max": round(latencies.highest / 1e6, 4),
-        },
+        "latency_ms": {name: round(nanoseconds / 1e6, 4) for name, nanoseconds in latency_ns.items()},
         "longest_gap_ms": round(measured.longest_gap_ns / 1e6, 1),
         "longest_gap_at_seconds": round(measured.gap_started, 3),
-        "faults": faults(measured),
+        "faults": count_faults(measured),
         "lost": measured.lost,
         "reconnects": measured.reconnects,
         "expired": measured.expired,
@@ -125,39 +134,40 @@ def report(scenario: Scenario, measured: LoadResult) -> dict[str, Any]:
     }
 
 
-QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "p99.9": 0.999}
-
-
-def faults(measured: LoadResult) -> dict[str, int]:
+def count_faults(measured: LoadResult) -> dict[str, int]:
     """Return the number of wrong or missing replies by kind. The result is empty if the servers behaved correctly."""
-    counted = {_name(code): count for code, count in measured.errors.items()}
-    counted["replies out of order"] = measured.out_of_order
-    counted["zxid went back"] = measured.went_back
-    counted["unanswered"] = measured.unanswered
-    return {what: count for what, count in counted.items() if count}
+    counts = {_describe_error(code): count for code, count in measured.errors.items()}
+    counts["replies out of order"] = measured.out_of_order
+    counts["zxid went back"] = measured.went_back
+    counts["unanswered"] = measured.unanswered
+    return {fault: count for fault, count in counts.items() if count}
 
 
-def _name(code: int) -> str:
-    return f"error {Code(code).name if code in set(Code) else code}"
+def _describe_error(code: int) -> str:
+    if code in set(Code):
+        return f"error {Code(code).name}"
+    return f"error {code}"
 
 
-def table(scenario: Scenario, measured: LoadResult) -> Table:
-    values = report(scenario, measured)
-    shown = Table(
+def build_table(scenario: Scenario, measured: LoadResult) -> Table:
+    report = build_report(scenario, measured)
+    table = Table(
         title=f"{scenario.mix}, {scenario.sessions} × {scenario.outstanding}, {scenario.size} bytes",
         show_header=False,
     )
-    shown.add_column(justify="left")
-    shown.add_column(justify="right")
-    shown.add_row("operations/s", f"[bold]{values['operations_per_second']:,.0f}")
-    for name, milliseconds in values["latency_ms"].items():
-        shown.add_row(f"latency {name}", f"{milliseconds:,.2f} ms")
-    shown.add_row("longest time without a success", f"{values['longest_gap_ms']:,.1f} ms")
+    table.add_column(justify="left")
+    table.add_column(justify="right")
+
+    table.add_row("operations/s", f"[bold]{report['operations_per_second']:,.0f}")
+    for name, milliseconds in report["latency_ms"].items():
+        table.add_row(f"latency {name}", f"{milliseconds:,.2f} ms")
+    table.add_row("longest time without a success", f"{report['longest_gap_ms']:,.1f} ms")
+
     if measured.reconnects:
-        shown.add_row("connections lost", f"{measured.reconnects:,}")
-        shown.add_row("operations lost with them", f"{measured.lost:,}")
-        shown.add_row("sessions expired", f"{measured.expired:,}")
-    for what, count in values["faults"].items():
-        shown.add_row(f"[red]{what}", f"[red]{count:,}")
-    shown.add_row("processor share of this generator", f"{values['generator_cpu_share']:.0%} of a core")
-    return shown
+        table.add_row("connections lost", f"{measured.reconnects:,}")
+        table.add_row("operations lost with them", f"{measured.lost:,}")
+        table.add_row("sessions expired", f"{measured.expired:,}")
+    for fault, count in report["faults"].items():
+        table.add_row(f"[red]{fault}", f"[red]{count:,}")
+    table.add_row("CPU usage of this generator", f"{report['generator_cpu_share']:.0%} of a core")
+    return table

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 FINE_SHIFT = 10
 FINE_BELOW = 1 << 27  # nanoseconds
 COARSE_BITS = 7
+BUCKETS_PER_OCTAVE = 1 << COARSE_BITS
 OCTAVES = 24  # number of octaves above FINE_BELOW; they cover more than three weeks
 
 
@@ -20,9 +21,9 @@ class Histogram:
 
     def __init__(self) -> None:
         self.fine = [0] * (FINE_BELOW >> FINE_SHIFT)
-        """Counts by `value >> FINE_SHIFT`, for values below `FINE_BELOW`. It is public because `Load._turn` updates it
+        """Counts by `value >> FINE_SHIFT`, for values below `FINE_BELOW`. It is public because `Load._poll` updates it
         directly; the measured gain is documented there."""
-        self._coarse = [0] * (OCTAVES << COARSE_BITS)
+        self._coarse = [0] * (OCTAVES * BUCKETS_PER_OCTAVE)
 
     def add(self, value: int, count: int) -> None:
         """Add `count` samples of `value`."""
@@ -30,8 +31,10 @@ class Histogram:
             self.fine[value >> FINE_SHIFT] += count
         else:
             octave = value.bit_length() - FINE_BELOW.bit_length()
-            within = value >> (value.bit_length() - 1 - COARSE_BITS)
-            self._coarse[(octave << COARSE_BITS) + within - (1 << COARSE_BITS)] += count
+            # The bits after the leading 1 select the bucket within the octave.
+            leading_bits = value >> (value.bit_length() - 1 - COARSE_BITS)
+            position = leading_bits - BUCKETS_PER_OCTAVE
+            self._coarse[octave * BUCKETS_PER_OCTAVE + position] += count
 
     @property
     def count(self) -> int:
@@ -39,7 +42,8 @@ class Histogram:
 
     @property
     def mean(self) -> float:
-        return sum(high * count for high, count in self._buckets()) / max(self.count, 1)
+        total = sum(high * count for high, count in self._buckets())
+        return total / max(self.count, 1)
 
     @property
     def highest(self) -> int:
@@ -47,11 +51,11 @@ class Histogram:
 
     def quantile(self, share: float) -> int:
         """Return an upper bound of the quantile `share`, which is between 0 and 1. Return 0 without samples."""
-        wanted = share * self.count
+        rank = share * self.count
         seen = 0
         for high, count in self._buckets():
             seen += count
-            if seen >= wanted:
+            if seen >= rank:
                 return high
         return 0
 
@@ -62,6 +66,7 @@ class Histogram:
                 yield ((bucket + 1) << FINE_SHIFT) - 1, count
         for bucket, count in enumerate(self._coarse):
             if count:
-                octave, within = divmod(bucket, 1 << COARSE_BITS)
+                octave, position = divmod(bucket, BUCKETS_PER_OCTAVE)
                 width_bits = octave + FINE_BELOW.bit_length() - 1 - COARSE_BITS
-                yield ((within + (1 << COARSE_BITS) + 1) << width_bits) - 1, count
+                leading_bits = BUCKETS_PER_OCTAVE + position
+                yield ((leading_bits + 1) << width_bits) - 1, count

@@ -1,11 +1,11 @@
 """The load generator: many sessions in one thread, each with a window of outstanding requests.
 
 The load is a closed loop: a session sends a new request whenever it gets a reply. The generator uses raw non-blocking
-sockets and one poller, because it must need less processor time than the servers, or it would limit the result.
+sockets and one poller, because it would limit the result if it needed more CPU time than the servers.
 
-If possible, work is done per received chunk, not per request: replies come in the order of the requests, so all
-requests of one sent chunk that are answered by one received chunk have the same latency and are counted together. The
-generator therefore parses replies itself. The client library's `Connection` would keep an object for each request.
+Where possible, work is done per received chunk rather than per request. Replies arrive in the order of the requests, so
+all requests that were sent in one chunk and answered in one chunk have the same latency and are counted together. This
+is why the generator parses replies itself: the client library's `Connection` would keep an object for each request.
 
 Every reply is checked: its xid must be the next in order, its zxid must not be below the session's previous zxid, and
 its error code is counted.
@@ -44,7 +44,9 @@ from coord_protocol.frames import AUTH_XID, LENGTH, REQUEST_HEADER, frame
 from coord_protocol.requests import AuthPacket, ConnectRequest, ConnectResponse, OpCode
 
 REPLY = Struct(">iiqi")  # length, xid, zxid, error code
-REPLY_BYTES, unpack_reply, pack_xid = REPLY.size, REPLY.unpack_from, LENGTH.pack
+REPLY_BYTES = REPLY.size
+unpack_reply = REPLY.unpack_from
+pack_xid = LENGTH.pack
 RECEIVE_BYTES = 2 * 1024 * 1024  # at least one whole reply, which may be one megabyte
 GREETING_BYTES = 4096
 SECOND_NS = 1_000_000_000
@@ -57,7 +59,7 @@ CONNECTS_AT_ONCE = 64  # below the backlog of any listening socket
 
 
 Meter = Callable[[], float]
-"""Function that reads a growing quantity, such as the servers' processor time. See `LoadResult.metered`."""
+"""Function that reads a growing quantity, such as the servers' CPU time. See `LoadResult.metered`."""
 
 Action = tuple[float, Callable[[], None]]
 """Seconds after the end of the warm-up, and the function to call then."""
@@ -85,7 +87,7 @@ ANONYMOUS = Access()
 
 
 def _resolve(address: Address) -> Address:
-    """Return the first IP address of a server that accepts connections; its first address if the server is down."""
+    """Return the first of the server's IP addresses that accepts connections, or its first address if none does."""
     try:
         ips = look_up(address.host).resolve_blocking()
     except OSError as error:
@@ -168,7 +170,7 @@ class LoadResult:
     gap_started: float = 0.0
     """Start of the longest gap, in seconds after the end of the warm-up."""
     generator_cpu: float = 0.0
-    """Processor time of the generator's thread, in seconds."""
+    """CPU time of the generator's thread, in seconds."""
     metered: float = 0.0
     """Increase of the value of the `meter` of `Load.run` during the measurement."""
 
@@ -197,7 +199,7 @@ class Load:
         ]
         self._requests_per_operation = workload.requests_per_operation
         self._is_single = outstanding == 1 and workload.requests_per_operation == 1
-        """Whether each session has at most one outstanding request, so that `_turn` can use its fast path."""
+        """Whether each session has at most one outstanding request, so that `_poll` can use its fast path."""
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         """Receive buffer shared by all sessions: allocating one for each recv would cost more than the recv."""
         self._by_file: dict[int, LoadSession] = {}
@@ -240,63 +242,88 @@ class Load:
 
     def _run(self, warmup: float, duration: float, meter: Meter, actions: Sequence[Action]) -> LoadResult:
         while self._ready < len(self._sessions):
-            self._turn(self._tick(time.perf_counter_ns()))
+            next_tick = self._tick(time.perf_counter_ns())
+            self._poll(next_tick)
+
         self._is_issuing = True
         for session in self._sessions:
             self._issue(session, self._outstanding)
-        self._turn_until(time.perf_counter_ns() + int(warmup * SECOND_NS))
+        self._poll_until(time.perf_counter_ns() + int(warmup * SECOND_NS))
 
-        measured = self._measured = LoadResult()
-        start = self._last_success = time.perf_counter_ns()
-        cpu, metered = time.thread_time(), meter()
-        for after, action in sorted(actions, key=lambda each: each[0]):
-            self._turn_until(start + int(after * SECOND_NS))
-            action()
-        self._turn_until(start + int(duration * SECOND_NS))
-        end = time.perf_counter_ns()
-        measured.generator_cpu, measured.metered = time.thread_time() - cpu, meter() - metered
-        measured.seconds = (end - start) / SECOND_NS
-        self._note_gap(end)
-        measured.gap_started = (self._gap_started_ns - start) / SECOND_NS
-
-        self._is_issuing = False
-        self._measured = LoadResult()  # later replies are not counted
-        drained = time.perf_counter_ns() + DRAIN_NS
-        while any(session.batches for session in self._sessions) and time.perf_counter_ns() < drained:
-            self._turn(drained)
-        measured.unanswered = sum(batch.unanswered for session in self._sessions for batch in session.batches)
+        measured = self._measure(duration, meter, actions)
+        measured.unanswered = self._drain()
         self._close_sessions()
         return measured
 
-    def _turn_until(self, deadline: int) -> None:
+    def _measure(self, duration: float, meter: Meter, actions: Sequence[Action]) -> LoadResult:
+        """Discard the results of the warm-up, and keep the load running for `duration` seconds."""
+        measured = LoadResult()
+        self._measured = measured
+        start = time.perf_counter_ns()
+        self._last_success = start
+        cpu_at_start = time.thread_time()
+        meter_at_start = meter()
+
+        for delay, action in sorted(actions, key=lambda timed_action: timed_action[0]):
+            self._poll_until(start + int(delay * SECOND_NS))
+            action()
+        self._poll_until(start + int(duration * SECOND_NS))
+
+        end = time.perf_counter_ns()
+        measured.generator_cpu = time.thread_time() - cpu_at_start
+        measured.metered = meter() - meter_at_start
+        measured.seconds = (end - start) / SECOND_NS
+        self._note_gap(end)
+        measured.gap_started = (self._gap_started_ns - start) / SECOND_NS
+        return measured
+
+    def _drain(self) -> int:
+        """Stop sending, wait up to `DRAIN_NS` for outstanding replies, and return the number of missing replies."""
+        self._is_issuing = False
+        self._measured = LoadResult()  # later replies are not counted
+        deadline = time.perf_counter_ns() + DRAIN_NS
+        while any(session.batches for session in self._sessions) and time.perf_counter_ns() < deadline:
+            self._poll(deadline)
+        return sum(batch.unanswered for session in self._sessions for batch in session.batches)
+
+    def _poll_until(self, deadline: int) -> None:
         now = time.perf_counter_ns()
         while now < deadline:
-            self._turn(min(deadline, self._tick(now)))
+            next_tick = self._tick(now)
+            self._poll(min(deadline, next_tick))
             now = time.perf_counter_ns()
 
-    def _turn(self, deadline: int) -> None:
+    def _poll(self, deadline: int) -> None:
         """Handle all sockets that are ready. If no socket is ready, wait for one, at most until `deadline`.
 
-        The generator has its highest cost per operation with one outstanding request. So one whole, successful reply to
-        such a request is handled here, with the checks of `_on_replies` but without calls of other methods.
+        The generator's cost per operation is highest with one outstanding request. A single complete, successful reply
+        to such a request therefore has a fast path here, which repeats the checks of `_on_replies` without method
+        calls.
 
         Measured with 64 sessions that read from one server, on shared cores: the generator takes 15.5 instead of
         19.1 µs per operation, and the throughput is 13 % higher.
         """
-        clock, by_file, buffer, measured = time.perf_counter_ns, self._by_file, self._buffer, self._measured
-        fine, ready = measured.latencies.fine, LoadSessionState.READY
-        usual_event = READ if self._is_single and self._is_issuing else 0
+        clock = time.perf_counter_ns
+        by_file = self._by_file
+        buffer = self._buffer
+        measured = self._measured
+        fine = measured.latencies.fine
+        ready = LoadSessionState.READY
+        fast_path_event = READ if self._is_single and self._is_issuing else 0
+
         for file, event in self._poller.poll(max(0.0, (deadline - clock()) / SECOND_NS)):
             session = by_file.get(file)
             if session is None or (connection := session.connection) is None:
                 continue
             try:
-                if event != usual_event or session.state is not ready or session.rest or session.unsent:
+                if event != fast_path_event or session.state is not ready or session.rest or session.unsent:
                     self._on_event(session, event)
                     continue
+
+                # Receive the reply. Anything unusual leaves the fast path.
                 size = connection.recv_into(buffer)
                 now = clock()
-                length, xid, seen, code = unpack_reply(buffer)
+                length, xid, zxid, code = unpack_reply(buffer)
                 batch = session.batches[0]
                 latency = now - batch.sent_ns
                 if (
@@ -304,19 +331,25 @@ class Load:
                     or size < REPLY_BYTES
                     or xid != session.awaited_xid
                     or code
-                    or seen < session.zxid
+                    or zxid < session.zxid
                     or latency >= FINE_BELOW
                 ):
                     self._on_replies(session, size, now)
                     continue
+
+                # Count the operation.
                 fine[latency >> FINE_SHIFT] += 1
                 if now - self._last_success > measured.longest_gap_ns:
                     self._note_gap(now)
-                self._last_success = batch.sent_ns = now
-                session.zxid = seen
-                session.awaited_xid = xid = session.next_xid
+                self._last_success = now
+                session.zxid = zxid
+
+                # Send the next request, which reuses the batch.
+                batch.sent_ns = now
+                xid = session.next_xid
+                session.awaited_xid = xid
                 session.next_xid = xid + 1
-                request = pack_xid(xid).join(next(session.requests))
+                request = pack_xid(xid).join(next(session.requests))  # puts the xid between the template's two parts
                 try:
                     sent = connection.send(request)
                 except (BlockingIOError, ssl.SSLWantWriteError):
@@ -334,11 +367,14 @@ class Load:
                 self._send_rest(session)
             if event != WRITE:
                 assert session.connection is not None
-                space, size = self._buffer, len(session.rest)
-                if size:
-                    space[:size] = session.rest
-                    space = space[size:]
-                self._on_replies(session, size + session.connection.recv_into(space), time.perf_counter_ns())
+                # An incomplete reply goes to the start of the buffer, and the new bytes follow it.
+                free_space = self._buffer
+                rest_size = len(session.rest)
+                if rest_size:
+                    free_space[:rest_size] = session.rest
+                    free_space = free_space[rest_size:]
+                received = session.connection.recv_into(free_space)
+                self._on_replies(session, rest_size + received, time.perf_counter_ns())
         elif session.state is LoadSessionState.CONNECTING:
             self._on_connected(session)
         elif session.state is LoadSessionState.SECURING:
@@ -348,39 +384,44 @@ class Load:
 
     def _on_replies(self, session: LoadSession, size: int, now: int) -> None:
         """Check and count the replies in the first `size` bytes of the buffer, and send as many new requests."""
-        if size == len(session.rest):
+        if size == len(session.rest):  # nothing was received, so the server has closed the connection
             raise EOFError
-        data, offset = self._buffer, 0
-        zxid, awaited, failed = session.zxid, session.awaited_xid, 0
+
+        data = self._buffer
+        offset = 0
+        last_zxid = session.zxid
+        awaited_xid = session.awaited_xid
+        failed = 0
         while size - offset >= REPLY_BYTES:
-            length, xid, seen, code = unpack_reply(data, offset)
+            length, xid, zxid, code = unpack_reply(data, offset)
             end = offset + length + 4
             if end > size:
                 break
             offset = end
-            if xid != awaited:
+            if xid != awaited_xid:
                 if xid < 0:  # a watch event, or the reply to a ping or to credentials
                     continue
                 self._measured.out_of_order += 1
-            awaited += 1
-            if seen < zxid:
+            awaited_xid += 1
+            if zxid < last_zxid:
                 self._measured.went_back += 1
-            zxid = seen
+            last_zxid = zxid
             if code:
                 failed += 1
                 self._measured.errors[code] += 1
         session.rest = bytes(data[offset:size]) if offset < size else b""
-        session.zxid = zxid
-        done = awaited // self._requests_per_operation - session.awaited_xid // self._requests_per_operation
-        session.awaited_xid = awaited
+        session.zxid = last_zxid
+
+        done_before = session.awaited_xid // self._requests_per_operation
+        done = awaited_xid // self._requests_per_operation - done_before
+        session.awaited_xid = awaited_xid
         if done:
             self._count(session, done, failed, now)
             if self._is_issuing:
                 self._issue(session, done)
 
     def _count(self, session: LoadSession, done: int, failed: int, now: int) -> None:
-        """Record `done` completed operations of a session, whose replies arrived at `now` and contained `failed`
-        errors."""
+        """Record `done` completed operations. Their replies arrived at `now`, and `failed` of them were errors."""
         failed = min(failed, done)  # several requests of one operation may have failed
         if failed < done:
             self._note_gap(now)
@@ -436,11 +477,8 @@ class Load:
             self._measured.longest_gap_ns = now - self._last_success
             self._gap_started_ns = self._last_success
 
-    # Connections
-
     def _tick(self, now: int) -> int:
-        """Connect the waiting sessions, and abort connection attempts that have timed out. Return the time of the next
-        call."""
+        """Connect waiting sessions, abort connection attempts that have timed out, and return when to call again."""
         if self._ready == len(self._sessions):
             return now + SECOND_NS
         for session in self._sessions:
@@ -460,11 +498,14 @@ class Load:
         session.connection = socket.socket(family, socket.SOCK_STREAM)
         session.connection.setblocking(False)
         send_without_delay(session.connection)
+
+        timeout = FAILOVER_TIMEOUT_NS if self._survives_loss else CONNECT_TIMEOUT_NS
         session.state = LoadSessionState.CONNECTING
-        session.deadline = now + (FAILOVER_TIMEOUT_NS if self._survives_loss else CONNECT_TIMEOUT_NS)
+        session.deadline = now + timeout
         self._starting += 1
         self._by_file[session.connection.fileno()] = session
         self._poller.register(session.connection, READ | WRITE)
+
         code = session.connection.connect_ex(self._resolved[session.target])
         if code not in {0, errno.EINPROGRESS}:
             raise OSError(code, os.strerror(code))
@@ -474,7 +515,9 @@ class Load:
         code = session.connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if code:
             raise OSError(code, os.strerror(code))
-        if (tls := self._access.tls) is not None:
+
+        tls = self._access.tls
+        if tls is not None:
             name = self._addresses[session.target].host
             self._poller.unregister(session.connection)  # `wrap_socket` closes it if it fails
             session.connection = tls.wrap_socket(
@@ -501,25 +544,34 @@ class Load:
         if not data:
             raise EOFError
         session.rest += data
-        if len(session.rest) < 4 or len(session.rest) < 4 + LENGTH.unpack_from(session.rest)[0]:
+        if len(session.rest) < LENGTH.size:
             return
+        (length,) = LENGTH.unpack_from(session.rest)
+        if len(session.rest) < LENGTH.size + length:
+            return
+
         try:
-            answer = ConnectResponse.decode(session.rest, 4)
+            answer = ConnectResponse.decode(session.rest, LENGTH.size)
         except CoordError:
             raise OSError(errno.EPROTO, "it does not speak ZooKeeper's protocol") from None
         session.rest = b""
-        if answer.timeout_ms <= 0:
+        if answer.timeout_ms <= 0:  # the session has expired, so the next connection asks for a new one
             self._measured.expired += 1
-            session.session_id, session.password, session.zxid = 0, bytes(16), 0
+            session.session_id = 0
+            session.password = bytes(16)
+            session.zxid = 0
             raise EOFError
-        session.session_id, session.password = answer.session_id, answer.password or b""
+
+        session.session_id = answer.session_id
+        session.password = answer.password or b""
         session.state = LoadSessionState.READY
         self._starting -= 1
         self._ready += 1
+
         for scheme, secret in self._access.credentials:
-            self._send(
-                session, frame(REQUEST_HEADER.pack(AUTH_XID, OpCode.AUTH) + AuthPacket(0, scheme, secret).encode())
-            )
+            header = REQUEST_HEADER.pack(AUTH_XID, OpCode.AUTH)
+            body = AuthPacket(0, scheme, secret).encode()
+            self._send(session, frame(header + body))
         if self._is_issuing:
             self._issue(session, self._outstanding)
 
@@ -527,41 +579,53 @@ class Load:
         """Close the connection. Raises `LoadError`, or schedules a reconnect if the load survives losses."""
         if not self._survives_loss:
             raise LoadError(self._explain(session, error)) from None
+
         if session.connection is not None:
-            if self._by_file.pop(session.connection.fileno(), None):  # fileno() is -1 if `wrap_socket` has failed
+            # If `wrap_socket` has failed, `fileno()` is -1 and the connection is no longer registered.
+            registered = self._by_file.pop(session.connection.fileno(), None)
+            if registered is not None:
                 self._poller.unregister(session.connection)
             session.connection.close()
             session.connection = None
+
         if session.state is LoadSessionState.READY:
             self._ready -= 1
             self._measured.reconnects += 1
         elif session.state is not LoadSessionState.WAITING:
             self._starting -= 1
-        lost = sum(batch.unanswered for batch in session.batches)
-        self._measured.lost += lost
+
+        # Give up the outstanding operations, and continue with the first xid of the next operation.
+        self._measured.lost += sum(batch.unanswered for batch in session.batches)
         session.batches.clear()
-        session.rest = session.unsent = b""
+        session.rest = b""
+        session.unsent = b""
         started = math.ceil(session.next_xid / self._requests_per_operation)
-        session.next_xid = session.awaited_xid = started * self._requests_per_operation
+        session.next_xid = started * self._requests_per_operation
+        session.awaited_xid = session.next_xid
+
         session.target = (session.target + 1) % len(self._addresses)
         session.state = LoadSessionState.WAITING
         session.deadline = time.perf_counter_ns() + RECONNECT_NS
 
     def _explain(self, session: LoadSession, error: OSError | EOFError) -> str:
         address = self._addresses[session.target]
-        why = "it closed the connection" if isinstance(error, EOFError) else error.strerror or str(error)
+        if isinstance(error, EOFError):
+            reason = "it closed the connection"
+        else:
+            reason = error.strerror or str(error)
+
         if session.state is LoadSessionState.READY:
+            operations = session.awaited_xid // self._requests_per_operation
             return (
-                f"session {session.number} lost its connection to {address} after"
-                f" {session.awaited_xid // self._requests_per_operation} operations: {why}."
+                f"session {session.number} lost its connection to {address} after {operations} operations: {reason}."
                 " See the server's log; with --survive-loss sessions connect again"
             )
         if session.state is LoadSessionState.GREETING:
             return (
-                f"no session at {address}: {why}. Does the cluster have a quorum (echo srvr | nc HOST PORT),"
+                f"no session at {address}: {reason}. Does the cluster have a quorum (echo srvr | nc HOST PORT),"
                 f" and does the server allow {len(self._sessions)} connections from one address?"
             )
-        return f"cannot connect to {address}: {why}. Is a server listening there? See --servers"
+        return f"cannot connect to {address}: {reason}. Is a server listening there? See --servers"
 
     def _close_sessions(self) -> None:
         """Close the sessions, so that the servers need not wait for them to expire. Best effort."""
@@ -576,10 +640,11 @@ class Load:
                     waiting.append(session.connection)
                 except OSError:
                     continue  # the session will expire
+
         deadline = time.perf_counter_ns() + SECOND_NS
-        for each in waiting:
+        for connection in waiting:
             try:
-                while time.perf_counter_ns() < deadline and each.recv(GREETING_BYTES):
+                while time.perf_counter_ns() < deadline and connection.recv(GREETING_BYTES):
                     pass
             except OSError:
                 continue

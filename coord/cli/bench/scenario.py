@@ -21,7 +21,7 @@ from coord.cli.bench.load import (
     Meter,
     nothing,
 )
-from coord.cli.bench.workloads import Workload, build, child_path, create_request, key_path, parent_path
+from coord.cli.bench.workloads import Workload, build_workload, child_path, create_request, key_path, parent_path
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH, Policy, policy_path
@@ -36,12 +36,12 @@ class Scenario:
     """Parameters of a load: which requests it sends, and from how many sessions."""
 
     mix: str
-    """The mix of operations, as `workloads.build` accepts it."""
+    """The mix of operations, as `build_workload` accepts it."""
     sessions: int
     outstanding: int
     """Outstanding operations per session."""
     size: int = 100
-    """Bytes of a value."""
+    """Size of a value in bytes."""
     keys: int = 1000
     """Number of znodes that are read and written."""
 
@@ -66,10 +66,11 @@ def run_scenario(
     `warmup`, `duration`, `meter` and `actions` are passed to `Load.run`. `wrap` may replace the scenario's workload,
     for example to observe its requests.
     """
-    _allow_files(scenario.sessions + SPARE_FILES)
+    _raise_file_limit(scenario.sessions + SPARE_FILES)
+
     root = f"{access.chroot}/coord-bench-{secrets.token_hex(4)}"
-    value = bytes(97 + number * 7 % 26 for number in range(scenario.size))  # letters, not all the same
-    workload = build(scenario.mix, root, scenario.keys, value)
+    value = bytes(ord("a") + position * 7 % 26 for position in range(scenario.size))  # letters, not all the same
+    workload = build_workload(scenario.mix, root, scenario.keys, value)
     load = Load(
         addresses,
         wrap(workload),
@@ -78,6 +79,7 @@ def run_scenario(
         survives_loss=survives_loss,
         access=access,
     )
+
     is_creating = scenario.mix == "create"
     if is_creating:
         children = [parent_path(root, session) for session in range(scenario.sessions)]
@@ -92,14 +94,12 @@ def run_scenario(
             return load.run(warmup, duration, meter, actions)
         finally:
             if is_creating:
-                created.extend(
-                    child_path(root, session, number)
-                    for session, issued in enumerate(load.issued)
-                    for number in range(issued)
-                )
+                for session, issued in enumerate(load.issued):
+                    created.extend(child_path(root, session, number) for number in range(issued))
 
 
-def _allow_files(needed: int) -> None:
+def _raise_file_limit(needed: int) -> None:
+    """Let this process open `needed` file descriptors. Raises `LoadError` if the hard limit is lower."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard != resource.RLIM_INFINITY and hard < needed:
         raise LoadError(
@@ -117,7 +117,8 @@ class ZnodeFixture:
         """Open a session. Raises OSError if that fails."""
         self._session = BlockingSession(address, timeout, access.tls, SESSION_TIMEOUT_MS / 1000)
         try:
-            self.ask(OpCode.AUTH, (AuthPacket(0, *each).encode() for each in access.credentials), allowed={Code.OK})
+            bodies = (AuthPacket(0, scheme, secret).encode() for scheme, secret in access.credentials)
+            self.ask(OpCode.AUTH, bodies, allowed={Code.OK})
         except BaseException:
             self.close()
             raise
@@ -151,13 +152,13 @@ def temporary_znodes(
     created: list[str] = []
 
     def cleanup() -> None:
-        with znode_fixture(addresses, access=access) as last:
-            last.delete(created)
-            last.delete(reversed(paths))
+        with znode_fixture(addresses, access=access) as fixture:
+            fixture.delete(created)
+            fixture.delete(reversed(paths))
 
-    # A separate session, because one that stayed open would expire during a long load.
-    with znode_fixture(addresses, access=access) as first:
-        first.create(paths, data)
+    # Setup and cleanup use separate sessions, because a session that stayed open would expire during a long load.
+    with znode_fixture(addresses, access=access) as fixture:
+        fixture.create(paths, data)
     try:
         yield created
     except BaseException:
@@ -173,8 +174,8 @@ def temporary_policy(addresses: Sequence[Address], access: Access, root: str, po
     if policy is None:
         yield
         return
-    with znode_fixture(addresses, access=access) as first:
-        first.ask(OpCode.CREATE, [create_request(POLICY_PATH, b"")], allowed={Code.OK, Code.NODE_EXISTS})
+    with znode_fixture(addresses, access=access) as fixture:
+        fixture.ask(OpCode.CREATE, [create_request(POLICY_PATH, b"")], allowed={Code.OK, Code.NODE_EXISTS})
     with temporary_znodes(addresses, access, [policy_path(root)], str(policy).encode()):
         yield
 
@@ -184,16 +185,16 @@ def znode_fixture(
     addresses: Sequence[Address], timeout: float = REPLY_TIMEOUT, access: Access = ANONYMOUS
 ) -> Iterator[ZnodeFixture]:
     """Connect to the first server that answers. Raises `LoadError` with all addresses if none does."""
-    found = _find(addresses, timeout, access)
+    fixture = _connect_to_any(addresses, timeout, access)
     try:
-        yield found
+        yield fixture
     except OSError as error:
         raise LoadError(f"preparing or clearing the tree: {error}") from error
     finally:
-        found.close()
+        fixture.close()
 
 
-def _find(addresses: Sequence[Address], timeout: float, access: Access) -> ZnodeFixture:
+def _connect_to_any(addresses: Sequence[Address], timeout: float, access: Access) -> ZnodeFixture:
     failures = []
     for address in addresses:
         try:

@@ -43,8 +43,9 @@ class Workload(Protocol):
 
 
 def template(opcode: OpCode, body: bytes) -> Template:
-    after = LENGTH.pack(opcode) + body
-    return LENGTH.pack(XID_BYTES + len(after)), after
+    after_xid = LENGTH.pack(opcode) + body
+    before_xid = LENGTH.pack(XID_BYTES + len(after_xid))
+    return before_xid, after_xid
 
 
 def key_path(root: str, key: int) -> str:
@@ -79,7 +80,9 @@ class Rotation:
     def requests(self, session: int) -> Iterator[Template]:
         start = session * SPACING * self.requests_per_operation % len(self._requests)
         # Not `cycle`, which would keep a copy of the list for each session.
-        return chain(islice(self._requests, start, None), chain.from_iterable(repeat(self._requests)))
+        first_pass = islice(self._requests, start, None)
+        later_passes = chain.from_iterable(repeat(self._requests))
+        return chain(first_pass, later_passes)
 
 
 class Creates:
@@ -89,14 +92,15 @@ class Creates:
 
     def __init__(self, root: str, data: bytes) -> None:
         self._root = root
+        # All paths have the same length, so one encoded request serves as the pattern for all others.
         path = child_path(root, 0, 0)
-        self._before, after = template(OpCode.CREATE, create_request(path, data))
-        self._opcode, self._after = after.split(path.encode())
+        self._before_xid, after_xid = template(OpCode.CREATE, create_request(path, data))
+        self._before_path, self._after_path = after_xid.split(path.encode())
 
     def requests(self, session: int) -> Iterator[Template]:
-        stem = self._opcode + f"{parent_path(self._root, session)}/n".encode()
+        before_number = self._before_path + f"{parent_path(self._root, session)}/n".encode()
         for number in count():
-            yield self._before, b"%b%010d%b" % (stem, number, self._after)
+            yield self._before_xid, b"%b%010d%b" % (before_number, number, self._after_path)
 
 
 def parse_mix(text: str) -> str:
@@ -108,20 +112,34 @@ def parse_mix(text: str) -> str:
     return text
 
 
-def build(mix: str, root: str, keys: int, data: bytes) -> Workload:
+def build_workload(mix: str, root: str, keys: int, data: bytes) -> Workload:
     """Return the workload for `mix`: set, get, sync+get, create, or reads/writes in percent."""
     if mix == "create":
         return Creates(root, data)
+
     paths = [key_path(root, key) for key in range(keys)]
     sets = [template(OpCode.SET_DATA, SetDataRequest(path, data, ANY_VERSION).encode()) for path in paths]
     gets = [template(OpCode.GET_DATA, GetDataRequest(path, False).encode()) for path in paths]
     syncs = [template(OpCode.SYNC, SyncRequest(path).encode()) for path in paths]
+
     rng = random.Random(mix)  # the same requests in every run
-    drawn = [rng.randrange(keys) for _ in range(ROTATION)]
+    drawn_keys = [rng.randrange(keys) for _ in range(ROTATION)]
     if mix == "sync+get":
-        return Rotation([(syncs[key], gets[key]) for key in drawn])
-    reads = {"set": 0, "get": 100}.get(mix)
-    if reads is None:
-        reads = int(mix.partition("/")[0])
-    operations = [[gets[key] if rng.random() * 100 < reads else sets[key]] for key in drawn]
+        return Rotation([(syncs[key], gets[key]) for key in drawn_keys])
+
+    read_percent = _parse_read_percent(mix)
+    operations = []
+    for key in drawn_keys:
+        is_read = rng.random() * 100 < read_percent
+        request = gets[key] if is_read else sets[key]
+        operations.append([request])
     return Rotation(operations)
+
+
+def _parse_read_percent(mix: str) -> int:
+    if mix == "set":
+        return 0
+    if mix == "get":
+        return 100
+    reads, _, _ = mix.partition("/")
+    return int(reads)

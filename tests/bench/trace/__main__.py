@@ -13,7 +13,7 @@ from typing import Any
 import click
 from rich.console import Console
 
-from coord.cli.bench.command import bench, faults, report, table
+from coord.cli.bench.command import bench, build_report, build_table, count_faults
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import Scenario
 from tests.bench.ensembles import SIZE
@@ -79,10 +79,10 @@ def turns(*, place: str, duration: float, warmup: float, as_json: bool, **load: 
     with _tracing(warmup + duration):
         measured, trace = trace_turns(PLACES[place], scenario, warmup, duration)
     if as_json:
-        click.echo(json.dumps(report(scenario, measured) | asdict(trace)))
+        click.echo(json.dumps(build_report(scenario, measured) | asdict(trace)))
     else:
-        Console().print(table(scenario, measured), *turn_tables(trace, measured.latencies.count))
-    if faults(measured):
+        Console().print(build_table(scenario, measured), *turn_tables(trace, measured.latencies.count))
+    if count_faults(measured):
         raise SystemExit(1)
 
 

@@ -20,7 +20,7 @@ def test_bench_prints_a_table() -> None:
         result = CliRunner().invoke(bench, arguments(server))
 
     assert result.exit_code == 0, result.output
-    for part in ("set, 4 × 1", "operations/s", "p99.9", "max", "processor share"):
+    for part in ("set, 4 × 1", "operations/s", "p99.9", "max", "CPU usage"):
         assert part in result.output
 
 

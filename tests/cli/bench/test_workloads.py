@@ -5,7 +5,7 @@ from itertools import islice
 
 import pytest
 
-from coord.cli.bench.workloads import Template, Workload, build
+from coord.cli.bench.workloads import Template, Workload, build_workload
 from coord_protocol.frames import LENGTH, REQUEST_HEADER, FrameSplitter
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, GetDataRequest, OpCode, SetDataRequest, SyncRequest
@@ -29,7 +29,7 @@ def asked(workload: Workload, session: int, count: int) -> list[tuple[OpCode, by
 
 
 def test_set_writes_value_to_one_of_the_keys() -> None:
-    for opcode, body in asked(build("set", ROOT, KEYS, VALUE), session=3, count=500):
+    for opcode, body in asked(build_workload("set", ROOT, KEYS, VALUE), session=3, count=500):
         request = SetDataRequest.decode(body)
         assert opcode == OpCode.SET_DATA
         assert request == SetDataRequest(request.path, VALUE, -1)
@@ -37,13 +37,13 @@ def test_set_writes_value_to_one_of_the_keys() -> None:
 
 
 def test_get_reads_one_of_the_keys_without_watch() -> None:
-    for opcode, body in asked(build("get", ROOT, KEYS, VALUE), session=0, count=500):
+    for opcode, body in asked(build_workload("get", ROOT, KEYS, VALUE), session=0, count=500):
         assert opcode == OpCode.GET_DATA
         assert not GetDataRequest.decode(body).watch
 
 
 def test_sync_is_followed_by_read_of_same_key() -> None:
-    workload = build("sync+get", ROOT, KEYS, VALUE)
+    workload = build_workload("sync+get", ROOT, KEYS, VALUE)
     assert workload.requests_per_operation == 2
     for session in range(5):
         requests = asked(workload, session, 40)
@@ -53,7 +53,7 @@ def test_sync_is_followed_by_read_of_same_key() -> None:
 
 
 def test_create_never_repeats_a_path() -> None:
-    workload = build("create", ROOT, KEYS, VALUE)
+    workload = build_workload("create", ROOT, KEYS, VALUE)
     paths = []
     for session in (0, 1, 12_345):
         for opcode, body in asked(workload, session, 30):
@@ -68,7 +68,7 @@ def test_create_never_repeats_a_path() -> None:
 
 @pytest.mark.parametrize("reads", [10, 50, 90])
 def test_mixed_load_has_requested_share_of_reads(reads: int) -> None:
-    requests = asked(build(f"{reads}/{100 - reads}", ROOT, KEYS, VALUE), session=0, count=8000)
+    requests = asked(build_workload(f"{reads}/{100 - reads}", ROOT, KEYS, VALUE), session=0, count=8000)
 
     share = sum(opcode == OpCode.GET_DATA for opcode, _ in requests) / len(requests)
 
@@ -76,7 +76,7 @@ def test_mixed_load_has_requested_share_of_reads(reads: int) -> None:
 
 
 def test_keys_are_used_evenly_and_in_different_order_by_sessions() -> None:
-    workload = build("get", ROOT, KEYS, VALUE)
+    workload = build_workload("get", ROOT, KEYS, VALUE)
 
     used = Counter(GetDataRequest.decode(body).path for _, body in asked(workload, session=0, count=8192))
 
@@ -86,4 +86,4 @@ def test_keys_are_used_evenly_and_in_different_order_by_sessions() -> None:
 
 
 def test_requests_are_endless() -> None:
-    assert len(asked(build("set", ROOT, 1, b""), session=2, count=30_000)) == 30_000
+    assert len(asked(build_workload("set", ROOT, 1, b""), session=2, count=30_000)) == 30_000
