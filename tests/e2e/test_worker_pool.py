@@ -15,7 +15,7 @@ from coord.cli.demo.worker_pool import (
     SESSION_TIMEOUT,
     WorkerPool,
     add_jobs,
-    faulty_jobs,
+    find_faulty_jobs,
     is_late_write_refused,
     open_pool,
 )
@@ -59,7 +59,7 @@ class Scene:
 
     async def all_done_once(self) -> None:
         with trio.fail_after(TEST_TIMEOUT):
-            assert await faulty_jobs(self.client, self.jobs) == []
+            assert await find_faulty_jobs(self.client, self.jobs) == []
         assert len(await self.client.get_children(RESULTS)) == JOB_COUNT
 
 

@@ -11,13 +11,13 @@ from rich.text import Text
 
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.signals import STOP_SIGNALS, on_signals
-from coord.cli.demo.progress import STEP_TIMEOUT
+from coord.cli.demo.watchdog import STEP_TIMEOUT
 from coord.testing.local.cluster import LocalCluster, MemberEnded
 from coord.testing.local.processes import lines_of
 from coord_protocol.printable import printable
 
 PEER_PORT_OFFSET: Final = 100  # peer ports are 2281 … if client ports are 2181 …
-OPTIONS_NAME: Final = "options.txt"  # file in --data with the options that the data needs
+OPTIONS_NAME: Final = "options.txt"  # file in --data that records the options with which the cluster was created
 COLOURS: Final = ("cyan", "magenta", "green", "yellow", "blue", "red", "white")
 
 
@@ -31,25 +31,38 @@ COLOURS: Final = ("cyan", "magenta", "green", "yellow", "blue", "red", "white")
 )
 @click.option(
     "--data", type=click.Path(file_okay=False, path_type=Path), default=Path("coord-data/dev"), show_default=True,
-    help="Directory for the members' data; existing data is used again, and needs the same members and ports.",
+    help="Directory for the members' data. Existing data is reused, which requires the same members and ports.",
 )  # fmt: skip
 def dev(*, first_port: int, members: int, data: Path) -> None:
     """Run a cluster on this machine until Ctrl-C, and print the members' logs.
 
-    A member that ends, or that you kill, is not restarted, so you can see how the others continue.
+    A member that exits or is killed is not restarted, so you can watch how the others carry on.
     """
-    options = f"--members {members}" + (f" --first-port {first_port}" if members > 1 else "")
-    recorded = data / OPTIONS_NAME
-    if recorded.is_file() and (needed := recorded.read_text().strip()) != options:
-        raise click.UsageError(f"the cluster in {data} needs {needed}: use these options, or another --data")
+    options = f"--members {members}"
+    if members > 1:
+        options += f" --first-port {first_port}"
+    _require_same_options(data, options)
+
     client_ports = range(first_port, first_port + members)
-    cluster = LocalCluster(data, client_ports, [port + PEER_PORT_OFFSET for port in client_ports], timeout=STEP_TIMEOUT)
+    peer_ports = [port + PEER_PORT_OFFSET for port in client_ports]
+    cluster = LocalCluster(data, client_ports, peer_ports, timeout=STEP_TIMEOUT)
+    console = Console(highlight=False, soft_wrap=True)
     with errors_as_exit_codes(MemberEnded):
-        trio.run(_run, cluster, options, Console(highlight=False, soft_wrap=True))
+        trio.run(_run, cluster, options, console)
+
+
+def _require_same_options(data: Path, options: str) -> None:
+    """Raise `click.UsageError` if `data` holds a cluster that was created with other options."""
+    options_file = data / OPTIONS_NAME
+    if not options_file.is_file():
+        return
+    recorded = options_file.read_text().strip()
+    if recorded != options:
+        raise click.UsageError(f"the cluster in {data} needs {recorded}: use these options, or another --data")
 
 
 async def _run(cluster: LocalCluster, options: str, console: Console) -> None:
-    # The tasks that print the logs are outside of the cancelled scope, so that they also print the members' last lines.
+    # The tasks that print the logs run outside the cancelled scope, so that they also print the members' last lines.
     async with trio.open_nursery() as readers:
         with trio.CancelScope() as scope:
             async with on_signals(STOP_SIGNALS, lambda _: scope.cancel()), cluster:
@@ -58,9 +71,12 @@ async def _run(cluster: LocalCluster, options: str, console: Console) -> None:
                     readers.start_soon(_print_log, member, process, console)
                 for member in cluster.members:
                     await cluster.wait_serving(member)
-                (cluster.directory / OPTIONS_NAME).write_text(f"{options}\n")  # a failed first start fixes no ports
-                where = (f"connect to {cluster.servers}", "bold")
-                console.print(Text.assemble(where, f"; data in {cluster.directory}; Ctrl-C stops all"))
+
+                # Recorded only now, so that a failed first start can be repeated with other ports.
+                (cluster.directory / OPTIONS_NAME).write_text(f"{options}\n")
+                invitation = (f"connect to {cluster.servers}", "bold")
+                console.print(Text.assemble(invitation, f"; data in {cluster.directory}; Ctrl-C stops all"))
+
                 for process in cluster.processes.values():
                     await process.wait()
 
@@ -70,4 +86,6 @@ async def _print_log(member: int, process: trio.Process, console: Console) -> No
     prefix = (f"{member} │ ", COLOURS[member - 1])
     async for line in lines_of(process.stdout):
         console.print(Text.assemble(prefix, printable(line)))
-    console.print(Text.assemble(prefix, (f"ended with exit code {await process.wait()}", "bold")))
+
+    exit_code = await process.wait()
+    console.print(Text.assemble(prefix, (f"ended with exit code {exit_code}", "bold")))

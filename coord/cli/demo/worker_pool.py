@@ -23,17 +23,20 @@ LEADER: Final = "/pool/leader"
 
 
 class WorkerEnded(Exception):
-    """A worker ended although it was not killed, or failed in a planned stop. The message has its last output."""
+    """A worker exited without being killed, or failed during a graceful shutdown. The message has its last output."""
 
 
-def pool_program() -> Path:
+def find_worker_program() -> Path:
     """Return the path of examples/worker_pool.py.
 
     The wheel has a copy of the example next to this module (`force-include` in pyproject.toml). In a checkout, the
     example itself is used.
     """
     installed = Path(__file__).with_name("_worker_pool.py")
-    return installed if installed.exists() else Path(__file__).parents[3] / "examples" / "worker_pool.py"
+    if installed.exists():
+        return installed
+    repository = Path(__file__).parents[3]
+    return repository / "examples" / "worker_pool.py"
 
 
 class WorkerPool:
@@ -43,8 +46,9 @@ class WorkerPool:
         self.processes: dict[str, trio.Process] = {}
         """Processes by the worker's name."""
         self.leader = ""
-        """Name of the worker that was elected last, with fencing token `token`."""
+        """Name of the most recently elected worker."""
         self.token = 0
+        """Fencing token of `leader`; 0 before the first election."""
         self.done = 0
         """Number of jobs that the workers have reported as done."""
         self.begun: Counter[str] = Counter()
@@ -57,8 +61,9 @@ class WorkerPool:
 
     async def start(self, name: str) -> None:
         """Start or restart a worker."""
-        command = [sys.executable, str(pool_program()), "--servers", self._servers, "--name", name]
-        process = await open_process([*command, "--timeout", str(SESSION_TIMEOUT)], subprocess.PIPE)
+        options = ["--servers", self._servers, "--name", name, "--timeout", str(SESSION_TIMEOUT)]
+        command = [sys.executable, str(find_worker_program()), *options]
+        process = await open_process(command, subprocess.PIPE)
         self.processes[name] = process
         self._listeners.start_soon(self._listen, process)
 
@@ -70,20 +75,28 @@ class WorkerPool:
 
     async def _listen(self, process: trio.Process) -> None:
         assert process.stdout is not None, "the worker was started with a pipe for its output"
-        last: deque[str] = deque(maxlen=LINES_KEPT)
+        last_lines: deque[str] = deque(maxlen=LINES_KEPT)
         async for line in lines_of(process.stdout):
-            last.append(line)
-            match line.split():
-                case [name, "has", "started"]:
-                    self.started.add(name)
-                case [_, "begins", job]:
-                    self.begun[job] += 1
-                case [_, "done", _]:
-                    self.done += 1
-                case [name, "leads", "with", "token", token]:
-                    self.leader, self.token = name, int(token)
-        if await process.wait() != (0 if process in self._stopped else -signal.SIGKILL):
-            raise WorkerEnded("\n".join([f"a worker ended with {process.returncode}:", *last]))
+            last_lines.append(line)
+            self._record_report(line)
+
+        exit_code = await process.wait()
+        expected_code = 0 if process in self._stopped else -signal.SIGKILL
+        if exit_code != expected_code:
+            raise WorkerEnded("\n".join([f"a worker ended with {exit_code}:", *last_lines]))
+
+    def _record_report(self, line: str) -> None:
+        """Update the pool's state from one line of a worker's output."""
+        match line.split():
+            case [name, "has", "started"]:
+                self.started.add(name)
+            case [_, "begins", job]:
+                self.begun[job] += 1
+            case [_, "done", _]:
+                self.done += 1
+            case [name, "leads", "with", "token", token]:
+                self.leader = name
+                self.token = int(token)
 
 
 @asynccontextmanager
@@ -106,16 +119,20 @@ async def add_jobs(client: Client, count: int) -> list[str]:
     return jobs
 
 
-async def faulty_jobs(client: Client, jobs: Sequence[str]) -> list[str]:
+async def find_faulty_jobs(client: Client, jobs: Sequence[str]) -> list[str]:
     """Wait until no job is left, and return the names of the jobs that do not have exactly one result."""
     while await client.queue(JOBS).size():
         await trio.sleep(0.05)
-    results = Counter([(await client.get(f"{RESULTS}/{name}")).data for name in await client.get_children(RESULTS)])
-    return [job for job in jobs if results[job.encode()] != 1]
+
+    results_per_job: Counter[bytes] = Counter()
+    for name in await client.get_children(RESULTS):
+        result = await client.get(f"{RESULTS}/{name}")
+        results_per_job[result.data] += 1
+    return [job for job in jobs if results_per_job[job.encode()] != 1]
 
 
 async def is_late_write_refused(client: Client, leader: Contender) -> bool:
-    """Send a write of a former leader, as if the network had delayed it. Return whether its fence has refused it."""
+    """Send a former leader's write, as if the network had delayed it, and return whether the fence refused it."""
     try:
         await client.transaction(Check(leader.znode), Set(REPORT, b"stale"))
     except NoNode as error:

@@ -1,7 +1,7 @@
 """The ways to replicate data that the tour compares. Each has a subtree, in which every client writes its own znode.
 
-The n-th successful write of a client sets its znode to n, or adds 1 to its CRDT counter. So each value tells how many
-writes it contains, and a client that reads it can tell whether a write is missing.
+A client's n-th successful write sets its znode to n, or adds 1 to its CRDT counter. Each value therefore equals the
+number of writes that it contains, and a reader can tell whether a write is missing.
 """
 
 from collections.abc import Awaitable, Callable
@@ -18,22 +18,25 @@ async def _set(client: Client, path: str, number: int) -> None:
 
 
 async def _get(client: Client, path: str) -> int:
-    return int((await client.get(path)).data)
+    znode = await client.get(path)
+    return int(znode.data)
 
 
 async def _get_recent(client: Client, path: str) -> int:
-    return int((await client.reads("any", max_age=MAX_AGE).get(path)).value.data)
+    read = await client.reads("any", max_age=MAX_AGE).get(path)
+    return int(read.value.data)
 
 
 async def _get_linearizable(client: Client, path: str) -> int:
-    return int((await client.reads("linearizable").get(path)).value.data)
+    read = await client.reads("linearizable").get(path)
+    return int(read.value.data)
 
 
-async def _add(client: Client, path: str, number: int) -> None:
+async def _add_to_counter(client: Client, path: str, number: int) -> None:
     await client.crdt.counter(path).add(1)
 
 
-async def _value(client: Client, path: str) -> int:
+async def _read_counter(client: Client, path: str) -> int:
     return await client.crdt.counter(path).value()
 
 
@@ -66,6 +69,6 @@ CHOICES: Final = (
     Choice("plain"),
     Choice("recent", read=_get_recent),
     Choice("linearizable", read=_get_linearizable),
-    Choice("chain", "kind=chain"),
-    Choice("crdt", "kind=crdt type=counter", _add, _value),
+    Choice("chain", policy="kind=chain"),
+    Choice("crdt", policy="kind=crdt type=counter", write=_add_to_counter, read=_read_counter),
 )

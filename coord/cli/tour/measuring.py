@@ -18,8 +18,8 @@ from coord.testing.local.cluster import LocalCluster
 from coord_client import Client, connect
 from coord_protocol.errors import CoordError
 
-REQUEST_TIMEOUT: Final = 1.0  # seconds; a request without a reply until then has failed
-PAUSE: Final = 0.01  # seconds between requests, so that clients do not measure how they wait for each other
+REQUEST_TIMEOUT: Final = 1.0  # seconds after which an unanswered request counts as failed
+PAUSE: Final = 0.01  # seconds between requests, so that the latencies do not include waiting for the other clients
 CONNECT_TIMEOUT: Final = 20.0  # seconds; a server without a leader accepts read-only clients only after a few seconds
 CONVERGENCE_TIMEOUT: Final = 20.0  # seconds after which writes that are still missing count as lost
 
@@ -32,7 +32,7 @@ class Plan(NamedTuple):
     seconds: float
     """Duration of the measurement of one choice in one state of the network."""
     includes_no_leader: bool
-    """Whether to measure also without a leader."""
+    """Whether to also measure a cluster that has no leader."""
 
 
 FULL: Final = Plan(delays=(0.0, 0.05), seconds=4.0, includes_no_leader=True)
@@ -51,8 +51,7 @@ class Requests:
     def timed(self) -> Iterator[None]:
         """Count and time the request that is sent in this scope.
 
-        The request counts as failed after a `CoordError` or after `REQUEST_TIMEOUT`. The scope raises no exception for
-        either.
+        A `CoordError`, or no reply within `REQUEST_TIMEOUT`, counts as a failed request and raises no exception.
         """
         self.sent += 1
         begin = trio.current_time()
@@ -76,7 +75,7 @@ class Result:
     """Measurements of one client for one choice."""
 
     choice: str
-    place: str
+    situation: str
     """Situation of the client's server: "healthy", "minority", "majority" or "no leader"."""
     delay: float
     """Delay of each link in seconds."""
@@ -106,82 +105,93 @@ class Tour:
 
     async def run(self) -> AsyncIterator[list[Result]]:
         """Yield the results of each state of the network."""
-        network, members = self._cluster.network, self._cluster.members
+        network = self._cluster.network
+        members = self._cluster.members
         async with connect(self._cluster.servers) as client:
             for choice in CHOICES:
                 await choice.prepare(client, members)
+
         for delay in self._plan.delays:
             network.delay(delay)
             # The clients that are compared use followers, as most clients do. At the leader, writes are faster.
             leader = await self._cluster.leader()
-            alone, other = (member for member in members if member != leader)
-            yield await self._measure(delay, {other: "healthy"})
-            network.isolate(alone)
-            yield await self._measure(delay, {alone: "minority", other: "majority"})
+            followers = [member for member in members if member != leader]
+            isolated, connected = followers
+            yield await self._measure(delay, {connected: "healthy"})
+
+            network.isolate(isolated)
+            yield await self._measure(delay, {isolated: "minority", connected: "majority"})
+
             if self._plan.includes_no_leader:
-                network.partition(*([member] for member in members))
-                yield await self._measure(delay, {other: "no leader"})
+                groups_of_one = [[member] for member in members]
+                network.partition(*groups_of_one)
+                yield await self._measure(delay, {connected: "no leader"})
 
-    async def _measure(self, delay: float, places: Mapping[int, str]) -> list[Result]:
-        """Measure all choices, then end the partition and wait until all members have all writes.
+    async def _measure(self, delay: float, situations: Mapping[int, str]) -> list[Result]:
+        """Measure all choices, then heal the partition and wait until all members have all writes.
 
-        `places` has the `Result.place` of each member whose results are returned. The clients of the other members also
-        write and read.
+        `situations` has the `Result.situation` of each member whose results are returned. The clients of the other
+        members also write and read.
         """
         async with AsyncExitStack() as stack:
-            clients = {
-                member: await stack.enter_async_context(
-                    connect(self._cluster.address(member), read_only=True, connect_timeout=CONNECT_TIMEOUT)
-                )
-                for member in self._cluster.members
-            }
-            results = {}
+            clients = {}
+            for member in self._cluster.members:
+                connecting = connect(self._cluster.address(member), read_only=True, connect_timeout=CONNECT_TIMEOUT)
+                clients[member] = await stack.enter_async_context(connecting)
+
+            results_by_choice = {}
             for choice in CHOICES:
-                of_choice = {member: Result(choice.name, places.get(member, ""), delay) for member in clients}
+                by_member = {member: Result(choice.name, situations.get(member, ""), delay) for member in clients}
                 async with trio.open_nursery() as nursery:
                     for member, client in clients.items():
-                        nursery.start_soon(self._load, choice, member, client, of_choice[member])
-                results[choice] = [of_choice[member] for member in places]
+                        nursery.start_soon(self._load, choice, member, client, by_member[member])
+                results_by_choice[choice] = [by_member[member] for member in situations]
+
             self._cluster.network.heal()
             async with trio.open_nursery() as nursery:
-                for choice, observed in results.items():
-                    nursery.start_soon(self._converge, choice, list(clients.values()), observed)
-        return [result for observed in results.values() for result in observed]
+                for choice, results in results_by_choice.items():
+                    nursery.start_soon(self._converge, choice, list(clients.values()), results)
+        return [result for results in results_by_choice.values() for result in results]
 
     async def _load(self, choice: Choice, member: int, client: Client, result: Result) -> None:
-        """For the plan's duration, write to this member's znode, and read the znodes of all members in turn."""
-        acknowledged, own = self._acknowledged[choice], choice.path(member)
+        """For the plan's duration, write to this member's znode, and read the znodes of all members round-robin."""
+        acknowledged = self._acknowledged[choice]
+        own_path = choice.path(member)
         end = trio.current_time() + self._plan.seconds
         for path in cycle(acknowledged):
             with result.writes.timed():
-                await choice.write(client, own, acknowledged[own] + 1)
-                acknowledged[own] += 1
+                await choice.write(client, own_path, acknowledged[own_path] + 1)
+                acknowledged[own_path] += 1
+
             expected = acknowledged[path]
             with result.reads.timed():
                 value = await choice.read(client, path)
-                result.stale += value < expected
+                if value < expected:
+                    result.stale += 1
+
             await trio.sleep(PAUSE)
             if trio.current_time() > end:
                 break
 
     async def _converge(self, choice: Choice, clients: Sequence[Client], results: Sequence[Result]) -> None:
-        """Wait until each client reads all acknowledged writes, and record the time and the lost writes in
-        `results`."""
+        """Wait until every client can read all acknowledged writes. Record the wait and the losses in `results`."""
         begin = trio.current_time()
         missing = dict(self._acknowledged[choice])
 
-        async def wait(path: str, count: int) -> None:
+        async def wait_until_visible(path: str, write_count: int) -> None:
             for client in clients:
-                missing[path] = count
+                missing[path] = write_count
                 while missing[path] > 0:
                     with suppress(CoordError):
-                        missing[path] = count - await choice.read(client, path)
+                        visible_count = await choice.read(client, path)
+                        missing[path] = write_count - visible_count
                     await trio.sleep(PAUSE)
 
         with trio.move_on_after(CONVERGENCE_TIMEOUT):
             async with trio.open_nursery() as nursery:
-                for path, count in self._acknowledged[choice].items():
-                    nursery.start_soon(wait, path, count)
+                for path, write_count in self._acknowledged[choice].items():
+                    nursery.start_soon(wait_until_visible, path, write_count)
+
         for result in results:
             result.lost = sum(max(0, count) for count in missing.values())
             result.convergence = trio.current_time() - begin

@@ -1,12 +1,12 @@
 """The conclusion of a tour: which choice fits which need, with the measurements that show its benefit and its price."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from coord.cli.tour.measuring import Requests, Result
 
 Rows = Mapping[tuple[str, str], Sequence[Result]]
-"""Results by choice and place, one for each delay."""
+"""Results by choice and situation, one for each delay."""
 
 
 class Advice(NamedTuple):
@@ -23,60 +23,78 @@ class Advice(NamedTuple):
 def recommend(rows: Rows) -> list[Advice]:
     """Return an `Advice` for each choice, which quotes the measurements in `rows`."""
 
-    def figure(choice: str, place: str, text_of: Callable[[Result], str]) -> str:
-        return joined(map(text_of, rows[choice, place]))
+    def read_time(choice: str) -> str:
+        medians = join_figures(format_median_ms(result.reads) for result in rows[choice, "healthy"])
+        return f"a read took {medians} ms"
 
-    def read_ms(choice: str) -> str:
-        return figure(choice, "healthy", lambda result: median_ms(result.reads)) + " ms"
+    def write_time(choice: str) -> str:
+        medians = join_figures(format_median_ms(result.writes) for result in rows[choice, "healthy"])
+        return f"a write took {medians} ms"
 
-    def write_ms(choice: str) -> str:
-        return figure(choice, "healthy", lambda result: median_ms(result.writes)) + " ms"
+    def stale_reads(choice: str, situation: str) -> str:
+        shares = join_figures(f"{result.stale_share:.0%}" for result in rows[choice, situation])
+        return f"{shares} of the reads were stale"
 
-    def stale(choice: str, place: str) -> str:
-        return figure(choice, place, lambda result: f"{result.stale_share:.0%}") + " of the reads were stale"
+    def minority_reads(choice: str) -> str:
+        shares = join_figures(f"{result.reads.success:.0%}" for result in rows[choice, "minority"])
+        return f"in a minority, {shares} of the reads succeeded"
 
-    def in_minority(choice: str, kind: str) -> str:
-        share = figure(choice, "minority", lambda result: f"{getattr(result, kind).success:.0%}")
-        return f"in a minority, {share} of the {kind} succeeded"
+    def minority_writes(choice: str) -> str:
+        shares = join_figures(f"{result.writes.success:.0%}" for result in rows[choice, "minority"])
+        return f"in a minority, {shares} of the writes succeeded"
 
     return [
         Advice(
-            "Locks, elections and most other data", "plain", "no policy",
-            f"a read took {read_ms('plain')}; {in_minority('plain', 'reads')}",
-            f"in a minority, {stale('plain', 'minority')}",
+            need="Locks, elections and most other data",
+            choice="plain",
+            usage="no policy",
+            benefit=f"{read_time('plain')}; {minority_reads('plain')}",
+            price=f"in a minority, {stale_reads('plain', 'minority')}",
         ),
         Advice(
-            "Reads that may be stale, but only for a limited time", "recent", 'client.reads("any", max_age=1.0)',
-            f"a read took {read_ms('recent')}",
-            in_minority("recent", "reads"),
+            need="Reads that may be stale, but only for a limited time",
+            choice="recent",
+            usage='client.reads("any", max_age=1.0)',
+            benefit=read_time("recent"),
+            price=minority_reads("recent"),
         ),
         Advice(
-            "No stale reads, of data that is written often", "linearizable", "coord policy set PATH reads=linearizable",
-            f"{stale('linearizable', 'healthy')}; a write took {write_ms('linearizable')}",
-            f"a read took {read_ms('linearizable')}; {in_minority('linearizable', 'reads')}",
+            need="No stale reads, of data that is written often",
+            choice="linearizable",
+            usage="coord policy set PATH reads=linearizable",
+            benefit=f"{stale_reads('linearizable', 'healthy')}; {write_time('linearizable')}",
+            price=f"{read_time('linearizable')}; {minority_reads('linearizable')}",
         ),
         Advice(
-            "No stale reads, of data that is mostly read", "chain", "coord policy set PATH kind=chain",
-            f"{stale('chain', 'healthy')}; a read took {read_ms('chain')}",
-            f"a write took {write_ms('chain')}; {in_minority('chain', 'reads')}",
+            need="No stale reads, of data that is mostly read",
+            choice="chain",
+            usage="coord policy set PATH kind=chain",
+            benefit=f"{stale_reads('chain', 'healthy')}; {read_time('chain')}",
+            price=f"{write_time('chain')}; {minority_reads('chain')}",
         ),
         Advice(
-            "Counters, registers and sets that stay writable in a partition", "crdt",
-            "coord policy set PATH kind=crdt type=TYPE",
-            f"a write took {write_ms('crdt')}; {in_minority('crdt', 'writes')}",
-            f"without a partition, {stale('crdt', 'healthy')}",
+            need="Counters, registers and sets that stay writable in a partition",
+            choice="crdt",
+            usage="coord policy set PATH kind=crdt type=TYPE",
+            benefit=f"{write_time('crdt')}; {minority_writes('crdt')}",
+            price=f"without a partition, {stale_reads('crdt', 'healthy')}",
         ),
-    ]  # fmt: skip
+    ]
 
 
-def median_ms(requests: Requests) -> str:
+def format_median_ms(requests: Requests) -> str:
     """Format the median latency in milliseconds, or return a dash if no request succeeded."""
     if requests.median is None:
         return "–"
     milliseconds = requests.median * 1000
-    return f"{milliseconds:.1f}" if milliseconds < 10 else f"{milliseconds:.0f}"
+    if milliseconds < 10:
+        return f"{milliseconds:.1f}"
+    return f"{milliseconds:.0f}"
 
 
-def joined(texts: Iterable[str]) -> str:
+def join_figures(texts: Iterable[str]) -> str:
     """Join the texts, one for each link delay, with slashes. If all texts are equal, return the text only once."""
-    return " / ".join(found if len(set(found := list(texts))) > 1 else found[:1])
+    figures = list(texts)
+    if len(set(figures)) == 1:
+        return figures[0]
+    return " / ".join(figures)

@@ -25,18 +25,23 @@ EXAMPLE_TIMEOUT: Final = 20.0  # seconds; each example takes less than one secon
 async def replay(cluster: LocalCluster) -> AsyncIterator[tuple[str, list[str]]]:
     """Yield the title of each example and what happened. The cluster must be new."""
     async with AsyncExitStack() as stack:
-        clients = {
-            member: await stack.enter_async_context(connect(cluster.address(member))) for member in cluster.members
-        }
+        clients = {}
+        for member in cluster.members:
+            clients[member] = await stack.enter_async_context(connect(cluster.address(member)))
+
         leader = await cluster.leader()
-        follower = next(member for member in cluster.members if member != leader)
-        a, b = clients[leader], clients[follower]
-        for title, play in {
+        followers = [member for member in cluster.members if member != leader]
+        follower = followers[0]
+        a = clients[leader]
+        b = clients[follower]
+
+        examples = {
             "Sequential, but not linearizable": partial(stale_read, cluster, a, b, follower),
             "A lost update": partial(lost_update, a, b),
             "Concurrent increments": partial(concurrent_increments, a, b),
             "A dirty read waits for the chain": partial(dirty_read, cluster, clients),
-        }.items():
+        }
+        for title, play in examples.items():
             with trio.fail_after(EXAMPLE_TIMEOUT):
                 steps = await play()
             yield title, steps
@@ -46,15 +51,17 @@ async def stale_read(cluster: LocalCluster, a: Client, b: Client, server_of_b: i
     """B reads an old value after A's write was acknowledged."""
     await a.create("/limit", b"1")
     await b.sync()
+
     cluster.network.isolate(server_of_b)
     await a.set("/limit", b"2")
-    stale = (await b.get("/limit")).data
+    stale = await b.get("/limit")
+
     cluster.network.heal()
-    current = (await b.reads("linearizable").get("/limit")).value.data
+    current = await b.reads("linearizable").get("/limit")
     return [
-        "A writes 2 while the server of B is cut off. The write is acknowledged",
-        f"B reads {stale.decode()}: its reads show all writes in order, but later",
-        f"B reads {current.decode()} with a linearizable read, which waits for a quorum",
+        "A writes 2 while B's server is partitioned. The write is acknowledged",
+        f"B reads {stale.data.decode()}: its reads show all writes in order, but later",
+        f"B reads {current.value.data.decode()} with a linearizable read, which waits for a quorum",
     ]
 
 
@@ -66,18 +73,25 @@ async def lost_update(a: Client, b: Client) -> list[str]:
     plain = (await b.get("/colour")).data
 
     await Admin(a).set_policy("/colours", "kind=crdt type=register")
-    of_a, of_b = a.crdt.register("/colours/sky"), b.crdt.register("/colours/sky")
-    seen = (await of_a.write("green")).seen
+    register_at_a = a.crdt.register("/colours/sky")
+    register_at_b = b.crdt.register("/colours/sky")
+    green = await register_at_a.write("green")
     await b.sync()
-    await of_a.write("red", seen)
-    await of_b.write("blue", seen)
-    while len((both := await of_b.read()).texts) < 2:
+    await register_at_a.write("red", green.seen)
+    await register_at_b.write("blue", green.seen)
+
+    conflict = await register_at_b.read()
+    while len(conflict.texts) < 2:
         await trio.sleep(PAUSE)
-    after = await of_b.write("purple", both.seen)
+        conflict = await register_at_b.read()
+    resolved = await register_at_b.write("purple", conflict.seen)
+
+    conflicting_texts = " and ".join(sorted(conflict.texts))
+    resolved_texts = " and ".join(resolved.texts)
     return [
         "A and B read green. A writes red, then B writes blue, without knowing of red",
         f"plain znode: {plain.decode()}. The write of A is lost",
-        f"CRDT register: {' and '.join(sorted(both.texts))}. B has seen both, and writes {' and '.join(after.texts)}",
+        f"CRDT register: {conflicting_texts}. B has seen both, and writes {resolved_texts}",
     ]
 
 
@@ -85,7 +99,8 @@ async def concurrent_increments(a: Client, b: Client) -> list[str]:
     """Both clients add 1 at the same time."""
     await a.create("/visits", b"0")
     await b.sync()
-    read_by_a, read_by_b = [int((await client.get("/visits")).data) for client in (a, b)]
+    read_by_a = int((await a.get("/visits")).data)
+    read_by_b = int((await b.get("/visits")).data)
     await a.set("/visits", b"%d" % (read_by_a + 1))
     await b.set("/visits", b"%d" % (read_by_b + 1))
     plain = (await b.get("/visits")).data
@@ -109,21 +124,26 @@ async def dirty_read(cluster: LocalCluster, clients: Mapping[int, Client]) -> li
     await Admin(a).set_policy("/flags", "kind=chain")
     await a.create("/flags/beta", b"off")
     for client in clients.values():
-        while (chain := (await Admin(client).status()).chain) is None or not chain.is_serving:
-            await trio.sleep(PAUSE)
+        await _wait_until_chain_serves(client)
     steps = [f"The value is off. A writes on, with {LINK_DELAY * 1000:.0f} ms between servers. B reads at each server"]
 
     async def read_until_written(member: int) -> None:
-        old_answers, begin = 0, trio.current_time()
+        old_answers = 0
+        asked_at = trio.current_time()
         while (await clients[member].get("/flags/beta")).data == b"off":
             await trio.sleep(PAUSE)
-            old_answers, begin = old_answers + 1, trio.current_time()
-        waited = trio.current_time() - begin
-        why = ": the znode was dirty until all members had the write" if waited > LINK_DELAY / 2 else ""
-        steps.append(f"server {member} answers off {old_answers} times, then on after {waited * 1000:.0f} ms{why}")
+            old_answers += 1
+            asked_at = trio.current_time()
+
+        waited = trio.current_time() - asked_at
+        step = f"server {member} answers off {old_answers} times, then on after {waited * 1000:.0f} ms"
+        if waited > LINK_DELAY / 2:
+            step += ": the znode was dirty until all members had the write"
+        steps.append(step)
 
     # A writes on a separate connection. On a shared connection, B's reads would wait for the reply to A's write.
-    async with connect(cluster.address(await cluster.leader())) as writer:
+    leader = await cluster.leader()
+    async with connect(cluster.address(leader)) as writer:
         cluster.network.delay(LINK_DELAY)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(writer.set, "/flags/beta", b"on")
@@ -131,3 +151,11 @@ async def dirty_read(cluster: LocalCluster, clients: Mapping[int, Client]) -> li
                 nursery.start_soon(read_until_written, member)
         cluster.network.delay(0.0)
     return steps
+
+
+async def _wait_until_chain_serves(client: Client) -> None:
+    while True:
+        status = await Admin(client).status()
+        if status.chain is not None and status.chain.is_serving:
+            return
+        await trio.sleep(PAUSE)

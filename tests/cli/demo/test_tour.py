@@ -13,7 +13,7 @@ from tests.cli.processes import coord
 pytestmark = pytest.mark.e2e
 
 EXAMPLES = r"""Sequential, but not linearizable
-    A writes 2 while the server of B is cut off. The write is acknowledged
+    A writes 2 while B's server is partitioned. The write is acknowledged
     B reads 1: its reads show all writes in order, but later
     B reads 2 with a linearizable read, which waits for a quorum
 A lost update

@@ -1,4 +1,7 @@
-"""The time limit of the commands that start a cluster. It applies to each step, so a busy machine only slows them."""
+"""A watchdog for the commands that start a cluster.
+
+The time limit applies to each step rather than to the whole command, so a busy machine only slows the command down.
+"""
 
 from collections.abc import Callable
 from typing import Final, NoReturn

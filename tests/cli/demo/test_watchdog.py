@@ -5,7 +5,7 @@ import trio
 import trio.testing
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.demo.progress import STEP_TIMEOUT, require_progress
+from coord.cli.demo.watchdog import STEP_TIMEOUT, require_progress
 
 
 async def test_slow_steps_fail_only_after_the_last_one(autojump_clock: trio.testing.MockClock) -> None:
