@@ -25,24 +25,28 @@ from coord_protocol.printable import printable
 @json_option
 @cluster_options
 def backup(cluster: ClusterOptions, *, file: Path, as_json: bool) -> None:
-    """Save the state of a running cluster in the new file FILE, from the first server that answers.
+    """Save the state of a running cluster to the new file FILE, using the first server that answers.
 
-    A backup shows the state at one moment, and has all writes that were acknowledged before it began. Only unmerged
-    writes to CRDT subtrees are not saved (see `coord status`). FILE appears when the backup is complete and checked.
+    A backup is a point-in-time copy that contains every write acknowledged before the backup began, except for unmerged
+    writes to CRDT subtrees (see `coord status`). FILE appears only when the backup is complete and verified.
 
-    A backup contains all znodes, whatever their ACLs, and the cluster's secret: protect it like the servers' own data.
-    Only operators may make a backup. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
+    A backup contains the cluster's secret and all znodes, regardless of their ACLs, so protect it like the servers' own
+    data.
+
+    Requires operator rights. On the server's machine, the server's user and root have them. Elsewhere, use the
+    operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
 
     The server first writes a snapshot to its own disk. If that disk is full or hangs, the command tries the other
-    servers. Exits with 1 if none of them can write a snapshot, or if FILE exists or cannot be written.
+    servers. Exits with 1 if no server can write a snapshot, or if FILE exists or cannot be written.
     """
     if str(file) == "-":
         raise click.UsageError("a backup cannot be written to stdout: name a file")
+
     tally = Tally()
     with errors_as_exit_codes(*DATA_ERRORS), closing(Draft(file)) as draft, progress_bar("saving", tally.read):
         crdt_roots = read_crdt_roots(cluster)
         saved = cluster.follow(partial(_save, cluster, draft, tally))
+
     for path in map(printable, crdt_roots):
         warning = f"warning: {path} is a CRDT subtree, and its unmerged writes are not in the backup"
         click.echo(f"{warning}: see `coord status`", err=True)
@@ -55,13 +59,16 @@ def backup(cluster: ClusterOptions, *, file: Path, as_json: bool) -> None:
 async def _save(cluster: ClusterOptions, draft: Draft, tally: Tally, client: Client) -> Backup:
     """Save a backup from the server of `client`. If that server cannot write a snapshot, try the other servers."""
     try:
-        return await as_operator(client, lambda one: back_up(one, draft, tally.update))
+        return await as_operator(client, lambda operator: back_up(operator, draft, tally.update))
     except QuotaExceeded as error:
         transport = client.session.transport
-        others = [address for address in cluster.addresses if transport is not None and address != transport.address]
-        if not 0 < len(others) < len(cluster.addresses):
+        if transport is None or transport.address not in cluster.addresses:
+            raise  # it is unknown which server to leave out
+        other_addresses = [address for address in cluster.addresses if address != transport.address]
+        if not other_addresses:
             raise
         click.echo(printable(f"warning: {error}; trying another server"), err=True)
-    rest = cluster.at(*others)
-    async with rest.connect(connect_timeout=cluster.timeout) as other:
-        return await _save(rest, draft, tally, other)
+
+    other_servers = cluster.at(*other_addresses)
+    async with other_servers.connect(connect_timeout=cluster.timeout) as other_client:
+        return await _save(other_servers, draft, tally, other_client)

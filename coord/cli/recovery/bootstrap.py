@@ -4,7 +4,7 @@ import json
 import secrets
 import shlex
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -50,10 +50,13 @@ T = TypeVar("T")
 def parse_bootstrap_time(text: str) -> int:
     """Parse the time that the command for the first member printed, into milliseconds since 1970."""
     try:
-        bootstrap_ms = (datetime.fromisoformat(text) - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
+        since_epoch = datetime.fromisoformat(text) - datetime.fromtimestamp(0, UTC)
     except (ValueError, TypeError):  # a time without a zone cannot be subtracted
         raise ValueError("expected a time with its zone, as printed, like 2026-01-31T12:00:00.000+00:00") from None
-    if not -MAX_BOOTSTRAP_AGE_MS <= bootstrap_ms - _now_ms() <= MAX_CLOCK_SKEW_MS:
+
+    bootstrap_ms = since_epoch // timedelta(milliseconds=1)
+    age_ms = _now_ms() - bootstrap_ms
+    if age_ms > MAX_BOOTSTRAP_AGE_MS or age_ms < -MAX_CLOCK_SKEW_MS:
         raise ValueError(
             "the time is not within the last 24 hours, so it belongs to another cluster; omit it for the first member"
             " of a new cluster, and give the other members the time that the first command prints"
@@ -63,7 +66,11 @@ def parse_bootstrap_time(text: str) -> int:
 
 def parse_new_members(text: str) -> dict[MemberId, str]:
     """Parse `1=host:port,2=host:port`, as `coord serve` accepts it."""
-    return {MemberId(_number(key)): str(Address.parse(each)) for key, each in parse_members(text).items()}
+    members = {}
+    for id_text, address_text in parse_members(text).items():
+        member = _parse_member_id(id_text)
+        members[member] = str(Address.parse(address_text))
+    return members
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,12 +83,14 @@ class BootstrapPlan:
     drops_invalid: bool = False
     """Whether invalid znodes outside /zookeeper may be dropped."""
     folder: Path | None = None
-    """The folder whose list has the members; None without --folder."""
+    """The `coord init` folder whose list of hosts names the members; None without --folder."""
 
     def dry_run(self, machine: Machine) -> None:
-        """Raise the errors that `carry_out` would raise for invalid znodes or for an unusable directory. Changes
-        `machine`. No server starts in the directory until `carry_out` has succeeded."""
-        self._check_losses([one for one in validate(machine) if one.is_user_data])
+        """Raise the errors that `carry_out` would raise for invalid znodes or for an unusable directory.
+
+        This modifies `machine`, and reserves the directory: no server starts in it until `carry_out` has succeeded.
+        """
+        self._refuse_data_loss(validate(machine))
         with closing(RealFiles(str(self.data))) as files:
             reserve_directory(files)
 
@@ -89,15 +98,15 @@ class BootstrapPlan:
         """Write the data directory, and print what to do next. Raises `StorageError` and `BootstrapError`.
 
         `machine` is the saved state, and `saved` is the end of the log that it came from. `command_line` is the running
-        command without the options of `bootstrap_options`. It is printed for the other members. With
-        `verifies`, the written directory is loaded again and compared.
+        command without the options of `bootstrap_options`; it is printed for the other members. With `verifies`, the
+        written directory is loaded again and compared with `machine`.
         """
         self._require_new_time(saved)
 
         dropped: list[DroppedItem] = []
 
         def confirm(invalid: Sequence[DroppedItem]) -> None:
-            self._check_losses([one for one in invalid if one.is_user_data])
+            self._refuse_data_loss(invalid)
             dropped.extend(invalid)
 
         with progress_bar("writing and checking the new directory"):
@@ -105,38 +114,29 @@ class BootstrapPlan:
             if verifies:
                 with closing(Survivor(StoppedFiles(str(self.data)))) as written:
                     assert load(written).digest() == machine.digest(), "the directory has the state that was written"
-        for warning in (*(f"dropped at {one}" for one in dropped), *_size_warnings(machine)):
-            click.echo(f"Warning: {warning}", err=True)
-        for path in restored.near_overflow:
-            click.echo(
-                f"Warning: the sequence numbers below {path} have passed half of {MAX_INT32:,}: have programs use"
-                " another parent before the numbers exceed 32 bits",
-                err=True,
-            )
-        if APPS_PATH in machine.znodes:
-            check = "when the cluster runs, check with `coord app list --folder FOLDER`"
-            click.echo(f"note: replaced certificates may be admitted again; {check}", err=True)
+        _print_warnings(machine, dropped, restored.near_overflow)
+
         bootstrap_time = datetime.fromtimestamp(self.new.bootstrap_ms / 1000, UTC).isoformat(timespec="milliseconds")
-        document = {
-            "cluster": f"{restored.cluster.id:016x}",
-            "member": self.new.member,
-            "zxid": restored.log_id.index,
-            "znodes": len(machine.znodes),
-            "ended": restored.ended,
-            "sessions": len(machine.leases.table),
-            "bootstrap_time": bootstrap_time,
-            "near_overflow": restored.near_overflow,
-            "dropped": [one._asdict() for one in dropped],
-        }
         if self.as_json:
+            document = {
+                "cluster": f"{restored.cluster.id:016x}",
+                "member": self.new.member,
+                "zxid": restored.log_id.index,
+                "znodes": len(machine.znodes),
+                "ended": restored.ended,
+                "sessions": len(machine.leases.table),
+                "bootstrap_time": bootstrap_time,
+                "near_overflow": restored.near_overflow,
+                "dropped": [item._asdict() for item in dropped],
+            }
             click.echo(json.dumps(document))
-            return
-        click.echo(
-            f"member {self.new.member} of the new cluster {restored.cluster.id:016x} is in {self.data}: "
-            f"{len(machine.znodes):,} znodes,\n{restored.ended:,} sessions and leases ended, zxids continue from "
-            f"{restored.log_id.index}"
-        )
-        self._print_other_commands([*command_line, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
+        else:
+            click.echo(
+                f"member {self.new.member} of the new cluster {restored.cluster.id:016x} is in {self.data}: "
+                f"{len(machine.znodes):,} znodes,\n{restored.ended:,} sessions and leases ended, zxids continue from "
+                f"{restored.log_id.index}"
+            )
+            self._print_other_commands(command_line, bootstrap_time)
 
     def _require_new_time(self, saved: LogEnd) -> None:
         """Raise `BootstrapError` if the saved data comes from a restore with the same or a slightly later time.
@@ -150,10 +150,11 @@ class BootstrapPlan:
                 " --bootstrap-time of an earlier restore"
             )
 
-    def _check_losses(self, losses: Sequence[DroppedItem]) -> None:
-        """Raise `BootstrapError` if data of applications would be lost without the operator's consent."""
+    def _refuse_data_loss(self, invalid: Iterable[DroppedItem]) -> None:
+        """Raise `BootstrapError` if application data would be dropped without the operator's consent."""
+        losses = [item for item in invalid if item.is_user_data]
         if losses and not self.drops_invalid:
-            listed = "".join(f"\n  {one}" for one in losses[:MAX_LISTED_ZNODES])
+            listed = "".join(f"\n  {item}" for item in losses[:MAX_LISTED_ZNODES])
             raise BootstrapError(
                 f"coord cannot store {len(losses):,} of the znodes or ACLs, and has written nothing. Repair them in the"
                 f" old cluster, or add --drop-invalid to drop them:{listed}"
@@ -161,16 +162,49 @@ class BootstrapPlan:
 
     def _print_other_commands(self, command_line: Sequence[str], bootstrap_time: str) -> None:
         """Print the commands that create the other members."""
-        others = sorted(self.new.members.keys() - {self.new.member})
-        needs_data = self.folder is None or self.data != self.folder / f"member-{self.new.member}" / "data"
-        if others:
-            own_data = ", each with its own --data" if needs_data else ""
-            click.echo(f"create the other members from the same files{own_data}:")
-        listed = ",".join(f"{member}={address}" for member, address in sorted(self.new.members.items()))
-        members = ["--members", listed] if self.folder is None else ["--folder", str(self.folder)]
-        for member in others:
-            line = shlex.join([*command_line, "--id", str(member), *members, "--bootstrap-time", bootstrap_time])
-            click.echo(f"{line} --data …" if needs_data else line)
+        other_members = sorted(self.new.members.keys() - {self.new.member})
+        if not other_members:
+            return
+
+        if self.drops_invalid:
+            command_line = [*command_line, "--drop-invalid"]
+        if self.folder is None:
+            listed = ",".join(f"{member}={address}" for member, address in sorted(self.new.members.items()))
+            member_options = ["--members", listed]
+            needs_data = True
+        else:
+            member_options = ["--folder", str(self.folder)]
+            needs_data = self.data != _default_data(self.folder, self.new.member)
+
+        data_hint = ", each with its own --data" if needs_data else ""
+        click.echo(f"create the other members from the same files{data_hint}:")
+        for member in other_members:
+            line = shlex.join([*command_line, "--id", str(member), *member_options, "--bootstrap-time", bootstrap_time])
+            if needs_data:
+                line += " --data …"
+            click.echo(line)
+
+
+def _default_data(folder: Path, member: int) -> Path:
+    """Return the data directory of a member in a `coord init` folder."""
+    return folder / f"member-{member}" / "data"
+
+
+def _print_warnings(machine: Machine, dropped: Iterable[DroppedItem], near_overflow: Iterable[str]) -> None:
+    """Warn about the restored state. `near_overflow` lists the parents that are running out of sequence numbers."""
+    for item in dropped:
+        click.echo(f"Warning: dropped at {item}", err=True)
+    for warning in _size_warnings(machine):
+        click.echo(f"Warning: {warning}", err=True)
+    for path in near_overflow:
+        click.echo(
+            f"Warning: the sequence numbers below {path} have passed half of {MAX_INT32:,}: have programs use"
+            " another parent before the numbers exceed 32 bits",
+            err=True,
+        )
+    if APPS_PATH in machine.znodes:
+        advice = "when the cluster runs, check with `coord app list --folder FOLDER`"
+        click.echo(f"note: replaced certificates may be admitted again; {advice}", err=True)
 
 
 def _size_warnings(machine: Machine) -> list[str]:
@@ -186,6 +220,7 @@ def _size_warnings(machine: Machine) -> list[str]:
         warnings.append(
             f"the state takes {machine.state_bytes:,} bytes: raise limits.max_state_bytes, or no znode can be created"
         )
+
     quotas = machine.indexes.quotas
     if quotas is None:
         return warnings
@@ -211,8 +246,10 @@ def policy_warnings(machine: Machine) -> list[str]:
 
 
 def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add the options that describe the new member. The command receives them as a `BootstrapPlan`, its first
-    argument."""
+    """Add the options that describe the new member, and pass them to the command as a `BootstrapPlan`.
+
+    The plan is the command's first argument.
+    """
 
     @json_option
     @click.option(
@@ -233,7 +270,7 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
     )  # fmt: skip
     @click.option(
         "--bootstrap-time", type=Parsed("TIME", parse_bootstrap_time),
-        help="The same current time for all members, such as the time that the command for the first member printed.",
+        help="A recent time that is the same for all members, such as the one printed for the first member.",
     )  # fmt: skip
     @click.option(
         "--drop-invalid", is_flag=True,
@@ -254,33 +291,41 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         if folder is not None:
             if members is not None:
                 raise click.UsageError("give either --folder or --members")
-            members = {MemberId(key): str(peer_address(each)) for key, each in Hosts.read(folder).members.items()}
-            data = data or folder / f"member-{member}" / "data"
+            hosts = Hosts.read(folder)
+            members = {MemberId(number): str(peer_address(address)) for number, address in hosts.members.items()}
+            if data is None:
+                data = _default_data(folder, member)
         if data is None:
             raise click.UsageError("give --data, or --folder for a cluster of `coord init`")
-        if members is not None and member not in members:
-            raise click.UsageError(f"--id {member} is not among {folder / HOSTS if folder else '--members'}")
-        moment = _now_ms() if bootstrap_time is None else bootstrap_time
-        _wait_for_bootstrap_time(moment)
-        all_members = {MemberId(member): ""} if members is None else members
-        new = NewMember(MemberId(member), all_members, moment, secrets.randbits(63))
-        return command(BootstrapPlan(new, data, as_json, drop_invalid, folder), *args, **kwargs)
+
+        if members is None:
+            members = {MemberId(member): ""}  # a single server has no peer address
+        elif member not in members:
+            source = "--members" if folder is None else folder / HOSTS
+            raise click.UsageError(f"--id {member} is not among {source}")
+
+        bootstrap_ms = _now_ms() if bootstrap_time is None else bootstrap_time
+        _wait_for_bootstrap_time(bootstrap_ms)
+
+        new_member = NewMember(MemberId(member), members, bootstrap_ms, secrets.randbits(63))
+        plan = BootstrapPlan(new_member, data, as_json, drop_invalid, folder)
+        return command(plan, *args, **kwargs)
 
     return with_plan
 
 
 def _wait_for_bootstrap_time(bootstrap_ms: int) -> None:
-    """Wait out the tolerated clock skew, so that each later restore gets higher fencing tokens."""
+    """Wait if the bootstrap time is ahead of the clock, so that any later restore gets higher fencing tokens."""
     seconds = (bootstrap_ms - _now_ms()) / 1000
     if seconds > 0:
         click.echo(f"waiting {seconds:.1f} s, because --bootstrap-time is ahead of this machine's clock", err=True)
         time.sleep(seconds)
 
 
-def _number(text: str) -> int:
+def _parse_member_id(text: str) -> MemberId:
     if not text.isdecimal() or not 0 < int(text) <= MAX_MEMBER_ID:
         raise ConfigError(f"members: {text!r} is not a member id")
-    return int(text)
+    return MemberId(int(text))
 
 
 def _now_ms() -> int:

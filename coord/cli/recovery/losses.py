@@ -1,4 +1,4 @@
-"""The report of `coord restore` about the directories of stopped servers: which writes the new cluster may lack."""
+"""The report that `coord restore` prints for data directories: which writes the new cluster may lack."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -16,51 +16,58 @@ from coord_protocol.printable import printable
 def report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machine) -> None:
     """Print how far each directory's log reaches, and which writes the new cluster may lack."""
     lost = losses(survivors, machine)
-    moment = datetime.fromtimestamp(machine.time_ms / 1000, UTC).isoformat(sep=" ", timespec="seconds")
     for survivor in survivors:
         click.echo(
             f"{survivor.directory}: member {survivor.member} up to zxid {survivor.end.index} of term"
             f" {survivor.end.term}",
             err=True,
         )
-    click.echo(f"{best.directory} is the most up-to-date. Its last entry is from {moment}.", err=True)
-    missing = _listed(lost.missing) or "none"
-    click.echo(f"Members were {_listed(lost.members)}; missing or incomplete: {missing}.", err=True)
+
+    last_entry_time = datetime.fromtimestamp(machine.time_ms / 1000, UTC).isoformat(sep=" ", timespec="seconds")
+    click.echo(f"{best.directory} is the most up-to-date. Its last entry is from {last_entry_time}.", err=True)
+    missing = _format_members(lost.missing) or "none"
+    click.echo(f"Members were {_format_members(lost.members)}; missing or incomplete: {missing}.", err=True)
+
     warnings = policy_warnings(machine)
     for survivor in survivors:
-        if paths := unmerged_paths(survivor.values, machine):
+        paths = unmerged_paths(survivor.values, machine)
+        if paths:
             warnings.append(
                 f"warning: {survivor.directory} has unmerged writes that the new cluster lacks;"
                 f" znodes: {len(paths):,}, such as {printable(min(paths))}"
             )
     for warning in warnings:
         click.echo(warning, err=True)
-    if lost.is_complete and len(lost.members) == 1:
-        click.echo("This is a single server. Never start it again: it would serve beside the new cluster.", err=True)
-    elif len(lost.members) == 1:
-        click.echo(
-            "This single server is damaged. Any write after that entry is lost, even if it was acknowledged."
-            " Never start the old directory again.",
-            err=True,
-        )
-    elif lost.is_complete and warnings:
-        click.echo(
-            "These directories are a majority, so the old cluster could also continue, with their unmerged writes. "
-            "If it does, the new cluster is a separate copy.",
-            err=True,
-        )
-    elif lost.is_complete:
-        click.echo(
-            "These directories are a majority, so nothing that was acknowledged is missing. The old cluster "
-            "could also continue with these members. If it does, the new cluster is a separate copy.",
-            err=True,
-        )
+
+    if len(lost.members) == 1:
+        conclusion = _conclude_for_single_server(is_intact=lost.is_complete)
     else:
-        click.echo(
-            "Every later write that only those members have is lost, even if it was acknowledged to its client.",
-            err=True,
+        conclusion = _conclude_for_cluster(has_majority=lost.is_complete, may_have_unmerged_writes=bool(warnings))
+    click.echo(conclusion, err=True)
+
+
+def _conclude_for_single_server(*, is_intact: bool) -> str:
+    if is_intact:
+        return "This is a single server. Never start it again: it would serve beside the new cluster."
+    return (
+        "This single server is damaged. Any write after that entry is lost, even if it was acknowledged."
+        " Never start the old directory again."
+    )
+
+
+def _conclude_for_cluster(*, has_majority: bool, may_have_unmerged_writes: bool) -> str:
+    if not has_majority:
+        return "Every later write that only those members have is lost, even if it was acknowledged to its client."
+    if may_have_unmerged_writes:
+        return (
+            "These directories are a majority, so the old cluster could also continue, with their unmerged writes. "
+            "If it does, the new cluster is a separate copy."
         )
+    return (
+        "These directories are a majority, so nothing that was acknowledged is missing. The old cluster "
+        "could also continue with these members. If it does, the new cluster is a separate copy."
+    )
 
 
-def _listed(members: Sequence[MemberId]) -> str:
+def _format_members(members: Sequence[MemberId]) -> str:
     return ", ".join(map(str, members))

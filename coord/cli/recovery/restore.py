@@ -1,5 +1,6 @@
 """`coord restore`: create a new cluster from a backup, or from the data directories of stopped servers."""
 
+from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options, policy_warnings
 from coord.cli.recovery.losses import report_losses
+from coord.core.state.machine import Machine
 from coord.server.storage.bootstrap import require_empty
 from coord.server.storage.errors import DamagedDirectory
 from coord.server.storage.files import StoppedFiles
@@ -26,63 +28,58 @@ from coord.server.storage.files import StoppedFiles
 def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> None:
     """Create the data directory of one member of a new cluster, from a backup or from the old cluster's directories.
 
-    BACKUP is a file that `coord backup` has written.
+    BACKUP is a file written by `coord backup`.
 
-    Name directories when a majority is permanently lost, to turn a single server into a cluster or back, or to run a
-    copy of a cluster at other addresses. Name all remaining directories, or copies of them; their servers must be
-    stopped. The most up-to-date directory is used, and none is changed. The command reports what may be lost, and asks
-    for confirmation.
+    Restore from directories for disaster recovery after permanent quorum loss, to turn a single server into a cluster
+    or back, or to run a copy of a cluster at other addresses. List all remaining directories, or copies of them; their
+    servers must be stopped. The command uses the most up-to-date directory and changes none of them. It reports what
+    may be lost, and asks for confirmation.
 
-    A damaged directory is read up to the damage. Use this to recover a single server that has no newer backup. A
+    A damaged directory is read up to the damage, which lets you recover a single server that has no newer backup. A
     damaged member of a working cluster needs no restore, because it repairs itself when it starts.
 
-    Run this for each member, with copies of the same files. Leave out --bootstrap-time for the first member, and give
-    the other members the value that the first run printed. Directories made from other files, or with other --members,
-    belong to another cluster, and their servers refuse each other. Then start all members with `coord serve`.
+    Run the command for each member, with copies of the same files. Omit --bootstrap-time for the first member, and give
+    the other members the value that the first run printed. Directories created from other files, or with other
+    --members, belong to a different cluster, and their servers refuse each other. Then start all members with
+    `coord serve`.
 
-    For a cluster of `coord init`, give --folder instead of --members. Each member in its list becomes a voter.
+    For a cluster created by `coord init`, give --folder instead of --members. Every member listed there becomes a
+    voter.
 
     Do not start any member on an empty directory: that member would not know this cluster, and might bootstrap another.
 
-    The result is a new cluster even if the old cluster still runs. Each cluster refuses the other's servers and
-    sessions. All sessions and leases have ended, and their znodes are deleted. Zxids, lease ids and fencing tokens
-    continue above all values that the old cluster ever assigned. The numbers of sequential znodes also continue above
-    the old numbers, with one exception: a parent below which the old cluster has created more than a million znodes
-    since the backup, and more than in all the time before.
+    The result is a new cluster, even if the old one is still running, and each cluster refuses the other's servers and
+    sessions. All sessions and leases end, and their znodes are deleted. Zxids, lease ids and fencing tokens continue
+    above every value that the old cluster ever assigned. So do the numbers of sequential znodes, except under a parent
+    where, since the backup, the old cluster has created more than a million znodes and more than in all the time
+    before.
 
-    CRDT subtrees lack the writes that were still unmerged.
+    Writes to CRDT subtrees that were still unmerged are lost.
 
-    The data is checked as a server checks requests. Invalid policies and quotas are dropped with a warning. Invalid
-    paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid.
+    The data is validated in the same way as a server validates requests. Invalid policies and quotas are dropped with a
+    warning. Invalid paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid.
 
     Exits with 1 if --data is not empty, if a directory is in use, if a backup is damaged, or if the data is invalid.
     If the servers stop with "cannot apply entry", see `coord admin skip`.
     """
     directories = [source for source in sources if source.is_dir()]
-    if len(sources) > 1 and (other := next((source for source in sources if source not in directories), None)):
-        raise click.UsageError(f"{other} is not a directory: give either one backup, or only data directories")
-    if source := next((each for each in directories if plan.data.resolve().is_relative_to(each.resolve())), None):
-        raise click.UsageError(f"--data must be a new directory outside of {source}, which the command only reads")
+    _check_sources(sources, directories, plan.data)
     if directories:
         require_terminal_or_yes(yes)
+
     with errors_as_exit_codes(*DATA_ERRORS), ExitStack() as stack:
         require_empty(StoppedFiles(str(plan.data)))
         survivors = [_open_directory(directory, stack) for directory in directories]
         saved = most_up_to_date(survivors) if survivors else Backup(sources[0])
         with progress_bar("loading"):
             machine = load(saved)
+
         if isinstance(saved, Survivor):
-            if machine.cluster is None:
-                raise BootstrapError(
-                    f"{saved.directory} has no intact data: restore a backup. To start over without data, start and"
-                    " stop a server on an empty directory, then restore it so that fencing tokens keep growing"
-                )
-            # `most_up_to_date` cannot compare a directory whose identity file is damaged.
-            if any(other.cluster not in (0, machine.cluster.id) for other in survivors):
-                raise BootstrapError(f"{saved.directory} belongs to another cluster than the rest: leave it out")
+            _check_survivors(survivors, saved, machine)
             report_losses(survivors, saved, machine)
             if not yes:
                 click.confirm("Create a new cluster from it?", abort=True, err=True)
+
         plan.carry_out(machine, saved, ["coord", "restore", *map(str, sources)])
         click.echo(
             "note: all locks are free in the new cluster; before you start it, stop their old holders, or wait until"
@@ -92,6 +89,32 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
         if isinstance(saved, Backup):
             for warning in policy_warnings(machine):
                 click.echo(warning, err=True)
+
+
+def _check_sources(sources: Sequence[Path], directories: Sequence[Path], data: Path) -> None:
+    """Raise `click.UsageError` unless the sources are one backup, or directories that do not contain `data`."""
+    if len(sources) > 1:
+        for source in sources:
+            if source not in directories:
+                raise click.UsageError(f"{source} is not a directory: give either one backup, or only data directories")
+
+    for directory in directories:
+        if data.resolve().is_relative_to(directory.resolve()):
+            raise click.UsageError(
+                f"--data must be a new directory outside of {directory}, which the command only reads"
+            )
+
+
+def _check_survivors(survivors: Sequence[Survivor], best: Survivor, machine: Machine) -> None:
+    """Raise `BootstrapError` unless `machine`, loaded from `best`, is a state of the other directories' cluster."""
+    if machine.cluster is None:
+        raise BootstrapError(
+            f"{best.directory} has no intact data: restore a backup. To start over without data, start and"
+            " stop a server on an empty directory, then restore it so that fencing tokens keep growing"
+        )
+    # `most_up_to_date` cannot compare a directory whose identity file is damaged.
+    if any(survivor.cluster not in (0, machine.cluster.id) for survivor in survivors):
+        raise BootstrapError(f"{best.directory} belongs to another cluster than the rest: leave it out")
 
 
 def _open_directory(directory: Path, stack: ExitStack) -> Survivor:

@@ -27,38 +27,45 @@ from coord.server.storage.trial import TrialFiles
 )  # fmt: skip
 @yes_option
 def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
-    """Let stopped members restart without the command at INDEX of the log.
+    """Let stopped members restart without applying the log entry at INDEX.
 
-    Use this when every member of a cluster ends with "cannot apply entry INDEX". Run it for the data directory of each
-    member, with the same INDEX, and then start them all. The skipped entry has no effect, and was never acknowledged to
-    its client, so no acknowledged write is lost. If only one member ends with this error, its machine or its data is at
-    fault: replace that member with `coord member replace` instead.
+    Use this when every member of a cluster exits with "cannot apply entry INDEX". Run it with the same INDEX for each
+    member's data directory, and then start all members. The skipped entry has no effect and was never acknowledged to
+    its client, so no acknowledged write is lost. If only one member exits with this error, its machine or its data is
+    at fault: replace that member with `coord member replace` instead.
 
-    The command replays the log, and refuses an entry that can be applied, because skipping it could undo an
+    The command replays the log and refuses to skip an entry that can be applied, because that could undo an
     acknowledged write or a lock grant.
 
-    Exits with 1 if a directory is in use or damaged, or its log has no failing command at INDEX; in that case no
-    directory is changed.
+    Exits with 1, without changing any directory, if a directory is in use or damaged, or if its log has no failing
+    command at INDEX.
     """
     require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS, UnreadableLog), ExitStack() as stack:
-        opened = []
-        for directory in directories:
-            files = RealFiles(str(directory))
-            if (identity := read_identity(StoppedFiles(str(directory)))) is None:  # before `lock` creates a file
-                raise Failure(f"{directory} is not a member's data directory", ExitCode.NO)
-            files.lock()
-            stack.callback(files.close)
-            if (command := command_of(LogRecovery(files, identity.member).run().batches, index)) is None:
-                raise Failure(f"{directory}: its log has no command at index {index}", ExitCode.NO)
-            if index not in read_skipped(files):
-                _require_failure(directory, index)
-            print_lines([f"{directory}: member {identity.member}, entry {index}: {describe(command)}"])
-            opened.append(files)
+        opened = [_open_and_check(directory, index, stack) for directory in directories]
         if not yes:
             click.confirm("Skip this entry on these members from now on?", abort=True, err=True)
         for files in opened:
             write_skipped(files, {*read_skipped(files), index})
+
+
+def _open_and_check(directory: Path, index: int, stack: ExitStack) -> RealFiles:
+    """Lock a directory until `stack` closes, check that its entry at `index` may be skipped, and print that entry."""
+    files = RealFiles(str(directory))
+    identity = read_identity(StoppedFiles(str(directory)))  # before `lock` creates a file
+    if identity is None:
+        raise Failure(f"{directory} is not a member's data directory", ExitCode.NO)
+    files.lock()
+    stack.callback(files.close)
+
+    command = command_of(LogRecovery(files, identity.member).run().batches, index)
+    if command is None:
+        raise Failure(f"{directory}: its log has no command at index {index}", ExitCode.NO)
+    if index not in read_skipped(files):
+        _require_failure(directory, index)
+
+    print_lines([f"{directory}: member {identity.member}, entry {index}: {describe(command)}"])
+    return files
 
 
 def _require_failure(directory: Path, index: int) -> None:

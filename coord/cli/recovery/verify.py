@@ -26,25 +26,26 @@ from coord.platform import require_unix
 def verify(
     cluster: ClusterOptions, *, paths: tuple[Path, ...], log: bool, head: LogHead | None, zxid: int | None
 ) -> None:
-    """Check that backups, data directories, or the log of a running cluster are unchanged.
+    """Check the integrity of backups, data directories, or the log of a running cluster.
 
-    Each PATH is a backup, or the data directory of a stopped server. All checksums and the hash chain of the log are
-    checked, so a single changed byte is found. The command reports the first damaged place of each PATH, and changes
-    nothing.
+    Each PATH is a backup, or the data directory of a stopped server. The command verifies all checksums and the log's
+    hash chain, so it detects even a single changed byte. It reports the first damage in each PATH, and changes nothing.
 
     --log prints the head of a running cluster: a short text that identifies everything the cluster has committed. Store
-    the head outside of the cluster, and pass it as --head the next time. The command then checks that the log still
-    begins with everything before that head.
+    the head outside the cluster, and pass it as --head next time. The command then checks that the log still begins
+    with everything up to that head.
 
-    Exits with 1 if a backup or a directory is damaged, if a directory has lost data or is in use, or if entries of the
-    log were changed or removed since --head. Exits with 5 if the server no longer has the log that the proof needs.
+    Exits with 1 if a backup or a directory is damaged, if a directory has lost data or is in use, or if log entries
+    were changed or removed since --head. Exits with 5 if the server no longer has the log that the proof needs.
     """
     if not log and (head is not None or zxid is not None):
         raise click.UsageError("--head and --zxid need --log")
-    if log == bool(paths):
+    if (log and paths) or (not log and not paths):
         raise click.UsageError("give either the PATH of a backup or a data directory, or --log for a running cluster")
+
     if log:
-        click.echo(cluster.read(lambda client: Admin(client).prove(head, zxid=zxid or 0)))
+        current_head = cluster.read(lambda client: Admin(client).prove(head, zxid=zxid or 0))
+        click.echo(current_head)
     else:
         _verify_files(paths)
 
@@ -60,11 +61,11 @@ def _verify_files(paths: tuple[Path, ...]) -> None:
     for path in paths:
         with progress_bar("checking"):
             try:
-                found = verify_path(path)
+                summary = verify_path(path)
             except DATA_ERRORS as error:
                 are_all_intact = False
                 print_lines([f"{path}: {error}"])
             else:
-                print_lines([f"{path}: intact, {found}"])
+                print_lines([f"{path}: intact, {summary}"])
     if not are_all_intact:
         raise Failure("at least one path is damaged, or could not be checked", ExitCode.NO)
