@@ -1,6 +1,7 @@
 """`coord member`: list the cluster's members, and change them while the cluster serves."""
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import click
@@ -44,7 +45,7 @@ address_argument = click.argument("address", type=Parsed("HOST:PEERPORT", lambda
 wait_option = click.option(
     "--no-wait",
     is_flag=True,
-    help="Do not wait for a copy of the history, or for the end of the change; it may still be aborted.",
+    help="Do not wait for the history to be copied or for the change to finish. The change may still be aborted.",
 )
 force_option = click.option(
     "--force",
@@ -55,16 +56,17 @@ force_option = click.option(
 
 @click.group()
 def member() -> None:
-    """List, add, remove and replace members while the cluster serves.
+    """List, add, remove and replace members while the cluster is running.
 
-    Only one change can run at a time. A new member first receives the state, and becomes a voter automatically when it
+    Only one change can run at a time. A new member first receives the state, and automatically becomes a voter once it
     has caught up. If the new member never connects, the change is aborted and nothing is lost. A change is also
-    aborted if too few of the remaining voters run to form a quorum.
+    aborted if too few of the remaining voters are running to form a quorum.
 
-    A cluster keeps at least two voters, and a single server gets no other members: see `coord restore DIRECTORY`.
+    A cluster cannot shrink below two voters, and a single server cannot gain members. To convert between a cluster and
+    a single server, see `coord restore DIRECTORY`.
 
-    Changes are only for operators. The server's user and root are operators on the server's machine. Elsewhere, use
-    the operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
+    Changes require operator rights. On the server's machine, the server's user and root have them. Elsewhere, use the
+    operator's profile, or set COORD_AUTH=digest:super:PASSWORD, with COORD_PROFILE in place of --profile.
     """
 
 
@@ -72,7 +74,7 @@ def member() -> None:
 @json_option
 @connection_options
 def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
-    """List the members: role, addresses, and how many log entries each lags behind."""
+    """List the members with their roles, their addresses, and their lag in log entries."""
     answers = _survey(cluster)
     statuses = statuses_of(answers)
     diagnosis = diagnose(statuses)
@@ -82,8 +84,12 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
     if as_json:
         click.echo(encode_json({"leader": leader, "members": status.members, "change": status.change}))
         return
-    _table(status, leader).print()
-    print_lines(diagnosis.lines() if leader is None else link_problems(status).values())
+
+    _build_table(status, leader).print()
+    if leader is None:
+        print_lines(diagnosis.lines())
+    else:
+        print_lines(link_problems(status).values())
     print_lines(describe_avoiding(statuses))
     if status.change.doing:
         print_lines([f"in progress: {status.change.doing}"])
@@ -99,28 +105,33 @@ def _survey(cluster: ClusterOptions) -> list[StatusAnswer]:
     return answers
 
 
-def _table(status: ServerStatus, leader: int | None) -> PlainTable:
-    shown = PlainTable("member", "part", "peer address", "client address")
-    shown.add_number_columns("lag")
-    for number, known in status.members.items():
-        is_leader = number == leader
-        part = Text("leader" if is_leader else known.part, style="bold cyan" if is_leader else "")
-        lag = "?" if known.match_index is None else str(max(0, status.commit_index - known.match_index))
-        shown.add_row(str(number), part, known.peer, known.client, lag)
-    return shown
+def _build_table(status: ServerStatus, leader: int | None) -> PlainTable:
+    table = PlainTable("member", "part", "peer address", "client address")
+    table.add_number_columns("lag")
+    for number, info in status.members.items():
+        if number == leader:
+            part = Text("leader", style="bold cyan")
+        else:
+            part = Text(info.part)
+        if info.match_index is None:
+            lag = "?"
+        else:
+            lag = str(max(0, status.commit_index - info.match_index))
+        table.add_row(str(number), part, info.peer, info.client, lag)
+    return table
 
 
 @member.command()
 @click.argument("id", type=MEMBER)
 @address_argument
-@click.option("--learner", is_flag=True, help="Keep the member a learner without a vote: a read replica.")
+@click.option("--learner", is_flag=True, help="Add the member as a learner: a read replica without a vote.")
 @wait_option
 @cluster_options
 def add(cluster: ClusterOptions, *, id: int, address: str, learner: bool, no_wait: bool) -> None:
     """Add member ID, which other members reach at HOST:PEERPORT.
 
-    Start its server there, before or after this command, with an empty data directory and the address of any member:
-    `coord serve --id ID --peer HOST:PEERPORT --join HOST:PEERPORT`. To make a learner a voter, add it again.
+    Before or after this command, start its server with an empty data directory and the address of any member:
+    `coord serve --id ID --peer HOST:PEERPORT --join HOST:PEERPORT`. To promote a learner to a voter, add it again.
     """
     done = f"member {id} is a learner" if learner else f"member {id} has a vote"
     _change(cluster, [JoiningMember(id, address, learner)], [], no_wait=no_wait, done=done)
@@ -134,8 +145,8 @@ def add(cluster: ClusterOptions, *, id: int, address: str, learner: bool, no_wai
 def remove(cluster: ClusterOptions, *, id: int, no_wait: bool, force: bool) -> None:
     """Remove member ID. If it is the leader, it transfers leadership first.
 
-    The command first waits until no other member copies the history. Stop the member's server afterwards. Its data
-    directory cannot be used again: to add the member again, start it with an empty directory.
+    The command first waits until no other member is copying the history. Stop the member's server afterwards. Its data
+    directory cannot be reused: to add the member again, start it with an empty directory.
     """
     _change(cluster, [], [id], no_wait=no_wait, force=force, done=f"member {id} is removed; stop its server")
 
@@ -150,8 +161,8 @@ def remove(cluster: ClusterOptions, *, id: int, no_wait: bool, force: bool) -> N
 def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wait: bool, force: bool) -> None:
     """Replace member OLD with member NEW at HOST:PEERPORT, in one step, once NEW has caught up.
 
-    Start NEW with an empty data directory and --join, as for `coord member add`. OLD may be down: see --force.
-    The command returns when NEW has also copied the history.
+    Start NEW with an empty data directory and --join, as for `coord member add`. If OLD is down, see --force. The
+    command returns when NEW has also copied the history.
     """
     done = f"member {new} has replaced member {old}"
     _change(cluster, [JoiningMember(new, address, is_learner=False)], [old], no_wait=no_wait, force=force, done=done)
@@ -162,16 +173,19 @@ def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wai
 @address_argument
 @cluster_options
 def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
-    """Change the address of member ID for other members to HOST:PEERPORT. Open connections are kept."""
+    """Change the address at which other members reach member ID to HOST:PEERPORT. Open connections are kept."""
 
-    async def readdress(client: Client) -> None:
-        known = (await Admin(client).status()).members.get(id)
-        if known is None:
+    async def change_address(client: Client) -> None:
+        status = await Admin(client).status()
+        info = status.members.get(id)
+        if info is None:
             raise Failure(f"there is no member {id}: add it with `coord member add {id} {address}`", ExitCode.NO)
-        await Admin(client).change_members([JoiningMember(id, address, known.part is Part.LEARNER)])
-        await _wait(client)
 
-    cluster.write(readdress)
+        is_learner = info.part is Part.LEARNER
+        await Admin(client).change_members([JoiningMember(id, address, is_learner)])
+        await _wait_for_change(client)
+
+    cluster.write(change_address)
     click.echo(f"stored {address} as the peer address of member {id}; its server must listen there")
     _warn_unless_listening(id, address)
 
@@ -180,49 +194,63 @@ def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
 @click.argument("to", type=MEMBER, required=False)
 @cluster_options
 def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
-    """Transfer leadership to member TO, or to the follower with the newest log.
+    """Transfer leadership to member TO, or to the most up-to-date follower.
 
     A transfer to a member with the setting `avoid_leadership` is refused, unless the leader has that setting too.
 
-    Only the leader can do this, so operators without a password run it on the leader's machine.
+    The request must go to the leader, so operators without a password run this command on the leader's machine.
     """
     answers = _survey(cluster)
     diagnosis = diagnose(statuses_of(answers))
-    if (leader := diagnosis.leader) is None:
+    leader = diagnosis.leader
+    if leader is None:
         raise Failure(f"{diagnosis.summary}; see `coord status`", ExitCode.UNREACHABLE)
     if to == leader:
         click.echo(f"member {leader} is already the leader")
         return
-    # Prefer an address that the user has named, because the user's operator rights always hold there. These addresses
-    # come first in `answers`.
-    addresses = [answer.address for answer in answers if answer.status is not None and answer.status.member == leader]
-    if advertised := member_addresses(statuses_of(answers)).get(leader):
+
+    for address in _find_addresses(leader, answers):
+        new_leader = cluster.at(address).write(partial(_transfer_leadership, leader, to))
+        if new_leader is not None:
+            click.echo(f"member {new_leader} leads")
+            return
+
+    remedy = "add its client address to --servers, or to the servers of the profile"
+    raise Failure(f"the leader, member {leader}, was not reached; {remedy}", ExitCode.UNREACHABLE)
+
+
+def _find_addresses(number: int, answers: Sequence[StatusAnswer]) -> list[Address]:
+    """Return the client addresses of a member, in the order in which to try them.
+
+    Addresses that the user has given are preferred, because the user's operator rights always hold there. They come
+    first in `answers`.
+    """
+    addresses = [answer.address for answer in answers if answer.status is not None and answer.status.member == number]
+    advertised = member_addresses(statuses_of(answers)).get(number)
+    if advertised is not None:
         addresses.append(advertised)
+    return addresses
 
-    async def hand_over(client: Client) -> int | None:
-        if (await Admin(client).status()).member != leader:
-            return None  # a load balancer has chosen another member this time
-        await Admin(client).transfer_leadership(to or 0)
-        while True:
-            status = await Admin(client).status()
-            if status.leader not in (None, leader):
-                return status.leader
-            if status.leader == leader and not status.is_handing_over:
-                successor = f"member {to}" if to else "the chosen follower"
-                raise Failure(
-                    f"member {leader} is still the leader: {successor} did not take over in time;"
-                    " `coord status` shows whether it is down or lags",
-                    ExitCode.NO,
-                )
-            await trio.sleep(POLL_INTERVAL)
 
-    for address in addresses:
-        if now_leads := cluster.at(address).write(hand_over):
-            break
-    else:
-        remedy = "add its client address to --servers, or to the servers of the profile"
-        raise Failure(f"the leader, member {leader}, was not reached; {remedy}", ExitCode.UNREACHABLE)
-    click.echo(f"member {now_leads} leads")
+async def _transfer_leadership(leader: int, to: int | None, client: Client) -> int | None:
+    """Transfer leadership, and return the new leader; None if `client` is not connected to `leader`."""
+    status = await Admin(client).status()
+    if status.member != leader:
+        return None  # a load balancer has chosen another member this time
+
+    await Admin(client).transfer_leadership(to or 0)
+    while True:
+        status = await Admin(client).status()
+        if status.leader not in (None, leader):
+            return status.leader
+        if status.leader == leader and not status.is_handing_over:
+            successor = f"member {to}" if to else "the chosen follower"
+            raise Failure(
+                f"member {leader} is still the leader: {successor} did not take over in time;"
+                " `coord status` shows whether it is down or lags",
+                ExitCode.NO,
+            )
+        await trio.sleep(POLL_INTERVAL)
 
 
 def _change(
@@ -236,36 +264,58 @@ def _change(
 ) -> None:
     """Start a membership change. Unless `no_wait` is true, wait until the change is complete, and print `done`.
 
-    A member that copies the history needs the old members. So a removal waits for such copies, and a replacement also
-    waits for the new member's copy. Raises `Failure` with the leader's reason if the change is given up.
+    A member that is copying the history needs the old members, so a removal waits for such copies, and a replacement
+    also waits for the new member's copy. Raises `Failure` with the leader's reason if the change is aborted.
     """
 
-    async def change(client: Client) -> ServerStatus | None:
+    async def start_change(client: Client) -> None:
         await Admin(client).change_members(joining, leaving, force=force)
-        return None if no_wait else await _wait(client)
+
+    async def complete_change(client: Client) -> ServerStatus:
+        await start_change(client)
+        return await _wait_for_change(client)
 
     for new in joining:
         _warn_unless_listening(new.member, new.address)
     if leaving:
-        answers = trio.run(ask_cluster, cluster.addresses, cluster.status_of)
-        # A member that is down has nothing to offer, and its replacement is urgent.
-        is_running = any(status.member in leaving for status in statuses_of(answers))
-        for answer in answers:
-            if answer.status is not None and answer.status.member not in leaving:
-                trio.run(await_history, answer.status.member, answer, cluster.status_of, is_running and not no_wait)
-    status = cluster.write(change) if no_wait else cluster.follow(change, writes=True, reports_waits=True)
-    if status is None:
+        _wait_for_copies_before_removal(cluster, leaving, no_wait=no_wait)
+
+    if no_wait:
+        cluster.write(start_change)
         return
+    status = cluster.follow(complete_change, writes=True, reports_waits=True)
     click.echo(done)
-    for new in joining if leaving else ():
-        address = member_addresses([status]).get(new.member)
-        first = None if address is None else trio.run(ask_server, address, cluster.status_of)
-        trio.run(await_history, new.member, first, cluster.status_of)
+
+    if leaving:
+        for new in joining:
+            _wait_for_copy_of_new_member(cluster, new.member, status)
+
+
+def _wait_for_copies_before_removal(cluster: ClusterOptions, leaving: Sequence[int], *, no_wait: bool) -> None:
+    """Wait until the remaining members have copied the history, or warn that they have not."""
+    answers = trio.run(ask_cluster, cluster.addresses, cluster.status_of)
+    # Nothing can be copied from a member that is down, and its replacement is urgent.
+    is_leaving_member_up = any(status.member in leaving for status in statuses_of(answers))
+    may_wait = is_leaving_member_up and not no_wait
+    for answer in answers:
+        if answer.status is not None and answer.status.member not in leaving:
+            trio.run(await_history, answer.status.member, answer, cluster.status_of, may_wait)
+
+
+def _wait_for_copy_of_new_member(cluster: ClusterOptions, number: int, status: ServerStatus) -> None:
+    """Wait until a new member has copied the history. `status` is a status from after the change."""
+    address = member_addresses([status]).get(number)
+    answer = None
+    if address is not None:
+        answer = trio.run(ask_server, address, cluster.status_of)
+    trio.run(await_history, number, answer, cluster.status_of)
 
 
 def _warn_unless_listening(number: int, address: str) -> None:
-    """Warn if a peer address accepts no connection. That is no error: the server may start later, and a firewall may
-    admit only the members."""
+    """Warn if a peer address accepts no connection.
+
+    This is not an error, because the server may start later, and a firewall may admit only the members.
+    """
     try:
         open_socket(Address.parse(address), CONNECT_TIMEOUT, None).close()
     except OSError as error:
@@ -277,8 +327,10 @@ def _warn_unless_listening(number: int, address: str) -> None:
 
 
 async def await_history(number: int, answer: StatusAnswer | None, read: StatusReader, may_wait: bool = True) -> None:
-    """Wait while a member copies the history. Warn if the copy is not complete then. `answer` is the member's latest
-    answer; None if its address is not known."""
+    """Wait while a member copies the history, and warn if the copy remains incomplete.
+
+    `answer` is the member's latest answer, or None if its address is unknown.
+    """
     is_announced = False
     while answer is not None and answer.status is not None and answer.status.member == number:
         copy = answer.status.history.copy
@@ -291,6 +343,7 @@ async def await_history(number: int, answer: StatusAnswer | None, read: StatusRe
             is_announced = True
         await trio.sleep(COPY_POLL_INTERVAL)
         answer = await ask_server(answer.address, read)
+
     click.echo(
         f"warning: member {number} may lack the older history, which is lost when the last member that has it leaves;"
         " see `coord status`",
@@ -298,9 +351,11 @@ async def await_history(number: int, answer: StatusAnswer | None, read: StatusRe
     )
 
 
-async def _wait(client: Client) -> ServerStatus:
-    """Show the progress of the change until it is done, and return the status after it. Raises `Failure` if the change
-    is given up, or its end is unknown."""
+async def _wait_for_change(client: Client) -> ServerStatus:
+    """Show the progress of the change until it is done, and return the status after it.
+
+    Raises `Failure` if the change is aborted, or if its outcome is unknown.
+    """
     try:
         await client.sync()  # the request may have used the operator socket of another server
         status = await _show_progress(client)
@@ -317,20 +372,32 @@ async def _wait(client: Client) -> ServerStatus:
 
 async def _show_progress(client: Client) -> ServerStatus:
     """Show the progress of the change, and return the first status after its end."""
-    reported: set[str] = set()
-    report_at = trio.current_time() + PATIENCE
-    with Console(stderr=True).status("") as shown:
-        while (status := await Admin(client).status()).change.doing:
-            for number, line in link_problems(status).items():
-                if status.members[number].part is Part.LEARNER and line not in reported:
-                    reported.add(line)
-                    shown.console.print(Text(printable(f"waiting: {line}")), soft_wrap=True)
-            matches = [known.match_index or 0 for known in status.members.values() if known.part is Part.LEARNER]
-            so_far = f", {min(matches):,} of {status.commit_index:,} entries" if matches and any(matches) else ""
-            progress = printable(f"{status.change.doing}{so_far} …")
-            shown.update(Text(progress))
-            if not shown.console.is_terminal and trio.current_time() >= report_at:  # only a terminal shows the spinner
-                report_at += PATIENCE
+    reported_problems: set[str] = set()
+    next_report_at = trio.current_time() + PATIENCE
+    console = Console(stderr=True)
+    with console.status("") as spinner:
+        while True:
+            status = await Admin(client).status()
+            if not status.change.doing:
+                return status
+
+            for number, problem in link_problems(status).items():
+                if status.members[number].part is Part.LEARNER and problem not in reported_problems:
+                    reported_problems.add(problem)
+                    console.print(Text(printable(f"waiting: {problem}")), soft_wrap=True)
+
+            progress = _format_progress(status)
+            spinner.update(Text(progress))
+            if not console.is_terminal and trio.current_time() >= next_report_at:  # only a terminal shows the spinner
+                next_report_at += PATIENCE
                 click.echo(f"waiting: {progress}", err=True)
             await trio.sleep(POLL_INTERVAL)
-    return status
+
+
+def _format_progress(status: ServerStatus) -> str:
+    """Describe the current step of a change, and how much of the log the slowest learner has."""
+    text = status.change.doing
+    learner_indexes = [info.match_index or 0 for info in status.members.values() if info.part is Part.LEARNER]
+    if any(learner_indexes):
+        text += f", {min(learner_indexes):,} of {status.commit_index:,} entries"
+    return printable(f"{text} …")

@@ -47,24 +47,37 @@ def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
     for key in reversed(KEYS.values()):
         if key.flag is None:
             continue
+        declaration = key.flag
+        if key.type is bool:
+            declaration += f"/--no-{key.flag.removeprefix('--')}"
+
+        help_text = key.info.summary
         default = key.info.default or key.default_text
-        command = click.option(
-            f"{key.flag}/--no-{key.flag[2:]}" if key.type is bool else key.flag, key.name.replace(".", "__"),
-            type=TYPES.get(key.type, str), default=None, metavar=FORMS[key.type] or None,
-            help=key.info.summary + (f"  [default: {default}]" if default else ""),
-        )(command)  # fmt: skip
+        if default:
+            help_text += f"  [default: {default}]"
+
+        add_option = click.option(
+            declaration,
+            key.name.replace(".", "__"),
+            type=TYPES.get(key.type, str),
+            default=None,
+            metavar=FORMS[key.type] or None,
+            help=help_text,
+        )
+        command = add_option(command)
     return command
 
 
 class ServeCommand(click.Command):
-    """A command that explains --config to an operator who gives the file as an argument, as zkServer.sh takes it."""
+    """A command that points to --config if the file is given as an argument, which is how zkServer.sh takes it."""
 
     allow_extra_args = True
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         extra = super().parse_args(ctx, args)
         if extra and not ctx.resilient_parsing:
-            file = next((each for each in extra if each.endswith(".toml")), "FILE")
+            toml_files = [argument for argument in extra if argument.endswith(".toml")]
+            file = toml_files[0] if toml_files else "FILE"
             ctx.fail(f"unexpected argument {extra[0]!r}; to read a configuration file, give --config {file}")
         return extra
 
@@ -75,29 +88,30 @@ class ServeCommand(click.Command):
     type=click.Path(path_type=Path),
     help="TOML file with any of these settings; options take precedence.",
 )
-@click.option("--check", is_flag=True, help="Run the checks of a start and exit, without changing anything.")
+@click.option("--check", is_flag=True, help="Run the startup checks and exit, without changing anything.")
 @setting_flags
 def serve(config: Path | None, *, check: bool, **flags: Any) -> None:
-    """Run one member until SIGTERM. On SIGTERM a leader first transfers leadership.
+    """Run one member until SIGTERM, which starts a graceful shutdown: a leader first transfers leadership.
 
     Without options, the server is a cluster of one on 127.0.0.1:2181, with its data in ./coord-data. With --join, it
-    becomes a new member of a running cluster, after `coord member add` has announced it.
+    joins a running cluster as a new member, once `coord member add` has announced it.
 
-    Each key of the configuration file is also a variable: timing.election is COORD_TIMING_ELECTION. Options override
-    variables, which override the file. A DURATION is a number of seconds, or has units: 500ms, 1h30m.
+    Every key of the configuration file is also an environment variable: timing.election is COORD_TIMING_ELECTION.
+    Options override variables, which override the file. A DURATION is a number of seconds, or has units: 500ms, 1h30m.
     A SIZE is a number of bytes, or has a unit: 2MB, 1GiB.
 
-    Secrets have no options. Use a file, or COORD_SUPER_DIGEST and COORD_SASL_PASSWORDS.
+    Secrets cannot be given as options. Use a file, or COORD_SUPER_DIGEST and COORD_SASL_PASSWORDS.
 
     SIGHUP reloads certificates and secrets.
 
-    With --check, the command logs the warnings of a start. It exits with the error of that start, or with 0 and a list
-    of what it could not check. Run it as the server's user, with the server's options and variables. The server may be
-    running.
+    With --check, the command logs the warnings that the server would log at startup. It exits with the error that would
+    prevent the start, or with 0 and a list of what it could not check. Run it as the server's user, with the server's
+    options and variables. It is safe to run while the server is running.
     """
     with reporting_errors(flags["log_format"]), errors_as_exit_codes(*EXPECTED_ERRORS, OSError):
         refuse_zookeeper_variables(os.environ)
         settings = settings_of(config, flags)
+
     with reporting_errors(settings.log_format), errors_as_exit_codes(*EXPECTED_ERRORS):
         log_to_stderr(settings.id, settings.log_level, settings.log_format)
         refuse_zookeeper_data(settings)
@@ -105,28 +119,39 @@ def serve(config: Path | None, *, check: bool, **flags: Any) -> None:
         for warning in (*exposed_files(settings, config), *implausible_settings(settings)):
             log.warning("%s; %s", warning.text, warning.remedy)
         raise_limit_of_files()  # the usual soft limit of 1,024 is far below `limits.max_connections`
-        if not check:
+
+        if check:
+            _run_startup_checks(settings)
+        else:
             trio.run(serve_until_signal, settings)
-            return
-        with errors_as_exit_codes(*EXPECTED_ERRORS, OSError):
-            unchecked = trio.run(check_start, settings)
-        role = "a single server" if settings.is_single else f"member {settings.id} of a cluster"
-        click.echo(f"the settings of {role} have passed the checks of a start; nothing was changed")
-        for each in unchecked:
-            click.echo(f"not checked: {each}")
+
+
+def _run_startup_checks(settings: Settings) -> None:
+    with errors_as_exit_codes(*EXPECTED_ERRORS, OSError):
+        skipped_checks = trio.run(check_start, settings)
+
+    role = "a single server" if settings.is_single else f"member {settings.id} of a cluster"
+    click.echo(f"the settings of {role} have passed the checks of a start; nothing was changed")
+    for skipped in skipped_checks:
+        click.echo(f"not checked: {skipped}")
 
 
 def settings_of(config: Path | None, flags: Mapping[str, Any]) -> Settings:
     """Return the settings from the flags, the environment and the file, in this order of precedence."""
-    given = settings_in(os.environ)
+    overrides = settings_in(os.environ)
     for name, value in flags.items():
-        if value is not None:
-            key = name.replace("__", ".")
-            given[key] = parse_setting(key, value) if isinstance(value, str) else value
-    settings = load_settings(config, given)
-    if (member := stored_member(settings.data)) in (None, settings.id):
+        key = name.replace("__", ".")
+        if isinstance(value, str):
+            overrides[key] = parse_setting(key, value)
+        elif value is not None:
+            overrides[key] = value
+    settings = load_settings(config, overrides)
+
+    # The data directory is known only now. If it records another member id, load the settings again with that id.
+    stored_id = stored_member(settings.data)
+    if stored_id is None or stored_id == settings.id:
         return settings
-    return load_settings(config, given, member)
+    return load_settings(config, overrides, stored_id)
 
 
 @contextmanager
@@ -138,7 +163,8 @@ def reporting_errors(log_format: str | None) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        if (log_format or os.environ.get("COORD_LOG_FORMAT")) != "json":
+        effective_format = log_format or os.environ.get("COORD_LOG_FORMAT")
+        if effective_format != "json":
             raise
         if not logging.root.handlers:  # the log was not set up, because the settings are invalid
             log_to_stderr(None, "error", "json")

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from rich.console import Console
 
 from coord.cli.common.survey import StatusAnswer
-from coord.cli.servers.status import describe_history, status, table, unfinished_upgrade
+from coord.cli.servers.status import build_table, describe_history, describe_unfinished_upgrade, status
 from coord.core.status import FeatureLevelStatus, HistoryCopy, HistoryStatus, MemberStatus, Part, Role
 from coord.testing.local.cluster import running
 from coord.testing.local.embedded import embedded
@@ -54,7 +54,7 @@ def answer(
 def rows_of(answers: list[StatusAnswer]) -> list[list[str]]:
     console = Console(width=120)
     with console.capture() as captured:
-        console.print(table(answers))
+        console.print(build_table(answers))
     return [line.split() for line in captured.get().splitlines() if line.strip()][2:]
 
 
@@ -89,10 +89,10 @@ def test_unfinished_upgrade_is_reported() -> None:
 
     assert [row[4] for row in rows_of([leader, follower])] == ["3", "2"]
     assert (
-        unfinished_upgrade([follower, leader])
+        describe_unfinished_upgrade([follower, leader])
         == "feature level 1 is active; level 3 starts when member 2 runs this release"
     )
-    assert unfinished_upgrade([follower, StatusAnswer(Address("x", 9))]) == ""
+    assert describe_unfinished_upgrade([follower, StatusAnswer(Address("x", 9))]) == ""
 
 
 def test_table_lists_silent_member_known_from_others() -> None:

@@ -1,7 +1,7 @@
 """The checks of `coord doctor` that read the tree: for open ACLs, and for a missing chroot."""
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -49,13 +49,16 @@ class Survey:
 
 
 async def check_acls(cluster: ClusterOptions, is_trial: bool) -> list[Finding]:
-    """Read and judge the ACLs, with operator rights if they are needed and this process has them. A trial
-    (`SecurityStatus.is_trial`) gets no warning until its operator begins to close the root."""
+    """Read and evaluate the ACLs, using operator rights if they are needed and available.
+
+    A trial setup (`SecurityStatus.is_trial`) gets no warning until its operator starts to close the root.
+    """
     try:
         with trio.move_on_after(SURVEY_TIMEOUT):
             async with cluster.connect(connect_timeout=cluster.timeout) as client:
                 survey = await read_unfiltered(client, _survey, lambda survey: bool(survey.refused))
-            if is_trial and survey.open_entries.keys() >= CLOSED_ROOT.keys():
+            is_fully_open = all(path in survey.open_entries for path in CLOSED_ROOT)
+            if is_trial and is_fully_open:
                 return [ok("ACLs", "the root is open, but only to this machine; `coord init` sets up a closed root")]
             return list(_evaluate(survey))
     except CoordError as error:
@@ -76,58 +79,93 @@ async def check_chroot(cluster: ClusterOptions, chroot: str) -> list[Finding]:
 
 async def _survey(client: Client) -> Survey:
     survey = Survey()
-
-    async def read_acl(path: str) -> None:
-        try:
-            with suppress(NoNode):
-                if entry := open_entry((await client.get_acl(path))[0]):
-                    survey.open_entries[path] = entry
-        except NoAuth:
-            survey.refused.add(path)
-
-    async def add_children(found: list[str], path: str) -> None:
-        try:
-            with suppress(NoNode):
-                found.extend([join(path, name) for name in await client.get_children(path, in_pages=True)])
-        except NoAuth:
-            survey.refused.add(path)
-
-    await for_each([ROOT, SYSTEM_ROOT], read_acl)
-    level = [POLICY_PATH, QUOTA_PATH]
-    while level:  # the servers limit the number and the depth of system znodes
-        parents, level = level, []
-        await for_each(parents, read_acl)
-        await for_each(parents, partial(add_children, level))
+    await for_each([ROOT, SYSTEM_ROOT], partial(_read_acl, client, survey))
+    await _survey_system_znodes(client, survey)
     if ROOT not in survey.open_entries:  # below an open root, open children are no additional risk
-        children: list[str] = []
-        await add_children(children, ROOT)
-        records: list[str] = []
-        await add_children(records, APPS_PATH)  # no ACL opens the subtree of an application
-        children = sorted(set(children) - {SYSTEM_ROOT, *(path.removeprefix(APPS_PATH) for path in records)})
-        survey.skipped = len(children[MAX_CHECKED_CHILDREN:])
-        await for_each(children[:MAX_CHECKED_CHILDREN], read_acl)
-        with suppress(ExtensionUnavailable, NoAuth):
-            changes = await Admin(client).history.changes(ROOT, max_data_bytes=0)
-            survey.has_open_past = any(each.old and open_entry(each.old.acl or ()) for each in changes.items)
+        await _survey_children_of_root(client, survey)
+        survey.has_open_past = await _was_root_open(client)
     return survey
 
 
+async def _survey_system_znodes(client: Client, survey: Survey) -> None:
+    """Read the ACLs of all policies and quotas, one level of the tree at a time."""
+    level = [POLICY_PATH, QUOTA_PATH]
+    while level:  # the servers limit the number and the depth of system znodes
+        next_level: list[str] = []
+        await for_each(level, partial(_read_acl, client, survey))
+        await for_each(level, partial(_collect_children, client, survey, next_level))
+        level = next_level
+
+
+async def _survey_children_of_root(client: Client, survey: Survey) -> None:
+    children: list[str] = []
+    await _collect_children(client, survey, children, ROOT)
+    app_records: list[str] = []
+    await _collect_children(client, survey, app_records, APPS_PATH)
+
+    app_roots = {path.removeprefix(APPS_PATH) for path in app_records}  # no ACL can open an application's subtree
+    candidates = sorted(set(children) - app_roots - {SYSTEM_ROOT})
+    survey.skipped = max(0, len(candidates) - MAX_CHECKED_CHILDREN)
+    await for_each(candidates[:MAX_CHECKED_CHILDREN], partial(_read_acl, client, survey))
+
+
+async def _read_acl(client: Client, survey: Survey, path: str) -> None:
+    """Record in `survey` if the znode is open, or if its ACL cannot be read."""
+    try:
+        acl, _ = await client.get_acl(path)
+    except NoNode:
+        return
+    except NoAuth:
+        survey.refused.add(path)
+        return
+
+    entry = open_entry(acl)
+    if entry is not None:
+        survey.open_entries[path] = entry
+
+
+async def _collect_children(client: Client, survey: Survey, children: list[str], path: str) -> None:
+    """Append the paths of the znode's children to `children`, or record in `survey` that they cannot be read."""
+    try:
+        names = await client.get_children(path, in_pages=True)
+    except NoNode:
+        return
+    except NoAuth:
+        survey.refused.add(path)
+        return
+    children.extend(join(path, name) for name in names)
+
+
+async def _was_root_open(client: Client) -> bool:
+    """Return whether the history shows a time when the root was open; False if the history cannot be read."""
+    try:
+        changes = await Admin(client).history.changes(ROOT, max_data_bytes=0)
+    except (ExtensionUnavailable, NoAuth):
+        return False
+    old_acls = [change.old.acl for change in changes.items if change.old and change.old.acl]
+    return any(open_entry(acl) for acl in old_acls)
+
+
 def _evaluate(survey: Survey) -> Iterator[Finding]:
+    open_system_paths = sorted(path for path in survey.open_entries if is_system_path(path))
+    open_user_paths = [path for path in survey.open_entries if not is_system_path(path)]
+
     # A user without operator rights must close the root last: ADMIN on the root is needed to close the system znodes.
-    for path in sorted(filter(is_system_path, survey.open_entries)):
-        what = "change its quota" if path.startswith(QUOTA_PATH) else "give it a policy that escapes its quota"
-        yield _advise_closing(
-            path, survey.open_entries[path], f"any client with ADMIN on a subtree can {what}", "world:anyone:"
-        )
-    if entry := survey.open_entries.get(ROOT):
+    for path in open_system_paths:
+        abuse = "change its quota" if path.startswith(QUOTA_PATH) else "give it a policy that escapes its quota"
+        risk = f"any client with ADMIN on a subtree can {abuse}"
+        yield _advise_closing(path, survey.open_entries[path], risk, "world:anyone:")
+
+    if ROOT in survey.open_entries:
         risk = "any client can store data outside of all quotas, or lock out the other clients"
-        yield _advise_closing(ROOT, entry, risk, "world:anyone:r")
-    elif children := [path for path in survey.open_entries if not is_system_path(path)]:
+        yield _advise_closing(ROOT, survey.open_entries[ROOT], risk, "world:anyone:r")
+    elif open_user_paths:
         yield warn(
             "ACLs below /",
-            f"the root is closed, but all clients can change {_name_some(children)}",
+            f"the root is closed, but all clients can change {_format_paths(open_user_paths)}",
             "restrict them and their descendants with `coord acl set`, and give their creators a default ACL",
         )
+
     if survey.has_open_past:
         yield warn(
             "history",
@@ -135,7 +173,7 @@ def _evaluate(survey: Survey) -> Iterator[Finding]:
             "when all znodes are restricted, erase the history of all znodes: coord admin erase-history",
         )
     if survey.refused:
-        refused = _name_some(list(survey.refused))
+        refused = _format_paths(survey.refused)
         yield unknown("ACLs", f"not checked, because this client may not read them: {refused}", AS_SUPERUSER)
     if survey.skipped:
         yield unknown(
@@ -145,16 +183,19 @@ def _evaluate(survey: Survey) -> Iterator[Finding]:
         yield ok("ACLs", "the root and the system znodes are closed")
 
 
-def _advise_closing(path: str, entry: ACL, risk: str, closed: str) -> Finding:
-    """Return a warning for an open znode, with the command that replaces its ACL by `closed`."""
-    advice = "set up a new cluster with `coord init`, or leave" if path == ROOT else "leave"
-    return warn(
-        "ACL of /" if path == ROOT else "ACL of a system znode",
-        f"{path} is open to all ({format_acl(entry)}): {risk}",
-        f"{advice} changes to operators: coord acl set {shlex.quote(path)} {closed}",  # quoted: clients choose paths
-    )
+def _advise_closing(path: str, entry: ACL, risk: str, closed_acl: str) -> Finding:
+    """Return a warning for an open znode, with the command that replaces its ACL by `closed_acl`."""
+    message = f"{path} is open to all ({format_acl(entry)}): {risk}"
+    command = f"coord acl set {shlex.quote(path)} {closed_acl}"  # quoted, because clients choose the paths
+    remedy = f"leave changes to operators: {command}"
+    if path == ROOT:
+        return warn("ACL of /", message, f"set up a new cluster with `coord init`, or {remedy}")
+    return warn("ACL of a system znode", message, remedy)
 
 
-def _name_some(paths: Sequence[str]) -> str:
-    more = len(paths) - MAX_NAMED
-    return ", ".join(sorted(paths)[:MAX_NAMED]) + (f" and {more:,} more" if more > 0 else "")
+def _format_paths(paths: Collection[str]) -> str:
+    """List the first `MAX_NAMED` paths, and count the rest."""
+    text = ", ".join(sorted(paths)[:MAX_NAMED])
+    if len(paths) > MAX_NAMED:
+        text += f" and {len(paths) - MAX_NAMED:,} more"
+    return text

@@ -18,17 +18,23 @@ from coord.server.security.validity import (
 def check_served_certificates(statuses: Iterable[ServerStatus]) -> Iterator[Finding]:
     """Check the certificates that running servers use, by the clock of each server."""
     for status in statuses:
-        for each in status.certificates:
-            yield _evaluate_validity(f"{each.setting} of member {status.member}", each, status.wall_ms / 1000)
+        for certificate in status.certificates:
+            check = f"{certificate.setting} of member {status.member}"
+            yield _evaluate_validity(check, certificate, status.wall_ms / 1000)
 
 
 def check_own_certificates(environment: Mapping[str, str]) -> Iterator[Finding]:
-    """Check the TLS files of this command. `environment` is `ClusterOptions.environment`, which has the chosen files,
-    whether they come from options, variables or a profile."""
+    """Check the TLS files of this command.
+
+    `environment` is `ClusterOptions.environment`, which names the files in use, whether they come from options,
+    variables or a profile.
+    """
     now = time.time()
-    for option, variable in ("--tls-cert", "COORD_TLS_CERT"), ("--tls-ca", "COORD_TLS_CA"):
+    for option, variable in [("--tls-cert", "COORD_TLS_CERT"), ("--tls-ca", "COORD_TLS_CA")]:
         path = Path(environment.get(variable, ""))
-        validity = read_validity(option, path) if path.is_file() else None  # a pipe can be read only once
+        if not path.is_file():  # not given, or a pipe, which can be read only once
+            continue
+        validity = read_validity(option, path)
         if validity is None:
             continue
         if needs_attention(validity, now):
@@ -40,7 +46,12 @@ def check_own_certificates(environment: Mapping[str, str]) -> Iterator[Finding]:
 
 
 def _evaluate_validity(check: str, validity: CertificateStatus, now: float) -> Finding:
-    """Judge the certificates of one file at the time `now`, in seconds since 1970."""
+    """Evaluate the certificates of one file at the time `now`, in seconds since 1970."""
+    message = describe(validity, now)
     if not needs_attention(validity, now):
-        return ok(check, describe(validity, now))
-    return (warn if is_valid(validity, now) else bad)(check, describe(validity, now), remedy_for(validity, now))
+        return ok(check, message)
+
+    remedy = remedy_for(validity, now)
+    if is_valid(validity, now):
+        return warn(check, message, remedy)
+    return bad(check, message, remedy)

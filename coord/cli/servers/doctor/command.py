@@ -1,7 +1,6 @@
 """`coord doctor`: check a cluster or a machine, and suggest remedies."""
 
 import json
-from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
 from typing import Final
@@ -32,60 +31,78 @@ COLOURS: Final = {Verdict.OK: "green", Verdict.UNKNOWN: "white", Verdict.WARN: "
 @json_option
 @connection_options
 def doctor(cluster: ClusterOptions, *, data: Path | None, as_json: bool) -> None:
-    """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
+    """Check a running cluster, or a machine that is going to run a server, and suggest remedies.
 
-    Checks of the servers: reachability, TLS, the quorum and the failures that it tolerates, versions, settings, lag,
-    the leader's round trips, disks, clocks, the size of the state, the use of quotas, and the ACLs of the root, its
-    children and the system znodes. The files in --tls-cert and --tls-ca get a warning 14 days before they expire.
+    On the servers, it checks reachability, TLS, the quorum and the failures that it tolerates, versions, settings, lag,
+    the leader's round trips, disks, clocks, the size of the state, quota usage, and the ACLs of the root, its children
+    and the system znodes. It warns 14 days before the files in --tls-cert and --tls-ca expire.
 
-    Plain text, an open root, other unsafe settings, and settings for security that differ between the members get a
-    warning. A single server on loopback needs no protection.
+    It also warns about plain text, an open root, other unsafe settings, and security settings that differ between the
+    members. A single server on loopback needs no such protection.
 
-    Checks of this machine: its cores, and the limit of open files. With --data, also the directory, in which 400 writes
-    of 4 KiB are synced and then removed. Servers are then checked only if --servers, --profile, COORD_SERVERS or
-    COORD_PROFILE names them.
+    On this machine, it checks the number of cores and the limit on open files. With --data, it also checks that
+    directory, by syncing 400 writes of 4 KiB to a temporary file. In that case, servers are checked only if --servers,
+    --profile, COORD_SERVERS or COORD_PROFILE is given.
 
-    To check the settings and files of a server before its start, run `coord serve --check`.
+    To check a server's settings and files before it starts, run `coord serve --check`.
 
-    Exits with 1 if any finding is BAD; a warning does not change the exit code.
+    Exits with 1 if any finding is BAD. Warnings do not affect the exit code.
     """
     if data is not None:
         with errors_as_exit_codes(NotImplementedError):
             require_unix("the check of a server's machine")
-    findings = list(check_machine()) if IS_UNIX else []
+
+    findings: list[Finding] = []
+    if IS_UNIX:
+        findings += check_machine()
     if data is not None:
         findings += check_data(data)
-    given = click.get_current_context().params
-    if given["servers"] or given["profile"] or data is None:
+
+    params = click.get_current_context().params
+    names_servers = params["servers"] or params["profile"]
+    if names_servers or data is None:
         with errors_as_exit_codes():
-            findings += check_own_certificates(cluster.environment)
-            probes = trio.run(probe_cluster, cluster)
-            findings += check_servers(probes)
-            if serving := [probe.address for probe in probes if probe.round_trip is not None]:
-                statuses = [probe.status for probe in probes if probe.status is not None]
-                findings += trio.run(check_acls, cluster.at(serving[0]), is_trial(statuses))
-                findings += trio.run(check_quotas, cluster.at(serving[0], chroot=cluster.chroot))
-                if cluster.chroot:
-                    findings += trio.run(check_chroot, cluster.at(serving[0]), cluster.chroot)
+            findings += _check_cluster(cluster)
+
     worst = max(finding.verdict for finding in findings)
     if as_json:
-        click.echo(json.dumps({"verdict": worst.name.lower(), "findings": _documents(findings)}))
+        documents = [_build_document(finding) for finding in findings]
+        click.echo(json.dumps({"verdict": worst.name.lower(), "findings": documents}))
     else:
-        _print(findings)
+        _print_findings(findings)
     if worst is Verdict.BAD:
         raise SystemExit(ExitCode.NO)
 
 
-def _documents(findings: Iterable[Finding]) -> list[dict[str, object]]:
-    return [asdict(each) | {"verdict": each.verdict.name.lower()} for each in findings]
+def _check_cluster(cluster: ClusterOptions) -> list[Finding]:
+    findings = list(check_own_certificates(cluster.environment))
+    probes = trio.run(probe_cluster, cluster)
+    findings += check_servers(probes)
+
+    # The remaining checks read the tree, so they need a server that opens sessions.
+    serving_addresses = [probe.address for probe in probes if probe.round_trip is not None]
+    if not serving_addresses:
+        return findings
+    address = serving_addresses[0]
+    statuses = [probe.status for probe in probes if probe.status is not None]
+    findings += trio.run(check_acls, cluster.at(address), is_trial(statuses))
+    findings += trio.run(check_quotas, cluster.at(address, chroot=cluster.chroot))
+    if cluster.chroot:
+        findings += trio.run(check_chroot, cluster.at(address), cluster.chroot)
+    return findings
 
 
-def _print(findings: list[Finding]) -> None:
+def _build_document(finding: Finding) -> dict[str, object]:
+    return asdict(finding) | {"verdict": finding.verdict.name.lower()}
+
+
+def _print_findings(findings: list[Finding]) -> None:
     width = max(len(finding.check) for finding in findings)
+    indent = f"{'':<4}  {'':<{width}}  "  # up to the column of the messages
     for finding in findings:
         word = click.style(f"{WORDS[finding.verdict]:<4}", fg=COLOURS[finding.verdict], bold=True)
         click.echo(f"{word}  {finding.check:<{width}}  {printable(finding.message)}")
         for detail in finding.details:
-            click.echo(f"{'':<4}  {'':<{width}}  {printable(detail)}")
+            click.echo(f"{indent}{printable(detail)}")
         if finding.remedy:
-            click.echo(f"{'':<4}  {'':<{width}}  → {printable(finding.remedy)}")
+            click.echo(f"{indent}→ {printable(finding.remedy)}")

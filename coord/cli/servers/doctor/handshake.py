@@ -31,13 +31,22 @@ def diagnose_connection(address: Address, tls: "TlsContext | None", timeout: flo
         open_socket(address, timeout, None).close()
     except OSError as error:
         return bad(check, f"it does not accept connections: {error}", _remedy_for_connection(error))
-    answer = _first_answer(address, None, timeout)
-    if answer is not None and (not answer or answer.startswith((TLS_ALERT, *CLIENT_PORT_ANSWERS))):
-        if finding := _check_tls(address, tls, timeout, speaks_plain_text=answer.startswith(CLIENT_PORT_ANSWERS)):
-            return finding
+
+    answer = _read_first_answer(address, None, timeout)
+    if answer is not None and _may_be_client_port(answer):
+        tls_finding = _check_tls(address, tls, timeout, speaks_plain_text=answer.startswith(CLIENT_PORT_ANSWERS))
+        if tls_finding is not None:
+            return tls_finding
         if tls is not None:
-            answer = _first_answer(address, tls, timeout)
-    return bad(check, *_evaluate_answer(answer, timeout))
+            answer = _read_first_answer(address, tls, timeout)
+
+    message, remedy = _evaluate_answer(answer, timeout)
+    return bad(check, message, remedy)
+
+
+def _may_be_client_port(answer: bytes) -> bool:
+    """Return whether a client port could have given this answer to plain text. A TLS port may just disconnect."""
+    return answer == b"" or answer.startswith((TLS_ALERT, *CLIENT_PORT_ANSWERS))
 
 
 def _remedy_for_connection(error: OSError) -> str:
@@ -49,7 +58,7 @@ def _remedy_for_connection(error: OSError) -> str:
 
 
 def _evaluate_answer(answer: bytes | None, timeout: float) -> tuple[str, str]:
-    """Return the message and the remedy for a port's answer to `QUESTION`; None stands for silence."""
+    """Return the message and the remedy for a port's answer to `QUESTION`. `answer` is None after a timeout."""
     if answer is None:
         remedy = "if this is a client port, see whether the server's process is stopped, or waits for its disk"
         return f"it accepts connections, but gives no answer in {timeout:g} s", remedy
@@ -73,32 +82,40 @@ def _check_tls(
     """Return a finding that names the TLS setting that prevents a connection, or None if TLS is not the cause."""
     check = f"tls {address}"
     # If the user gave no TLS options, a context that trusts no CA shows whether the server presents a certificate.
-    error = _handshake_error(address, tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), timeout)
+    context = tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    error = _try_handshake(address, context, timeout)
     if error is None or isinstance(error, TimeoutError):
         return None
+
     if tls is None:
         if isinstance(error, ssl.SSLCertVerificationError) and not speaks_plain_text:
             return bad(check, "the server accepts only TLS", "give the CA of its certificate with --tls-ca")
         return None
+
     if isinstance(error, ssl.SSLCertVerificationError):
-        return bad(check, f"the server's certificate is refused: {error.verify_message}", _remedy(address, error))
+        remedy = _remedy_for_server_certificate(address, error)
+        return bad(check, f"the server's certificate is refused: {error.verify_message}", remedy)
     if isinstance(error, ssl.SSLError) and "_ALERT_" in (error.reason or ""):
-        alert = error.reason.partition("_ALERT_")[2].lower().replace("_", " ")
-        remedy = "give --tls-cert another certificate: a valid client certificate of the CA in the server's tls.ca"
-        if alert in ("certificate required", "handshake failure"):
-            remedy = "give --tls-cert and --tls-key: a valid client certificate of the CA in the server's tls.ca"
-        elif alert == "certificate expired":
-            remedy = "renew the certificate in --tls-cert"
-        elif alert == "protocol version":
-            remedy = "enable TLS 1.2 or newer on the server"
-        return bad(check, f"the server refuses this client: {alert}", remedy)
+        _, _, alert_name = error.reason.partition("_ALERT_")  # such as TLSV13_ALERT_CERTIFICATE_REQUIRED
+        alert = alert_name.lower().replace("_", " ")
+        return bad(check, f"the server refuses this client: {alert}", _remedy_for_alert(alert))
     if speaks_plain_text:
         remedy = "set tls.cert and tls.key on the server, name its TLS port, or remove --tls-ca and --tls-cert"
         return bad(check, "the server speaks only plain text at this port", remedy)
     return None
 
 
-def _remedy(address: Address, error: ssl.SSLCertVerificationError) -> str:
+def _remedy_for_alert(alert: str) -> str:
+    if alert in ("certificate required", "handshake failure"):
+        return "give --tls-cert and --tls-key: a valid client certificate of the CA in the server's tls.ca"
+    if alert == "certificate expired":
+        return "renew the certificate in --tls-cert"
+    if alert == "protocol version":
+        return "enable TLS 1.2 or newer on the server"
+    return "give --tls-cert another certificate: a valid client certificate of the CA in the server's tls.ca"
+
+
+def _remedy_for_server_certificate(address: Address, error: ssl.SSLCertVerificationError) -> str:
     if error.verify_code in WRONG_NAME:
         return f"use a name of the certificate in --servers and advertise_client, or add {address.host} to tls.cert"
     if error.verify_code in OUT_OF_DATE:
@@ -108,7 +125,8 @@ def _remedy(address: Address, error: ssl.SSLCertVerificationError) -> str:
     return "name the CA that signed it with --tls-ca"
 
 
-def _handshake_error(address: Address, tls: TlsContext, timeout: float) -> OSError | None:
+def _try_handshake(address: Address, tls: TlsContext, timeout: float) -> OSError | None:
+    """Connect with TLS, and return the error, if any. A server that accepts the client causes a `TimeoutError`."""
     try:
         with open_socket(address, timeout, tls) as connection:
             # In TLS 1.3, a server refuses a client's certificate only after the client's handshake has ended, so the
@@ -119,7 +137,7 @@ def _handshake_error(address: Address, tls: TlsContext, timeout: float) -> OSErr
     return None
 
 
-def _first_answer(address: Address, tls: "TlsContext | None", timeout: float) -> bytes | None:
+def _read_first_answer(address: Address, tls: "TlsContext | None", timeout: float) -> bytes | None:
     """Return the first bytes of the answer to `QUESTION`: b"" if the connection ends, and None after the timeout."""
     try:
         with open_socket(address, timeout, tls) as connection:

@@ -14,7 +14,8 @@ from coord.platform.files import file_system_of, reserve, sync_data
 
 # Each client connection takes one descriptor, so the usual limit of 1024 is reached early.
 FEW_DESCRIPTORS: Final = 4096
-LOW_SPACE: Final = 1 << 30  # bytes; room for several log segments, but not for long
+GIB: Final = 1 << 30
+LOW_SPACE: Final = GIB  # room for several log segments, but not for long
 LOW_SPACE_SHARE: Final = 0.1
 
 WRITE_BYTES: Final = 4096
@@ -42,37 +43,45 @@ def check_machine() -> Iterator[Finding]:
 
 
 def _check_descriptors(limit: int) -> Finding:
-    if 0 <= limit < FEW_DESCRIPTORS:
+    if limit < 0:
+        return ok("open files", "no limit")
+    if limit < FEW_DESCRIPTORS:
         return warn(
             "open files",
             f"{limit} for a process started from here, and each client of a server takes one",
             "raise it for the server: `ulimit -n 65536`, or LimitNOFILE=65536 in its systemd unit",
         )
-    return ok("open files", "no limit" if limit < 0 else f"up to {limit:,}")
+    return ok("open files", f"up to {limit:,}")
 
 
 def check_data(directory: Path) -> Iterator[Finding]:
     """Check the data directory, or the nearest existing parent if it does not exist yet."""
-    place = directory.absolute()
-    while not place.exists() and place != place.parent:
-        place = place.parent
-    if not place.is_dir():
-        yield bad("data", f"{place} is not a directory", "name a directory of its own for `data`")
+    existing = directory.absolute()
+    while not existing.exists() and existing != existing.parent:
+        existing = existing.parent
+
+    if not existing.is_dir():
+        yield bad("data", f"{existing} is not a directory", "name a directory of its own for `data`")
         return
-    if os.statvfs(place).f_flag & os.ST_RDONLY:
-        yield bad("data", f"{place} is on a read-only file system", "mount it for writing, or move `data`")
+    if os.statvfs(existing).f_flag & os.ST_RDONLY:
+        yield bad("data", f"{existing} is on a read-only file system", "mount it for writing, or move `data`")
         return
-    if not os.access(place, os.W_OK | os.X_OK):
-        yield bad("data", f"{place} cannot be written to", f"make the server's user its owner: chown USER {place}")
+    if not os.access(existing, os.W_OK | os.X_OK):
+        remedy = f"make the server's user its owner: chown USER {existing}"
+        yield bad("data", f"{existing} cannot be written to", remedy)
         return
-    yield ok("data", f"{directory} can be written to" if place == directory.absolute() else f"{directory} can be made")
-    yield _check_filesystem(place)
-    yield _check_space(place)
-    yield _check_disk(place)
+
+    if existing == directory.absolute():
+        yield ok("data", f"{directory} can be written to")
+    else:
+        yield ok("data", f"{directory} can be made")
+    yield _check_filesystem(existing)
+    yield _check_space(existing)
+    yield _check_disk(existing)
 
 
-def _check_filesystem(place: Path) -> Finding:
-    kind = file_system_of(place)
+def _check_filesystem(directory: Path) -> Finding:
+    kind = file_system_of(directory)
     if kind is None:
         return unknown("file system", "unknown on this system")
     if kind in VOLATILE_FILE_SYSTEMS:
@@ -90,32 +99,38 @@ def _check_filesystem(place: Path) -> Finding:
     return ok("file system", kind)
 
 
-def _check_space(place: Path) -> Finding:
-    space = os.statvfs(place)
-    free, total = space.f_bavail * space.f_frsize, max(space.f_blocks * space.f_frsize, 1)
-    message = f"{free / (1 << 30):,.1f} GiB free of {total / (1 << 30):,.1f}"
+def _check_space(directory: Path) -> Finding:
+    space = os.statvfs(directory)
+    free_bytes = space.f_bavail * space.f_frsize
+    total_bytes = max(space.f_blocks * space.f_frsize, 1)
+
+    message = f"{free_bytes / GIB:,.1f} GiB free of {total_bytes / GIB:,.1f}"
     remedy = "a full disk stops the server: free some space, or move `data`"
-    if free < LOW_SPACE:
+    if free_bytes < LOW_SPACE:
         return bad("disk space", message, remedy)
-    return warn("disk space", message, remedy) if free < total * LOW_SPACE_SHARE else ok("disk space", message)
+    if free_bytes < total_bytes * LOW_SPACE_SHARE:
+        return warn("disk space", message, remedy)
+    return ok("disk space", message)
 
 
-def _check_disk(place: Path) -> Finding:
+def _check_disk(directory: Path) -> Finding:
     try:
-        milliseconds = sorted(_measure_syncs(place))
+        durations_ms = sorted(_measure_syncs(directory))
     except OSError as error:
         return bad(
             "disk",
-            f"{place}: {error.strerror}",
+            f"{directory}: {error.strerror}",
             "a server could not write its log there: repair the disk, or move `data`",
         )
-    last = len(milliseconds) - 1  # rounding down leaves out the slowest sync, which may be an outlier
-    p50, p99 = milliseconds[last // 2], milliseconds[last * 99 // 100]
-    return evaluate_syncs(f"{len(milliseconds)} syncs of 4 KiB in {place}", p50, p99)
+
+    last = len(durations_ms) - 1
+    p50 = durations_ms[last // 2]
+    p99 = durations_ms[last * 99 // 100]  # rounding down leaves out the slowest sync, which may be an outlier
+    return evaluate_syncs(f"{len(durations_ms)} syncs of 4 KiB in {directory}", p50, p99)
 
 
 def evaluate_syncs(what: str, p50: float, p99: float) -> Finding:
-    """Judge the latency of disk syncs. `what` describes the syncs; `p50` and `p99` are in milliseconds."""
+    """Evaluate the latency of disk syncs. `what` describes the syncs; `p50` and `p99` are in milliseconds."""
     message = f"{what}: median {p50:.2f} ms, 99th percentile {p99:.2f} ms"
     if p99 >= STALLED_SYNC_MS:
         return bad(
@@ -127,7 +142,7 @@ def evaluate_syncs(what: str, p50: float, p99: float) -> Finding:
 
 
 def evaluate_median_sync(check: str, message: str, p50: float) -> Finding:
-    """Judge the median latency of disk syncs, in milliseconds. `message` describes the measurement."""
+    """Evaluate the median latency of disk syncs, in milliseconds. `message` describes the measurement."""
     if p50 >= SLOW_SYNC_MS:
         return warn(
             check,
@@ -137,22 +152,23 @@ def evaluate_median_sync(check: str, message: str, p50: float) -> Finding:
     return ok(check, message)
 
 
-def _measure_syncs(place: Path) -> list[float]:
+def _measure_syncs(directory: Path) -> list[float]:
     """Measure up to `WRITES` syncs in the directory, and return their durations in milliseconds.
 
     Like a server's log, this appends to a file whose space was reserved.
     """
-    taken = []
-    with tempfile.NamedTemporaryFile(dir=place, prefix=".coord-doctor-") as file:
+    durations_ms = []
+    with tempfile.NamedTemporaryFile(dir=directory, prefix=".coord-doctor-") as file:
         reserve(file.fileno(), WRITES * WRITE_BYTES)
         sync_data(file.fileno())
+
         block = os.urandom(WRITE_BYTES)
-        end = time.monotonic() + MEASURE_SECONDS
+        deadline = time.monotonic() + MEASURE_SECONDS
         for position in range(WRITES):
             os.pwrite(file.fileno(), block, position * WRITE_BYTES)
             begin = time.perf_counter()
             sync_data(file.fileno())
-            taken.append((time.perf_counter() - begin) * 1000)
-            if time.monotonic() > end:
+            durations_ms.append((time.perf_counter() - begin) * 1000)
+            if time.monotonic() > deadline:
                 break
-    return taken
+    return durations_ms

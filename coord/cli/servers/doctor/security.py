@@ -8,34 +8,48 @@ from coord.core.status import ServerStatus, SettingWarning
 
 
 def check_security(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
-    """Judge the security of members. `statuses` has one status of each member that has answered."""
-    members_by_warning: dict[SettingWarning, list[int]] = defaultdict(list)
-    members_by_value: dict[str, dict[str, list[int]]] = defaultdict(lambda: defaultdict(list))
-    for status in sorted(statuses, key=lambda status: status.member):
-        for warning in status.security.warnings:
-            members_by_warning[warning].append(status.member)
-        for setting in status.security.settings:
-            members_by_value[setting.name][setting.value].append(status.member)
-    findings = [
-        warn("security", f"{_name(members)}: {warning.text}", warning.remedy)
-        for warning, members in members_by_warning.items()
-    ]
-    for name, values in members_by_value.items():
-        if len(values) > 1:
-            listed = "; ".join(f"{value} at {_name(members)}" for value, members in values.items())
-            remedy = "give all members the same value, because a client can choose the member with the least protection"
-            findings.append(warn("security", f"the members differ in {name}: {listed}", remedy))
+    """Check the members' security settings. `statuses` has one status for each member that has answered."""
+    by_member_id = sorted(statuses, key=lambda status: status.member)
+    findings = [*_report_unsafe_settings(by_member_id), *_report_differences(by_member_id)]
     yield from findings
+
+    has_settings = any(status.security.settings for status in statuses)
     if is_trial(statuses):
         yield ok("security", "plain text, but only on loopback; `coord init` sets up a cluster with TLS")
-    elif members_by_value and not findings:
+    elif has_settings and not findings:
         yield ok("security", "no setting is unsafe, and none differs between the members")
 
 
+def _report_unsafe_settings(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
+    """Yield each distinct warning once, with the members that report it."""
+    members_by_warning: dict[SettingWarning, list[int]] = defaultdict(list)
+    for status in statuses:
+        for warning in status.security.warnings:
+            members_by_warning[warning].append(status.member)
+
+    for warning, members in members_by_warning.items():
+        yield warn("security", f"{_format_members(members)}: {warning.text}", warning.remedy)
+
+
+def _report_differences(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
+    """Yield a warning for each security setting whose value differs between the members."""
+    values_by_setting: dict[str, dict[str, list[int]]] = defaultdict(lambda: defaultdict(list))
+    for status in statuses:
+        for setting in status.security.settings:
+            values_by_setting[setting.name][setting.value].append(status.member)
+
+    for name, members_by_value in values_by_setting.items():
+        if len(members_by_value) > 1:
+            listed = "; ".join(f"{value} at {_format_members(members)}" for value, members in members_by_value.items())
+            remedy = "give all members the same value, because a client can choose the member with the least protection"
+            yield warn("security", f"the members differ in {name}: {listed}", remedy)
+
+
 def is_trial(statuses: Sequence[ServerStatus]) -> bool:
-    """Return whether the statuses are of a single server on loopback, which needs no protection."""
+    """Return whether the statuses come from a single server on loopback, which needs no protection."""
     return bool(statuses) and all(status.security.is_trial for status in statuses)
 
 
-def _name(members: Sequence[int]) -> str:
-    return f"member{'s' if len(members) > 1 else ''} {', '.join(map(str, members))}"
+def _format_members(members: Sequence[int]) -> str:
+    noun = "members" if len(members) > 1 else "member"
+    return f"{noun} {', '.join(map(str, members))}"

@@ -1,4 +1,4 @@
-"""Checks of a cluster's servers by `coord doctor`: the queries, and how the answers are judged."""
+"""Checks of a cluster's servers by `coord doctor`: `probe_cluster` queries them, and `check_servers` evaluates that."""
 
 import statistics
 import time
@@ -75,30 +75,39 @@ class Probe:
         if self.status is not None:
             return f"coord {self.status.version}"
         reported = self.mntr.get("zk_version")
-        return f"ZooKeeper {reported.partition('-')[0]}" if reported else None
+        if not reported:
+            return None
+        release, _, _ = reported.partition("-")
+        return f"ZooKeeper {release}"
 
 
 async def probe_cluster(cluster: ClusterOptions) -> list[Probe]:
     """Survey the cluster. Then measure each server that has answered, and find out why the others have not."""
     answers = await ask_cluster(cluster.addresses, cluster.status_of)
     probes = {answer.address: Probe(answer.address, status=answer.status) for answer in answers}
-    # A new session takes up to two writes, each with up to two round trips between the members.
-    members = [known for answer in answers if answer.status is not None for known in answer.status.members.values()]
-    session_wait = PROBE_TIMEOUT + 4 * max((known.round_trip_ms or 0.0 for known in members), default=0.0) / 1000
+    connect_timeout = _choose_connect_timeout(answers)
 
     async def examine(answer: StatusAnswer) -> None:
+        probe = probes[answer.address]
         if answer.status is not None or answer.why_no_status == NOT_COORD:
-            await _measure(cluster, probes[answer.address], session_wait)
+            await _measure(cluster, probe, connect_timeout)
         else:
-            probes[answer.address].needs_login = answer.why_no_status == LOGIN_NEEDED
-            probes[answer.address].failure = await _explain(cluster, answer)
+            probe.needs_login = answer.why_no_status == LOGIN_NEEDED
+            probe.failure = await _explain(cluster, answer)
 
     await for_each(answers, examine)
     return list(probes.values())
 
 
-def _members(probes: Iterable[Probe]) -> dict[int, ServerStatus]:
-    return {probe.status.member: probe.status for probe in probes if probe.status is not None}
+def _choose_connect_timeout(answers: Iterable[StatusAnswer]) -> float:
+    """Return the number of seconds to wait for a server to open a session."""
+    max_round_trip_ms = 0.0
+    for answer in answers:
+        if answer.status is not None:
+            for info in answer.status.members.values():
+                max_round_trip_ms = max(max_round_trip_ms, info.round_trip_ms or 0.0)
+    # A new session takes up to two writes, each with up to two round trips between the members.
+    return PROBE_TIMEOUT + 4 * max_round_trip_ms / 1000
 
 
 async def _explain(cluster: ClusterOptions, answer: StatusAnswer) -> Finding:
@@ -107,48 +116,51 @@ async def _explain(cluster: ClusterOptions, answer: StatusAnswer) -> Finding:
     if answer.why_no_status == OTHER_CLUSTER:
         return bad(check, answer.problem, OTHER_CLUSTER_REMEDY)
     if answer.why_no_status == LOGIN_NEEDED:
-        remedy = f"as required_auth demands, give --tls-cert, or put a login (sasl:USER:PASSWORD) in {AUTH_PLACES}"
         if cluster.auth:
             remedy = (
                 "correct the credentials in the profile, COORD_AUTH or --auth; the server logs why the 'login failed'"
             )
+        else:
+            remedy = f"as required_auth demands, give --tls-cert, or put a login (sasl:USER:PASSWORD) in {AUTH_PLACES}"
         return bad(check, str(answer.error), remedy)
-    found = await trio.to_thread.run_sync(
+
+    finding = await trio.to_thread.run_sync(
         diagnose_connection, answer.address, cluster.tls, PROBE_TIMEOUT, abandon_on_cancel=True
     )
     if answer.why_no_status == NO_MEMBER:
-        return replace(found, remedy=f"{NO_MEMBER_REMEDY}; otherwise {found.remedy}")
-    return found
+        return replace(finding, remedy=f"{NO_MEMBER_REMEDY}; otherwise {finding.remedy}")
+    return finding
 
 
-async def _direct_address(cluster: ClusterOptions, probe: Probe) -> Address:
+async def _find_direct_address(cluster: ClusterOptions, probe: Probe) -> Address:
     """Return the advertised address if the member answers there, because `probe.address` may be a load balancer."""
-    if (known := probe.status) is not None:
-        advertised = member_addresses([known]).get(known.member, probe.address)
-        if advertised != probe.address:
-            with suppress(CoordError):
-                found = await cluster.status_of(advertised, awaits_election=False)
-                if (found.cluster_id, found.member) == (known.cluster_id, known.member):
-                    return advertised
+    status = probe.status
+    if status is None:
+        return probe.address
+
+    advertised = member_addresses([status]).get(status.member, probe.address)
+    if advertised != probe.address:
+        with suppress(CoordError):
+            status_there = await cluster.status_of(advertised, awaits_election=False)
+            if status_there.cluster_id == status.cluster_id and status_there.member == status.member:
+                return advertised
     return probe.address
 
 
 async def _measure(cluster: ClusterOptions, probe: Probe, timeout: float) -> None:
     """Fill in the measurements of a server. `timeout` is the number of seconds to wait for a new session."""
-    direct = await _direct_address(cluster, probe)
+    direct = await _find_direct_address(cluster, probe)
     with suppress(CoordError):  # if the server has failed since the survey, the session below fails too
         await _measure_clock(cluster.at(direct), probe)
     with suppress(OSError):
         probe.mntr = await cluster.monitor(direct, PROBE_TIMEOUT)
+
     if probe.status is not None and probe.status.leader is None:
-        return
+        return  # a server without a leader opens no session
     try:
         async with cluster.at(probe.address).connect(session_timeout=2 * timeout, connect_timeout=timeout) as client:
-            probe.round_trip = await _round_trip(client)
-            if probe.status is not None:  # the new session has made even an idle server sync its log
-                with trio.fail_after(PROBE_TIMEOUT):
-                    if (status := await Admin(client).status()).member == probe.status.member:
-                        probe.status = replace(probe.status, disk=status.disk)
+            probe.round_trip = await _measure_round_trip(client)
+            await _refresh_disk_status(client, probe)
     except (CoordError, trio.TooSlowError):
         probe.failure = bad(
             f"server {probe.address}",
@@ -157,49 +169,66 @@ async def _measure(cluster: ClusterOptions, probe: Probe, timeout: float) -> Non
         )
 
 
+async def _refresh_disk_status(client: Client, probe: Probe) -> None:
+    """Read the disk latency again, now that the new session has made even an idle server sync its log."""
+    if probe.status is None:
+        return
+    with trio.fail_after(PROBE_TIMEOUT):
+        status = await Admin(client).status()
+        if status.member == probe.status.member:
+            probe.status = replace(probe.status, disk=status.disk)
+
+
 async def _measure_clock(server: ClusterOptions, probe: Probe) -> None:
     if probe.status is None:
         return
     async with server.connect(status_only=True, connect_timeout=PROBE_TIMEOUT) as client:
         with trio.move_on_after(PROBE_TIMEOUT):
-            before = time.time()
-            wall_ms = (await Admin(client).status()).wall_ms
-            probe.skew = wall_ms / 1000 - (before + time.time()) / 2
+            sent_at = time.time()
+            status = await Admin(client).status()
+            midpoint = (sent_at + time.time()) / 2
+            probe.skew = status.wall_ms / 1000 - midpoint
 
 
-async def _round_trip(client: Client) -> float:
-    taken = []
+async def _measure_round_trip(client: Client) -> float:
+    """Return the median duration of a read, in seconds."""
+    durations = []
     with trio.fail_after(PROBE_TIMEOUT):
         for _ in range(ROUND_TRIPS):
             begin = trio.current_time()
             with suppress(NoAuth):  # a refusal takes a round trip, too
                 await client.exists("/")
-            taken.append(trio.current_time() - begin)
-    return statistics.median(taken)
-
-
-# Judgement of the answers.
+            durations.append(trio.current_time() - begin)
+    return statistics.median(durations)
 
 
 def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
-    """Judge the answers of all servers, and yield the findings."""
+    """Evaluate the answers of all servers, and yield the findings."""
     yield from _check_reachability(probes)
     yield from _check_versions(probes)
+
     statuses = [probe.status for probe in probes if probe.status is not None]
     if statuses:
         yield from _check_quorum(statuses)
-        if (cluster_id := main_cluster_id(statuses)) is not None:
+        cluster_id = main_cluster_id(statuses)
+        if cluster_id is not None:
             yield ok("cluster", cluster_id)
-        yield from check_served_certificates(list(_members(probes).values()))
-        yield from check_security(list(_members(probes).values()))
-        yield from _check_refusals(probes)
+
+        status_by_member = {status.member: status for status in statuses}  # a member may answer at several addresses
+        distinct_statuses = list(status_by_member.values())
+        yield from check_served_certificates(distinct_statuses)
+        yield from check_security(distinct_statuses)
+        yield from _check_required_auth(probes)
     elif any(probe.round_trip is not None for probe in probes):
         yield unknown(
             "members", "a plain ZooKeeper does not report its leader, disk latency and clock",
             "ask each server: echo srvr | nc HOST PORT",
         )  # fmt: skip
+
     for probe in probes:
-        yield from _check_resources(probe)
+        if probe.status is not None:
+            yield from _check_own_status(probe.address, probe.status)
+        yield from _check_open_files(probe)
     yield from _check_clocks(probes)
 
 
@@ -221,8 +250,11 @@ def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
             yield ok(check, f"a round trip takes {probe.round_trip * 1000:.1f} ms")
 
 
-def _check_refusals(probes: Sequence[Probe]) -> Iterator[Finding]:
-    """Report a server that requires a login, and so gives no status to compare, beside members that require none."""
+def _check_required_auth(probes: Sequence[Probe]) -> Iterator[Finding]:
+    """Warn if some members require a login and others do not.
+
+    `check_security` cannot see this difference, because a server that refuses this command reports no status.
+    """
     no_login = SecuritySetting(name="required_auth", value="not set")
     strict = [str(probe.address) for probe in probes if probe.needs_login]
     lax = [str(probe.address) for probe in probes if probe.status and no_login in probe.status.security.settings]
@@ -241,10 +273,11 @@ def _check_leaderless(check: str, status: ServerStatus) -> Finding:
 
 def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
     versions = sorted({probe.version for probe in probes if probe.version is not None})
+    runs_other_release = any(version.startswith("coord ") and version != f"coord {__version__}" for version in versions)
     if len(versions) > 1:
         reported = "; ".join(f"{probe.address} runs {probe.version}" for probe in probes if probe.version is not None)
         yield warn("versions", reported, "finish the upgrade, so that all members run the same release")
-    elif versions and versions[0].startswith("coord ") and versions[0] != f"coord {__version__}":
+    elif runs_other_release:
         yield warn(
             "versions",
             f"the servers run {versions[0]}, but this command is version {__version__}",
@@ -257,77 +290,95 @@ def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
 
 
 def _check_quorum(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
-    """Yield the diagnosis, and the checks that have a meaning only while the cluster has a leader."""
+    """Yield the diagnosis of the quorum, followed by the checks that apply only while the cluster has a leader."""
     diagnosis = diagnose(statuses)
-    verdict = Verdict.BAD if diagnosis.leader is None else Verdict.WARN if diagnosis.remedies else Verdict.OK
+    if diagnosis.leader is None:
+        verdict = Verdict.BAD
+    elif diagnosis.remedies:
+        verdict = Verdict.WARN
+    else:
+        verdict = Verdict.OK
     yield Finding("quorum", verdict, diagnosis.summary, "; ".join(diagnosis.remedies), diagnosis.details)
     if diagnosis.leader is None:
         return
-    led = [status for status in statuses if status.leader is not None]
-    newest = max(led, key=lambda status: (status.term, status.applied_index))
-    if any(status.leader != diagnosis.leader for status in led):
-        reported = ", ".join(f"member {status.member}: {status.leader}" for status in led)
+
+    with_leader = [status for status in statuses if status.leader is not None]
+    newest = max(with_leader, key=lambda status: (status.term, status.applied_index))
+    yield from _check_leader(diagnosis.leader, with_leader, newest)
+
+    voters = [info for info in newest.members.values() if info.part is Part.VOTER]
+    yield _check_voters(len(voters))
+
+    leader = leader_status(statuses)
+    if leader is not None:
+        yield from _check_silent_members(leader, statuses)
+        yield from _check_round_trips(leader)
+    yield _check_lag(with_leader)
+    yield _check_state(newest)
+
+
+def _check_leader(leader: int, statuses: Sequence[ServerStatus], newest: ServerStatus) -> Iterator[Finding]:
+    """Check that all `statuses` name the same leader, and that it does not lead against its own setting."""
+    if any(status.leader != leader for status in statuses):
+        reported = ", ".join(f"member {status.member}: {status.leader}" for status in statuses)
         remedy = (
             "ask again, as an election may be under way; if the problem persists, check the links between the members"
         )
         yield bad("leader", f"members report different leaders ({reported})", remedy)
-    else:
-        yield ok("leader", f"member {diagnosis.leader} in term {newest.term}")
-        voters = {number: known for number, known in newest.members.items() if known.part is Part.VOTER}
-        avoiding = [number for number, known in voters.items() if known.avoids_leadership]
-        if diagnosis.leader in avoiding and len(avoiding) < len(voters):
-            remedy = "it hands over when another voter has caught up; `coord status` shows which members lag"
-            yield warn("leader", f"member {diagnosis.leader} leads, although it avoids the leadership", remedy)
-    yield _check_voters(sum(known.part is Part.VOTER for known in newest.members.values()))
-    if (leader := leader_status(statuses)) is not None:
-        yield from _check_members(leader, statuses)
-        yield from _check_round_trips(leader)
-    yield _check_lag(led)
-    yield _check_state(newest)
+        return
+    yield ok("leader", f"member {leader} in term {newest.term}")
+
+    voters = {number: info for number, info in newest.members.items() if info.part is Part.VOTER}
+    leader_avoids_leadership = leader in voters and voters[leader].avoids_leadership
+    has_willing_voter = any(not info.avoids_leadership for info in voters.values())
+    if leader_avoids_leadership and has_willing_voter:
+        remedy = "it hands over when another voter has caught up; `coord status` shows which members lag"
+        yield warn("leader", f"member {leader} leads, although it avoids the leadership", remedy)
 
 
 def _check_voters(count: int) -> Finding:
-    """Judge the number of voters: a single voter survives no failure, and an even number gains nothing."""
-    survived = (count - 1) // 2
+    """Check the number of voters: a single voter survives no failure, and an even number gains nothing."""
+    tolerated_failures = (count - 1) // 2
     if count == 1:
         return warn("voters", "only one voter: its failure stops the cluster", "run three, on three machines")
     if count % 2 == 0:
         return warn(
             "voters",
-            f"{count} voters tolerate the loss of {survived}, as do {count - 1}, but each write waits for one more "
-            "voter",
+            f"{count} voters tolerate the loss of {tolerated_failures}, as do {count - 1}, but each write waits for"
+            " one more voter",
             f"run {count - 1} or {count + 1}",
         )
-    return ok("voters", f"{count}, of which {count - survived} must run")
+    return ok("voters", f"{count}, of which {count - tolerated_failures} must run")
 
 
-def _check_members(leader: ServerStatus, statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
-    """Report the members that the leader has not heard from. Only the leader is in constant contact with all
-    members."""
+def _check_silent_members(leader: ServerStatus, statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
+    """Report the members that the leader has not heard from. Only the leader is in constant contact with them all."""
     for number, member in leader.members.items():
-        if member.silent_ms is not None and member.silent_ms > max_silence_ms(leader):
-            reason = f": {member.link_problem}" if member.link_problem else ""
-            runs = member.is_linked or any(status.member == number for status in statuses)
-            yield bad(
-                f"member {number}",
-                f"the leader has not heard from it for {member.silent_ms / 1000:.1f} s{reason}",
-                f"{'see its log, and' if runs else 'start it, or'} check that the leader reaches it at {member.peer}",
-            )
+        if member.silent_ms is None or member.silent_ms <= max_silence_ms(leader):
+            continue
+
+        message = f"the leader has not heard from it for {member.silent_ms / 1000:.1f} s"
+        if member.link_problem:
+            message += f": {member.link_problem}"
+        is_running = member.is_linked or any(status.member == number for status in statuses)
+        first_step = "see its log, and" if is_running else "start it, or"
+        yield bad(f"member {number}", message, f"{first_step} check that the leader reaches it at {member.peer}")
 
 
 def _check_round_trips(leader: ServerStatus) -> Iterator[Finding]:
-    """Compare the election timeout with the round trip of the leader's newest heartbeat to the farthest voter that
-    still answers."""
-    round_trips = {
-        number: known.round_trip_ms
-        for number, known in leader.members.items()
-        if known.part is not Part.LEARNER and known.round_trip_ms and (known.silent_ms or 0) <= max_silence_ms(leader)
-    }
-    if not round_trips or not leader.election_timeout_ms:
+    """Compare the election timeout with the latest heartbeat round trip to the farthest voter that still answers."""
+    round_trips_ms = {}
+    for number, info in leader.members.items():
+        is_answering = (info.silent_ms or 0) <= max_silence_ms(leader)
+        if info.part is not Part.LEARNER and info.round_trip_ms and is_answering:
+            round_trips_ms[number] = info.round_trip_ms
+    if not round_trips_ms or not leader.election_timeout_ms:
         return
-    farthest = max(round_trips, key=lambda number: round_trips[number])
-    message = f"up to {round_trips[farthest]:.1f} ms, between the leader and member {farthest}"
-    if leader.election_timeout_ms < MIN_ELECTION_ROUND_TRIPS * round_trips[farthest]:
+
+    farthest = max(round_trips_ms, key=lambda number: round_trips_ms[number])
+    max_round_trip_ms = round_trips_ms[farthest]
+    message = f"up to {max_round_trip_ms:.1f} ms, between the leader and member {farthest}"
+    if leader.election_timeout_ms < MIN_ELECTION_ROUND_TRIPS * max_round_trip_ms:
         yield warn(
             "round trips",
             f"{message}: with timing.election = {leader.election_timeout_ms:g}ms, a delay can cause an election",
@@ -339,21 +390,24 @@ def _check_round_trips(leader: ServerStatus) -> Iterator[Finding]:
 
 
 def _check_lag(statuses: Sequence[ServerStatus]) -> Finding:
-    behind = {status.member: lag_of(status, statuses) for status in statuses}
-    most = max(behind, key=lambda member: behind[member])
-    if behind[most] > MAX_LAG:
+    lags = {status.member: lag_of(status, statuses) for status in statuses}
+    slowest = max(lags, key=lambda member: lags[member])
+    max_lag = lags[slowest]
+    if max_lag > MAX_LAG:
         return warn(
             "lag",
-            f"member {most} is {behind[most]:,} entries behind",
+            f"member {slowest} is {max_lag:,} entries behind",
             "it is catching up after a start, or its disk or processor is too slow for the load",
         )
-    return ok("lag", f"at most {behind[most]} entries")
+    return ok("lag", f"at most {max_lag} entries")
 
 
 def _check_state(status: ServerStatus) -> Finding:
-    used, limit = status.state_bytes, status.max_state_bytes
+    used = status.state_bytes
+    limit = status.max_state_bytes
     if not limit:
         return unknown("state", "the server does not report the size of its state")
+
     message = f"znodes and leases take {used:,} of {limit:,} bytes"
     remedy = "delete znodes, or raise limits.max_state_bytes on all members"
     if used >= limit * FULL:
@@ -363,29 +417,36 @@ def _check_state(status: ServerStatus) -> Finding:
     return ok("state", message)
 
 
-def _check_resources(probe: Probe) -> Iterator[Finding]:
-    where = f"of {probe.address}"
-    for each in probe.status.setting_warnings if probe.status is not None else ():
-        yield warn(f"{each.table} {where}", each.text, each.remedy)
-    if probe.status is not None:
-        yield _check_disk(f"disk {where}", probe.status)
-        # Any other difference from the member's own port may be a proxy or NAT.
-        if (own := probe.status.members.get(probe.status.member)) and own.peer and own.peer == own.client:
-            message = f"the peer address of member {probe.status.member} is its client address, {own.client}"
-            yield warn(f"peer address {where}", message, f"run `coord member move {probe.status.member} HOST:PEERPORT`")
-        yield from _check_history(f"history {where}", probe.status)
-        if probe.status.history.copy is HistoryCopy.RUNNING:
-            message = f"member {probe.status.member} still asks the other members for older changes"
-            yield warn(f"history {where}", message, "keep the other members until `coord status` shows the end")
-    opened, limit = (int(probe.mntr.get(f"zk_{name}_file_descriptor_count", 0)) for name in ("open", "max"))
-    if limit > 0 and opened > limit * NEARLY_FULL:
-        yield bad(
-            f"open files {where}",
-            f"{opened:,} of {limit:,}: it will soon refuse new clients",
-            "raise its limit (LimitNOFILE in its systemd unit), or find the leaking client: `coord session list`",
-        )
-    elif limit > 0:
-        yield ok(f"open files {where}", f"{opened:,} of {limit:,}")
+def _check_own_status(address: Address, status: ServerStatus) -> Iterator[Finding]:
+    """Check what a server reports about itself: its settings, its disk, its peer address and its history."""
+    for warning in status.setting_warnings:
+        yield warn(f"{warning.table} of {address}", warning.text, warning.remedy)
+    yield _check_disk(f"disk of {address}", status)
+    yield from _check_peer_address(f"peer address of {address}", status)
+    yield from _check_history(f"history of {address}", status)
+
+
+def _check_peer_address(check: str, status: ServerStatus) -> Iterator[Finding]:
+    """Warn if a member's peer address is its client address. Any other unexpected address may be a proxy or NAT."""
+    info = status.members.get(status.member)
+    if info is not None and info.peer and info.peer == info.client:
+        message = f"the peer address of member {status.member} is its client address, {info.client}"
+        yield warn(check, message, f"run `coord member move {status.member} HOST:PEERPORT`")
+
+
+def _check_open_files(probe: Probe) -> Iterator[Finding]:
+    open_files = int(probe.mntr.get("zk_open_file_descriptor_count", 0))
+    limit = int(probe.mntr.get("zk_max_file_descriptor_count", 0))
+    if limit <= 0:
+        return
+
+    check = f"open files of {probe.address}"
+    usage = f"{open_files:,} of {limit:,}"
+    if open_files > limit * NEARLY_FULL:
+        remedy = "raise its limit (LimitNOFILE in its systemd unit), or find the leaking client: `coord session list`"
+        yield bad(check, f"{usage}: it will soon refuse new clients", remedy)
+    else:
+        yield ok(check, usage)
 
 
 def _check_disk(check: str, status: ServerStatus) -> Finding:
@@ -399,30 +460,42 @@ def _check_disk(check: str, status: ServerStatus) -> Finding:
         return bad(check, message, "check its volume, and stop no other member")
     if status.disk.p50_ms is None:
         return unknown(check, "no data: it has not synced anything yet")
+
     message = f"a sync of member {status.member} usually takes {status.disk.p50_ms:.2f} ms"
     return evaluate_median_sync(check, message, status.disk.p50_ms)
 
 
 def _check_history(check: str, status: ServerStatus) -> Iterator[Finding]:
-    """Warn if the limit of size has cut the history short. A young or erased history is short without a fault."""
+    """Warn if the size limit has cut the history short, or if the member is still copying the history.
+
+    A history that is short because it is new or was erased gets no warning.
+    """
     history = status.history
     hours = (history.now_ms - history.since_ms) / 3_600_000
-    is_measured = history.since_ms and history.jump_zxid <= history.zxid  # times before a jump are not comparable
-    if is_measured and hours < MIN_HISTORY_HOURS and history.bytes > history.max_bytes * NEARLY_FULL:
+    is_age_known = history.since_ms and history.jump_zxid <= history.zxid  # times before a jump are not comparable
+    is_nearly_full = history.bytes > history.max_bytes * NEARLY_FULL
+    if is_age_known and hours < MIN_HISTORY_HOURS and is_nearly_full:
         yield warn(
             check,
             f"it reaches back only {hours:.1f} hours, because it has nearly its {history.max_bytes:,} bytes",
             "raise history.max_bytes, or write large values less often",
         )
 
+    if history.copy is HistoryCopy.RUNNING:
+        message = f"member {status.member} still asks the other members for older changes"
+        yield warn(check, message, "keep the other members until `coord status` shows the end")
+
 
 def _check_clocks(probes: Sequence[Probe]) -> Iterator[Finding]:
     skews = {probe.address: probe.skew for probe in probes if probe.skew is not None}
     if not skews:
         return
-    worst = max(skews, key=lambda address: abs(skews[address]))
-    message = f"{worst} is {abs(skews[worst]):.2f} s {'ahead of' if skews[worst] > 0 else 'behind'} this machine"
-    if abs(skews[worst]) >= MAX_CLOCK_SKEW:
+
+    worst_address = max(skews, key=lambda address: abs(skews[address]))
+    skew = skews[worst_address]
+    direction = "ahead of" if skew > 0 else "behind"
+    message = f"{worst_address} is {abs(skew):.2f} s {direction} this machine"
+    if abs(skew) >= MAX_CLOCK_SKEW:
         yield warn(
             "clocks",
             f"{message}; leases do not depend on it, but times in logs and znodes do",
