@@ -1,11 +1,11 @@
 """`coord app`: give an application its subtree, its quota and its credentials.
 
-An application's only credential is its certificate, whose subject is in the application's record
-(`coord.core.state.znodes.applications`). So a new application changes no file of a server.
+An application's only credential is its certificate, whose subject is stored in the application's record
+(`coord.core.state.znodes.applications`). Adding an application therefore changes no file on any server.
 
-`add` and `rekey` store a new certificate before they change the cluster, so each admitted certificate is on the disk.
-`add` uses a temporary name, and a second try continues with the certificate of the first try. Each try of `rekey` makes
-a new subject, because an intruder may have read or written any file in the application's folder.
+`add` and `rekey` store a new certificate before they change the cluster, so every admitted certificate is on disk.
+`add` stores it in a pending folder, and a retry continues with the certificate of the first attempt. Each attempt of
+`rekey` creates a new subject, because an intruder may have read or written any file in the application's folder.
 """
 
 import json
@@ -15,8 +15,9 @@ import shlex
 import shutil
 from collections import Counter
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 from click.core import ParameterSource
@@ -26,10 +27,11 @@ from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments, e
 from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import format_id
-from coord.cli.setup.certificates import identity_in
+from coord.cli.setup.certificates import read_identity
 from coord.cli.setup.folder import (
     CLIENT_CERTIFICATE,
     PROFILE,
+    Files,
     client_files,
     create_folder,
     folder_option,
@@ -54,8 +56,17 @@ from coord_protocol.printable import printable
 # The defaults leave room for several applications in the Helm chart's default limit of the state.
 DEFAULT_MAX_ZNODES: Final = 30_000  # released locks count for 10 s, so 2,000 locks/s need 20,000 znodes
 DEFAULT_MAX_BYTES: Final = "16MiB"
-PENDING: Final = ".pending"  # ends the name of the folder of an unfinished `add`
+PENDING: Final = ".pending"  # suffix of the folder of an unfinished `add`
 START_TIMEOUT: Final = 30.0  # seconds; the members may have been started just before the command
+
+
+class ApplicationRow(NamedTuple):
+    """One row of `coord app list`."""
+
+    name: str
+    sessions: int
+    certificate: str
+    """State of the certificate in the application's folder: admitted, refused, unreadable or missing."""
 
 
 def parse_name(text: str) -> str:
@@ -74,13 +85,13 @@ _via_option: Final = click.option(
 )  # fmt: skip
 _timeout_option: Final = click.option(
     "--timeout", type=Duration(min=0, min_open=True), default=START_TIMEOUT, show_default=True,
-    help="Seconds to find a server.",
+    help="Seconds to wait for a server.",
 )  # fmt: skip
 
 
 @click.group()
 def app() -> None:
-    """Give an application its subtree, its quota and its credentials, in a cluster of `coord init`.
+    """Give an application its subtree, its quota and its credentials, in a cluster created by `coord init`.
 
     These commands use the clients' CA and the operator's profile in the cluster's folder.
     """
@@ -101,47 +112,59 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
     """Create the subtree /NAME with a quota, write the folder FOLDER/apps/NAME, and print the path of its profile.
 
     The application uses the profile with COORD_PROFILE=PATH or `connect(profile=PATH)`. Its paths are then relative to
-    /NAME, and only the application and operators can use the znodes there, whatever their ACLs allow.
+    /NAME, and only the application and operators can access the znodes there, regardless of their ACLs.
 
-    Exits with 1 if the folder, the subtree or its quota exists. After an interruption, run the command again.
+    Exits with 1 if the folder, the subtree or its quota already exists. If the command is interrupted, run it again.
     """
-    own, pending = folder / "apps" / name, folder / "apps" / f"{name}{PENDING}"
-    root, quota = f"/{name}", f"{QUOTA_PATH}/{name}"
+    app_folder = folder / "apps" / name
+    pending = folder / "apps" / f"{name}{PENDING}"
+    root = f"/{name}"
+    quota = f"{QUOTA_PATH}/{name}"
     limits = limits_text(max_znodes=max_znodes, max_bytes=max_bytes)
-    start_anew = f"otherwise choose another name, or end that application first with {_quote(f'app remove {name}')}"
+    remove_command = _format_command(f"app remove {name}")
+    start_anew = f"otherwise choose another name, or end that application first with {remove_command}"
 
-    async def create(client: Client) -> None:
-        await client.sync()  # the server must know the result of an earlier try
-        admitted = await _admitted_subject(client, name)
+    async def create(files: Files, client: Client) -> None:
+        await client.sync()  # the server must know the result of an earlier attempt
+        admitted = await _read_admitted_subject(client, name)
         if await client.exists(root):
-            if pending.exists() and admitted == _subject_in(pending):
-                return
-            rekey = _quote(f"app rekey {name} --adopt" if admitted is None else f"app rekey {name}")
-            remedy = f"choose another name, or shut out its present clients and give it new credentials with {rekey}"
+            if pending.exists() and admitted == _read_subject(pending):
+                return  # an earlier attempt has changed the cluster, and was interrupted afterwards
+            rekey_command = _format_command(f"app rekey {name} --adopt" if admitted is None else f"app rekey {name}")
+            remedy = (
+                f"choose another name, or shut out its present clients and give it new credentials with {rekey_command}"
+            )
             raise Failure(f"{root} exists already, and was not changed; {remedy}", ExitCode.NO)
         if await client.exists(quota + LIMITS) or await client.exists(quota + STATS):
             remedy = f"{_how_to_undo(root)}; otherwise remove the quota with `coord quota clear {root}`"
             raise Failure(f"{root} has a quota already; {remedy}", ExitCode.NO)
         if admitted:
             raise Failure(f"the application {name} exists already; {_how_to_undo(root)}; {start_anew}", ExitCode.NO)
+
         if not pending.exists():
             create_folder(pending, files)
+        subject = _read_subject(pending)
+        write_record: Create | Set
+        if admitted is None:
+            write_record = Create(record_of(name), subject)
+        else:
+            write_record = Set(record_of(name), subject)  # `remove` has left an empty record
         await client.transaction(
             Create(root, acl=[parse_acl(f"app:{name}:cdrwa")]),
-            (Create if admitted is None else Set)(record_of(name), _subject_in(pending)),
+            write_record,
             Create(quota + LIMITS, limits),
             Create(quota + STATS, NO_USAGE),
         )
 
     with errors_as_exit_codes(OSError):
         authority = load_authority(folder, "clients")
-        refuse_existing(own, f"{_how_to_undo(root)}, which needs no new credentials; {start_anew}")
-        servers, cluster = _cluster_in(folder, via, timeout)
+        refuse_existing(app_folder, f"{_how_to_undo(root)}, which needs no new credentials; {start_anew}")
+        servers, cluster = _load_cluster(folder, via, timeout)
         files = client_files(authority, NAME_PREFIX + name, servers + root)
         with locked(folder):
-            cluster.write(create)
-            rename(pending, own)
-    click.echo(own / PROFILE)
+            cluster.write(partial(create, files))
+            rename(pending, app_folder)
+    click.echo(app_folder / PROFILE)
 
 
 @app.command()
@@ -151,54 +174,57 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
 @_via_option
 @_timeout_option
 def rekey(*, name: str, folder: Path, adopt: bool, via: str | None, timeout: float) -> None:
-    """Replace the leaked or lost credentials of an application, and print the path of its profile.
+    """Replace an application's leaked or lost credentials, and print the path of its profile.
 
-    The command writes all files of FOLDER/apps/NAME again, and admits the new certificate in place of the old one. That
-    ends all sessions and leases of the application. Data and ACLs stay as they are. Copy the folder to the
-    application's hosts afterwards. After an interruption, run the command again.
+    The command rewrites all files in FOLDER/apps/NAME, and admits the new certificate in place of the old one. This
+    ends all of the application's sessions and leases, but leaves its data and ACLs unchanged. Afterwards, copy the
+    folder to the application's hosts. If the command is interrupted, run it again.
 
-    With --adopt, the command makes any existing subtree /NAME an application. That shuts out the subtree's other
+    With --adopt, the command turns any existing subtree /NAME into an application. This locks out the subtree's other
     clients, and sets no quota. Stop those clients first: the command exits with 1 while a session or lease holds
     anything in the subtree, such as a lock, a queue item or an ephemeral znode.
     """
-    own, root = folder / "apps" / name, f"/{name}"
+    app_folder = folder / "apps" / name
+    root = f"/{name}"
 
-    async def replace_identity(client: Client) -> None:
+    async def replace_identity(files: Files, client: Client) -> None:
         await client.sync()
         if await client.exists(root) is None:
-            remedy = f"{_how_to_undo(root)}; otherwise create the application with {_quote(f'app add {name}')}"
+            add_command = _format_command(f"app add {name}")
+            remedy = f"{_how_to_undo(root)}; otherwise create the application with {add_command}"
             raise Failure(f"{root} does not exist; {remedy}", ExitCode.NO)
-        admitted = await _admitted_subject(client, name)
+        admitted = await _read_admitted_subject(client, name)
         if admitted is None and not adopt:
             remedy = "to give all its data to a new application, and to shut out its other clients, add --adopt"
             raise Failure(f"{root} belongs to no application, and was not changed; {remedy}", ExitCode.NO)
 
-        had_folder = own.exists()
+        had_folder = app_folder.exists()
         if had_folder:
             for file, content in files.items():
-                replace_file(own / file, content)
+                replace_file(app_folder / file, content)
         else:
-            create_folder(own, files)
+            create_folder(app_folder, files)
 
+        subject = _read_subject(app_folder)
         if admitted is not None:
-            await client.set(record_of(name), _subject_in(own))
+            await client.set(record_of(name), subject)
             return
         try:
-            await client.create(record_of(name), _subject_in(own))
+            await client.create(record_of(name), subject)
         except NotEmpty:
             if not had_folder:
-                shutil.rmtree(own)
+                shutil.rmtree(app_folder)
             reason = await _describe_holder(client, root)
             raise Failure(f"{root} is in use, and was not adopted: {reason}", ExitCode.NO) from None
 
     with errors_as_exit_codes(OSError):
         authority = load_authority(folder, "clients")
-        servers, cluster = _cluster_in(folder, via, timeout)
+        servers, cluster = _load_cluster(folder, via, timeout)
         files = client_files(authority, NAME_PREFIX + name, servers + root)
         with locked(folder):
-            cluster.write(replace_identity)
-            shutil.rmtree(own.with_suffix(PENDING), ignore_errors=True)
-    click.echo(own / PROFILE)
+            cluster.write(partial(replace_identity, files))
+            shutil.rmtree(app_folder.with_suffix(PENDING), ignore_errors=True)
+    click.echo(app_folder / PROFILE)
 
 
 @app.command()
@@ -207,27 +233,30 @@ def rekey(*, name: str, folder: Path, adopt: bool, via: str | None, timeout: flo
 @_via_option
 @_timeout_option
 def remove(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
-    """End the access of an application, with all its sessions and leases, and delete the folder FOLDER/apps/NAME.
+    """Revoke an application's access, end its sessions and leases, and delete the folder FOLDER/apps/NAME.
 
-    The subtree /NAME and its quota stay, and only operators can use them. The command prints how to delete them. Until
-    then, `coord app rekey NAME` brings the application back. Exits with 1 if there is no such application.
+    The subtree /NAME and its quota are kept, and only operators can use them. The command prints how to delete them.
+    Until they are deleted, `coord app rekey NAME` brings the application back.
+
+    Exits with 1 if there is no such application.
     """
-    own = folder / "apps" / name
+    app_folder = folder / "apps" / name
 
-    async def empty_record(client: Client) -> None:
+    async def clear_record(client: Client) -> None:
         await client.sync()
-        if await _admitted_subject(client, name):
+        if await _read_admitted_subject(client, name):
             await client.set(record_of(name), b"")  # without a record, only ACLs would protect the data
-        elif not own.exists():  # otherwise an earlier try was interrupted
-            raise Failure(f"there is no application {name}; see {_quote('app list')}", ExitCode.NO)
+        elif not app_folder.exists():  # if it exists, an earlier attempt was interrupted
+            raise Failure(f"there is no application {name}; see {_format_command('app list')}", ExitCode.NO)
 
     with errors_as_exit_codes(OSError):
-        _, cluster = _cluster_in(folder, via, timeout)
+        _, cluster = _load_cluster(folder, via, timeout)
         with locked(folder):
-            cluster.write(empty_record)
-            shutil.rmtree(own.with_suffix(PENDING), ignore_errors=True)
-            if own.exists():
-                shutil.rmtree(own)
+            cluster.write(clear_record)
+            shutil.rmtree(app_folder.with_suffix(PENDING), ignore_errors=True)
+            if app_folder.exists():
+                shutil.rmtree(app_folder)
+
     commands = f"`coord rm --recursive /{name}` and `coord quota clear /{name}`"
     click.echo(f"note: the data of {name} is kept; to delete it, run {commands} with the operator's profile", err=True)
 
@@ -238,40 +267,56 @@ def remove(*, name: str, folder: Path, via: str | None, timeout: float) -> None:
 @_via_option
 @_timeout_option
 def list_applications(*, folder: Path, as_json: bool, via: str | None, timeout: float) -> None:
-    """List the applications, with the number of their sessions, and the state of their certificates in FOLDER/apps.
+    """List the applications, with their session counts and the state of their certificates in FOLDER/apps.
 
     A certificate is `admitted`, `refused`, `unreadable` or `missing`. The cluster refuses the folder's certificate
-    after an interrupted rekey, and after the restore of an older backup. `coord app rekey` admits a new certificate.
+    after an interrupted rekey, or after an older backup has been restored. `coord app rekey` admits a new certificate.
     """
-
-    async def read(client: Client) -> list[dict[str, object]]:
-        await client.sync()
-        sessions = Counter(info.application for info in await client.leases.list("session", with_znodes=False))
-        folders = [file.parent.name for file in folder.glob(f"apps/*/{CLIENT_CERTIFICATE}")]
-        stored = {name for name in folders if "." not in name}  # a temporary name has a dot
-        names = await client.get_children(APPS_PATH) if await client.exists(APPS_PATH) else []
-        rows: list[dict[str, object]] = []
-        for name in sorted({*names, *stored}):
-            admitted = await _admitted_subject(client, name)
-            if admitted or name in stored:
-                state = _state_of(folder / "apps" / name, admitted) if name in stored else "missing"
-                rows.append({"name": name, "sessions": sessions[name], "certificate": state})
-        return rows
-
     with errors_as_exit_codes(OSError):
-        rows = _cluster_in(folder, via, timeout)[1].read(read, is_list=True)
+        _, cluster = _load_cluster(folder, via, timeout)
+        rows = cluster.read(partial(_read_applications, folder), is_list=True)
+
     if as_json:
-        click.echo(json.dumps(rows))
-    elif not rows:
-        click.echo("There are no applications.", err=True)
+        click.echo(json.dumps([row._asdict() for row in rows]))
+    elif rows:
+        _print_applications(rows)
     else:
-        table = PlainTable("name", "sessions", "certificate")
-        for row in rows:
-            table.add_row(*map(str, row.values()))
-        table.print()
-        if any(row["certificate"] != "admitted" for row in rows):
-            risk = "unless the state is `admitted`, the cluster may admit an older certificate, which may have leaked"
-            click.echo(f"warning: {risk}; run {_quote('app rekey NAME')} or {_quote('app remove NAME')}", err=True)
+        click.echo("There are no applications.", err=True)
+
+
+async def _read_applications(folder: Path, client: Client) -> list[ApplicationRow]:
+    """Return a row for each application that the cluster admits, or that has a certificate in the folder."""
+    await client.sync()
+    sessions = await client.leases.list("session", with_znodes=False)
+    session_counts = Counter(session.application for session in sessions)
+
+    folder_names = [file.parent.name for file in folder.glob(f"apps/*/{CLIENT_CERTIFICATE}")]
+    names_on_disk = {name for name in folder_names if "." not in name}  # a temporary name has a dot
+    names_in_cluster = []
+    if await client.exists(APPS_PATH):
+        names_in_cluster = await client.get_children(APPS_PATH)
+
+    rows = []
+    for name in sorted(names_on_disk.union(names_in_cluster)):
+        admitted = await _read_admitted_subject(client, name)
+        if name in names_on_disk:
+            state = _check_certificate(folder / "apps" / name, admitted)
+            rows.append(ApplicationRow(name, session_counts[name], state))
+        elif admitted:
+            rows.append(ApplicationRow(name, session_counts[name], "missing"))
+    return rows
+
+
+def _print_applications(rows: list[ApplicationRow]) -> None:
+    table = PlainTable("name", "sessions", "certificate")
+    for row in rows:
+        table.add_row(row.name, str(row.sessions), row.certificate)
+    table.print()
+
+    if any(row.certificate != "admitted" for row in rows):
+        risk = "unless the state is `admitted`, the cluster may admit an older certificate, which may have leaked"
+        remedy = f"run {_format_command('app rekey NAME')} or {_format_command('app remove NAME')}"
+        click.echo(f"warning: {risk}; {remedy}", err=True)
 
 
 async def _describe_holder(client: Client, root: str) -> str:
@@ -288,17 +333,22 @@ async def _describe_holder(client: Client, root: str) -> str:
     return f"a client held a znode there a moment ago; {remedy}"
 
 
-def _state_of(own: Path, admitted: bytes | None) -> str:
+def _check_certificate(app_folder: Path, admitted: bytes | None) -> str:
     """Return the state of the certificate in an application's folder. `admitted` is the data of its record."""
-    with suppress(Failure, OSError, ValueError):  # a damaged subject raises ValueError
-        return "admitted" if _subject_in(own) == admitted else "refused"
-    return "unreadable"
+    try:
+        subject = _read_subject(app_folder)
+    except (Failure, OSError, ValueError):  # a damaged subject raises ValueError
+        return "unreadable"
+    return "admitted" if subject == admitted else "refused"
 
 
-def _quote(command: str) -> str:
+def _format_command(command: str) -> str:
     """Return a `coord app` command for a message, with the options that select the running command's cluster."""
-    given = click.get_current_context().params
-    options = [f"--{name} {shlex.quote(str(given[name]))}" for name in ("folder", "via") if given[name]]
+    params = click.get_current_context().params
+    options = []
+    for name in ("folder", "via"):
+        if params[name]:
+            options.append(f"--{name} {shlex.quote(str(params[name]))}")
     return f"`coord {command} {' '.join(options)}`"
 
 
@@ -309,25 +359,33 @@ def _how_to_undo(root: str) -> str:
     )
 
 
-def _cluster_in(folder: Path, via: str | None, timeout: float) -> tuple[str, ClusterOptions]:
+def _load_cluster(folder: Path, via: str | None, timeout: float) -> tuple[str, ClusterOptions]:
     """Return the servers in the operator's profile, and the options with which this command connects."""
-    chosen = os.environ.get("COORD_PROFILE")
-    is_default = click.get_current_context().get_parameter_source("folder") is ParameterSource.DEFAULT
-    if chosen and is_default and not Path(chosen).resolve().is_relative_to(folder.resolve()):
-        raise click.UsageError(f"COORD_PROFILE is not in {folder}, so it may mean another cluster; pass --folder")
+    _refuse_ambiguous_cluster(folder)
     profile = read_operator_profile(folder)
     with checking_arguments():
         tls = tls_files(profile.get("tls_ca"), profile.get("tls_cert"), profile.get("tls_key"))
-    return profile["servers"], ClusterOptions(via or profile["servers"], profile["auth"], timeout=timeout, tls=tls)
+
+    servers = profile["servers"]
+    return servers, ClusterOptions(via or servers, profile["auth"], timeout=timeout, tls=tls)
 
 
-def _subject_in(own: Path) -> bytes:
-    """Return the data of the record that admits the certificate in an application's folder."""
-    return identity_in(own / CLIENT_CERTIFICATE).encode()
+def _refuse_ambiguous_cluster(folder: Path) -> None:
+    """Raise `click.UsageError` if --folder is not given, and COORD_PROFILE points outside the default folder."""
+    profile = os.environ.get("COORD_PROFILE")
+    is_default_folder = click.get_current_context().get_parameter_source("folder") is ParameterSource.DEFAULT
+    if profile and is_default_folder and not Path(profile).resolve().is_relative_to(folder.resolve()):
+        raise click.UsageError(f"COORD_PROFILE is not in {folder}, so it may mean another cluster; pass --folder")
 
 
-async def _admitted_subject(client: Client, name: str) -> bytes | None:
+def _read_subject(app_folder: Path) -> bytes:
+    """Return the subject of the certificate in an application's folder, in the form that its record stores."""
+    return read_identity(app_folder / CLIENT_CERTIFICATE).encode()
+
+
+async def _read_admitted_subject(client: Client, name: str) -> bytes | None:
     """Return the data of an application's record, which is empty after `remove`; None without a record."""
     with suppress(NoNode):
-        return (await client.get(record_of(name)))[0]
+        record = await client.get(record_of(name))
+        return record.data
     return None

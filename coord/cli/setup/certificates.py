@@ -1,6 +1,6 @@
 """The certificate authorities (CAs) of a cluster, and the certificates that they sign.
 
-The file of a certificate also contains its private key. So one rename replaces both, and Java reads the file as a key
+A certificate's file also contains its private key, so that one rename replaces both and Java can read the file as a key
 store. The extensions satisfy OpenSSL's strict verification, which Python 3.13 turns on by default.
 """
 
@@ -25,7 +25,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 
 LIFETIME: Final = timedelta(days=365)
 CA_LIFETIME: Final = timedelta(days=3650)
-CLOCK_SKEW: Final = timedelta(days=1)  # a new certificate is also valid on a machine whose clock is late by this time
+CLOCK_SKEW: Final = timedelta(days=1)  # certificates are backdated by this much, for machines whose clocks are behind
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,11 +42,11 @@ class Authority:
     @classmethod
     def load(cls, certificate: Path, key: Path) -> Authority:
         """Read the files of a CA. Raises `Failure` or `OSError`."""
-        own = _read_certificate(certificate)
+        ca_certificate = _read_certificate(certificate)
         with suppress(ValueError, TypeError):  # the file has no key, or an encrypted key
             private = serialization.load_pem_private_key(key.read_bytes(), None)
-            if isinstance(private, ec.EllipticCurvePrivateKey) and private.public_key() == own.public_key():
-                return cls(own.subject, private)
+            if isinstance(private, ec.EllipticCurvePrivateKey) and private.public_key() == ca_certificate.public_key():
+                return cls(ca_certificate.subject, private)
         raise Failure(f"{key}: not the key that `coord init` wrote for {certificate}; restore both files", ExitCode.NO)
 
     def key_pem(self) -> bytes:
@@ -58,7 +58,8 @@ class Authority:
 
     def issue_for_client(self, name: str) -> bytes:
         """Return a certificate with a new identity, and its key. A client cannot use it to pose as a server."""
-        return self._issue(_unique_name(name), LIFETIME, [x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])])
+        usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
+        return self._issue(_unique_name(name), LIFETIME, [usage])
 
     def issue_for_member(self, name: str, hosts: Iterable[str]) -> bytes:
         """Return a certificate for both ends of a connection, and its key."""
@@ -68,8 +69,8 @@ class Authority:
     def renew(self, file: Path, lifetime: timedelta, hosts: Sequence[str]) -> bytes | None:
         """Return the new content of a certificate's file, with the same identity and usage. A client has no `hosts`.
 
-        Return None unless the file has exactly one certificate, which this CA has signed, and that certificate's key.
-        The file of the CA itself needs no key. Without these checks, the writer of a file could get any identity.
+        Return None unless the file contains exactly one certificate, signed by this CA, and that certificate's key. The
+        CA's own file needs no key. Without these checks, write access to a file would be enough to get any identity.
         """
         content = file.read_bytes()
         try:
@@ -77,16 +78,23 @@ class Authority:
             self.key.public_key().verify(old.signature, old.tbs_certificate_bytes, ec.ECDSA(hashes.SHA256()))
             if old.subject == self.name:
                 return self.own_certificate()
-            if serialization.load_pem_private_key(content, None).public_key() != old.public_key():
+            old_key = serialization.load_pem_private_key(content, None)
+            if old_key.public_key() != old.public_key():
                 return None
         except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion):
             return None
-        usage = [one.value for one in old.extensions if isinstance(one.value, x509.ExtendedKeyUsage)]
-        return self._issue(old.subject, lifetime, [*usage, _alternative_names(hosts)] if hosts else usage)
+
+        extensions: list[x509.ExtensionType] = [
+            extension.value for extension in old.extensions if isinstance(extension.value, x509.ExtendedKeyUsage)
+        ]
+        if hosts:
+            extensions.append(_alternative_names(hosts))
+        return self._issue(old.subject, lifetime, extensions)
 
     def _issue(self, subject: x509.Name, lifetime: timedelta, extensions: Sequence[x509.ExtensionType]) -> bytes:
         key = _new_key()
-        return self._sign(subject, key, lifetime, extensions, is_ca=False) + _encode_key(key)
+        certificate = self._sign(subject, key, lifetime, extensions, is_ca=False)
+        return certificate + _encode_key(key)
 
     def _sign(
         self,
@@ -124,10 +132,11 @@ class Authority:
         )
         for extension in extensions:
             builder = builder.add_extension(extension, critical=False)
-        return builder.sign(self.key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+        certificate = builder.sign(self.key, hashes.SHA256())
+        return certificate.public_bytes(serialization.Encoding.PEM)
 
 
-def identity_in(file: Path) -> str:
+def read_identity(file: Path) -> str:
     """Return the id that a certificate gives its client in the ACL scheme `x509`. Raises `Failure` or `OSError`."""
     return _read_certificate(file).subject.rfc4514_string()
 

@@ -6,8 +6,8 @@
     operator/    the operator's profile, with the superuser's password
     apps/NAME/   the profile of an application
 
-Only the owner can read the files, from their creation on. A folder or a file appears under its name when it is complete
-and durable, so an interrupted command leaves no partial one.
+The files are readable only by their owner from the moment they are created. A folder or file appears under its final
+name only when it is complete and durable, so an interrupted command leaves nothing half written.
 """
 
 import json
@@ -63,28 +63,33 @@ def operator_profile(folder: Path) -> Path:
 
 def read_operator_profile(folder: Path) -> dict[str, Any]:
     """Return the values of the operator's profile. Raises `Failure`."""
+    path = operator_profile(folder)
     with checking_arguments():
-        profile = read_profile(str(operator_profile(folder)), lambda text: click.echo(f"warning: {text}", err=True))
+        profile = read_profile(str(path), _print_warning)
     if not profile.get("servers") or not profile.get("auth"):
-        raise Failure(f"{operator_profile(folder)}: servers or auth is missing; restore the file", ExitCode.USAGE)
+        raise Failure(f"{path}: servers or auth is missing; restore the file", ExitCode.USAGE)
     return profile
 
 
-def toml(settings: Mapping[str, object]) -> bytes:
-    """Return a line of TOML for each dotted key. JSON and TOML write ASCII texts, numbers and lists in the same way."""
+def _print_warning(text: str) -> None:
+    click.echo(f"warning: {text}", err=True)
+
+
+def encode_toml(settings: Mapping[str, object]) -> bytes:
+    """Return a line of TOML for each dotted key. ASCII strings, numbers and lists look the same in JSON and TOML."""
     return "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items()).encode()
 
 
-def profile_file(servers: str, certificate: str, **further: object) -> bytes:
-    """Return a profile whose client has a certificate."""
+def encode_profile(servers: str, certificate: str, **extra_keys: object) -> bytes:
+    """Return the profile of a client that has a certificate."""
     keys = {"servers": servers, "tls_ca": CLIENTS_CA, "tls_cert": certificate}
-    return b"[default]\n" + toml(keys | further)
+    return b"[default]\n" + encode_toml(keys | extra_keys)
 
 
-def client_files(authority: Authority, name: str, servers: str, **further: object) -> Files:
-    """Return the folder of a client with a new identity. `further` are more keys of its profile."""
+def client_files(authority: Authority, name: str, servers: str, **extra_keys: object) -> Files:
+    """Return the files of a client with a new identity. `extra_keys` are added to its profile."""
     return {
-        PROFILE: profile_file(servers, CLIENT_CERTIFICATE, **further),
+        PROFILE: encode_profile(servers, CLIENT_CERTIFICATE, **extra_keys),
         CLIENT_CERTIFICATE: authority.issue_for_client(name),
         CLIENTS_CA: authority.own_certificate(),
     }
@@ -111,7 +116,7 @@ def create_folder(path: Path, files: Files) -> None:
 
 
 def replace_file(path: Path, content: bytes) -> None:
-    """Write a file in one step, so that a running process reads the old content or the new content."""
+    """Replace a file atomically, so that a running process reads either the old or the new content."""
     with _scratch_beside(path) as scratch:
         _write_private(scratch / "new", content)
         rename(scratch / "new", path)

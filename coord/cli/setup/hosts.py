@@ -1,4 +1,4 @@
-"""The list of a cluster's hosts, from which the names in certificates and the addresses in settings are written."""
+"""The list of a cluster's hosts, which determines the names in certificates and the addresses in settings."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -6,18 +6,18 @@ from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Final, Self
+from typing import Any, Final, Self
 
 import tomli
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.setup.folder import toml
+from coord.cli.setup.folder import encode_toml
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord_protocol.address import MAX_PORT, Address
 
 HOSTS: Final = "hosts.toml"
 
-# Distances from a member's client port to its other ports. Members on one host can have consecutive client ports.
+# Offsets from a member's client port to its other ports. Members on one host can have consecutive client ports.
 PEER_OFFSET: Final = 100
 HTTP_OFFSET: Final = 200
 
@@ -33,7 +33,9 @@ def parse_host(text: str) -> str:
     ('zk1.example.com', '::1')
     """
     with suppress(ValueError):
-        if not (address := ip_address(text)).is_unspecified and "%" not in text:
+        address = ip_address(text)
+        has_zone = "%" in text
+        if not address.is_unspecified and not has_zone:
             return str(address)
     if not _is_dns_name(text.lower()):
         raise ValueError(
@@ -49,16 +51,23 @@ def parse_member(text: str) -> Address:
     >>> [str(parse_member(text)) for text in ("zk1:2000", "fd00::1", "[fd00::1]", "[fd00::1]:2000")]
     ['zk1:2000', '[fd00::1]:0', '[fd00::1]:0', '[fd00::1]:2000']
     """
-    if text.count(":") > 1 and "[" not in text:
+    is_bare_ipv6 = text.count(":") > 1 and "[" not in text
+    if is_bare_ipv6:
         return Address(parse_host(text), 0)
-    host, port = Address.parse(text, default_port=0, lowest_port=1 if re.search(r":\d+$", text) else 0)
+
+    has_port = re.search(r":\d+$", text) is not None
+    lowest_port = 1 if has_port else 0  # 0 stands for a missing port, so it cannot be given explicitly
+    host, port = Address.parse(text, default_port=0, lowest_port=lowest_port)
     if port > MAX_PORT - HTTP_OFFSET:
         raise ValueError(f"{text!r}: the member also uses PORT + {HTTP_OFFSET}; give a lower port")
     return Address(parse_host(host), port)
 
 
 def parse_alias(text: str) -> str:
-    return f"*.{parse_host(text[2:])}" if text.startswith("*.") else parse_host(text)
+    """Like `parse_host`, but also accept a wildcard such as `*.example.com`."""
+    if text.startswith("*."):
+        return "*." + parse_host(text.removeprefix("*."))
+    return parse_host(text)
 
 
 def peer_address(client: Address) -> Address:
@@ -73,36 +82,47 @@ class Hosts:
     """Client address of each member, by id."""
 
     aliases: Sequence[str]
-    """Further names in the certificates of all members."""
+    """Additional names in the certificates of all members."""
 
     @classmethod
     def read(cls, folder: Path) -> Self:
         """Read the list in a cluster's folder. Raises `Failure`."""
         file = folder / HOSTS
         try:
-            match tomli.loads(file.read_text(encoding="utf-8")):
-                case {"aliases": [*aliases], "members": {**listed}, **unknown} if listed and not unknown:
-                    members = {int(str(key)): parse_member(str(text)) for key, text in listed.items()}
-                    if all(0 < member <= MAX_MEMBER_ID and address.port for member, address in members.items()):
-                        return cls(members, [parse_alias(str(alias)) for alias in aliases])
-            raise ValueError(f"expected {_FORMAT}")
+            document = tomli.loads(file.read_text(encoding="utf-8"))
+            return cls._from_document(document)
         except OSError as error:
             remedy = f"if --folder is right, restore the file from a copy, or write it with {_FORMAT}"
             raise Failure(f"{file}: {error.strerror}; {remedy}", ExitCode.NO) from None
         except ValueError as error:
             raise Failure(f"{file}: {error}; correct the file", ExitCode.NO) from None
 
+    @classmethod
+    def _from_document(cls, document: dict[str, Any]) -> Self:
+        """Validate the parsed file. Raises `ValueError`."""
+        aliases = document.get("aliases")
+        listed = document.get("members")
+        has_unknown_keys = bool(document.keys() - {"aliases", "members"})
+        if has_unknown_keys or not isinstance(aliases, list) or not isinstance(listed, dict) or not listed:
+            raise ValueError(f"expected {_FORMAT}")
+
+        members = {int(key): parse_member(str(text)) for key, text in listed.items()}
+        for member, address in members.items():
+            if not 0 < member <= MAX_MEMBER_ID or not address.port:
+                raise ValueError(f"expected {_FORMAT}")
+        return cls(members, [parse_alias(str(alias)) for alias in aliases])
+
     def encode(self) -> bytes:
         comment = b"# Each member's client address, and further names of all members. After a change: coord renew\n"
         members = {f"members.{member}": str(address) for member, address in self.members.items()}
-        return comment + toml({"aliases": list(self.aliases), **members})
+        return comment + encode_toml({"aliases": list(self.aliases), **members})
 
     @property
     def servers(self) -> str:
         """Value of `servers` in a profile."""
         return ",".join(map(str, self.members.values()))
 
-    def names_of(self, member: int) -> list[str]:
+    def certificate_names(self, member: int) -> list[str]:
         """Return the names in a member's certificates."""
         return [self.members[member].host, *self.aliases, "localhost"]  # localhost is the name of a forwarded port
 
@@ -114,6 +134,10 @@ class Hosts:
         """Return the settings with the addresses on which a member listens."""
         host, port = self.members[member]
         # A member with a name listens on all addresses: Debian and Ubuntu resolve a machine's own name to loopback.
-        listening = "0.0.0.0" if _is_dns_name(host) and host != "localhost" else host
-        offsets = {"client": 0, "peer": PEER_OFFSET, "http": HTTP_OFFSET}
-        return {key: str(Address(listening, port + offset)) for key, offset in offsets.items()}
+        if _is_dns_name(host) and host != "localhost":
+            host = "0.0.0.0"
+        return {
+            "client": str(Address(host, port)),
+            "peer": str(Address(host, port + PEER_OFFSET)),
+            "http": str(Address(host, port + HTTP_OFFSET)),
+        }

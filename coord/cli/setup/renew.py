@@ -1,8 +1,8 @@
-"""`coord renew`: write the certificates and the addresses in the folder of a cluster from its list of hosts."""
+"""`coord renew`: renew the certificates in a cluster's folder, and update its addresses from the list of hosts."""
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from pathlib import Path
 
@@ -10,8 +10,16 @@ import click
 
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.parameters import Duration
-from coord.cli.setup.certificates import CA_LIFETIME, LIFETIME
-from coord.cli.setup.folder import PROFILE, folder_option, load_authority, locked, operator_profile, replace_file, toml
+from coord.cli.setup.certificates import CA_LIFETIME, LIFETIME, Authority
+from coord.cli.setup.folder import (
+    PROFILE,
+    encode_toml,
+    folder_option,
+    load_authority,
+    locked,
+    operator_profile,
+    replace_file,
+)
 from coord.cli.setup.hosts import HOSTS, Hosts
 
 
@@ -22,75 +30,129 @@ from coord.cli.setup.hosts import HOSTS, Hosts
     show_default=True, help="Time until the new certificates of members and clients expire.",
 )  # fmt: skip
 def renew(*, folder: Path, valid_for: float) -> None:
-    """Renew the certificates of `coord init` and `coord app`, and print the names of the changed files.
+    """Renew the certificates created by `coord init` and `coord app`, and print the names of the changed files.
 
-    Copy these files to the members and the applications, which read them without a restart. The identities stay the
+    Copy these files to the members and the applications, which pick them up without a restart. The identities stay the
     same, and old and new certificates work together. The old certificates stay valid until they expire.
 
-    The members' certificates get the names in FOLDER/hosts.toml. After a change of that list, the command also writes
-    the new addresses into the members' settings, and into each profile that does not begin with an alias.
+    The members' certificates get the names in FOLDER/hosts.toml. If that list has changed, the command also writes the
+    new addresses into the members' settings, and into each profile whose first server is not an alias.
 
-    The command uses no server, so it also works after the certificates have expired.
+    The command contacts no server, so it also works after the certificates have expired.
     """
     lifetime = timedelta(seconds=valid_for)
     with errors_as_exit_codes(OSError):
-        clients, members = load_authority(folder, "clients"), load_authority(folder, "members")
+        authorities = [load_authority(folder, "clients"), load_authority(folder, "members")]
         with locked(folder):
             hosts = Hosts.read(folder)
-            names = {folder / f"member-{member}": hosts.names_of(member) for member in hosts.members}
-            for file in sorted([*folder.glob("[!.]*/*.pem"), *folder.glob("apps/[!.]*/*.pem")]):
-                target, own = Path(os.path.realpath(file)), names.get(file.parent, [])
-                if file.parent.parent == folder and file.parent.name.startswith("member-") and not own:
-                    click.echo(f"warning: {file} was not renewed, because {HOSTS} does not list its member", err=True)
-                elif _is_readable(target) and (
-                    new := clients.renew(target, lifetime, own) or members.renew(target, lifetime, own)
-                ):
-                    replace_file(target, new)
-                    click.echo(file)
-                else:
-                    reason = "it is not a readable certificate of this cluster's CAs with its key"
-                    click.echo(f"warning: {file} was not renewed, because {reason}", err=True)
-            _write_addresses(folder, hosts)
+            _renew_certificates(folder, hosts, authorities, lifetime)
+            _update_members(folder, hosts)
+            _update_client_profiles(folder, hosts)
+
     copy = f"copy these files to the hosts that use their folders; those in {folder / 'ca'} stay here"
     restart = "restart only a member whose address has changed, and programs that use another client than coord's"
     click.echo(f"next: {copy}\nnext: coord reloads certificates by itself; {restart}", err=True)
+
+
+def _renew_certificates(folder: Path, hosts: Hosts, authorities: Sequence[Authority], lifetime: timedelta) -> None:
+    """Renew all certificates in the folder. Print the name of each renewed file, and warn about the others."""
+    names_by_folder = {folder / f"member-{member}": hosts.certificate_names(member) for member in hosts.members}
+    files = [*folder.glob("[!.]*/*.pem"), *folder.glob("apps/[!.]*/*.pem")]
+    for file in sorted(files):
+        host_names = names_by_folder.get(file.parent, [])
+        belongs_to_member = file.parent.parent == folder and file.parent.name.startswith("member-")
+        if belongs_to_member and not host_names:
+            click.echo(f"warning: {file} was not renewed, because {HOSTS} does not list its member", err=True)
+            continue
+
+        target = Path(os.path.realpath(file))
+        content = _reissue(target, authorities, lifetime, host_names)
+        if content is None:
+            reason = "it is not a readable certificate of this cluster's CAs with its key"
+            click.echo(f"warning: {file} was not renewed, because {reason}", err=True)
+        else:
+            replace_file(target, content)
+            click.echo(file)
+
+
+def _reissue(
+    file: Path, authorities: Sequence[Authority], lifetime: timedelta, host_names: Sequence[str]
+) -> bytes | None:
+    """Return the new content of a certificate's file; None if it is unreadable, or if no CA can renew it."""
+    if not _is_readable(file):
+        return None
+    for authority in authorities:
+        content = authority.renew(file, lifetime, host_names)
+        if content is not None:
+            return content
+    return None
 
 
 def _is_readable(file: Path) -> bool:
     return os.access(file, os.R_OK) and file.is_file()
 
 
-def _write_addresses(folder: Path, hosts: Hosts) -> None:
-    """Update the addresses in settings and profiles.
+def _update_members(folder: Path, hosts: Hosts) -> None:
+    """Update the addresses in the members' settings and profiles.
 
-    The setting `members` keeps its ids, because they decide which members must run to found a cluster. A member that
-    has not moved keeps the addresses on which it listens, which the operator may have restricted.
+    The setting `members` keeps its ids, because they decide which members must run to bootstrap a cluster. A member
+    that has not moved keeps its listening addresses, which the operator may have restricted.
     """
     for member, address in hosts.members.items():
-        own = folder / f"member-{member}"
-        has_moved = _servers_in(own / PROFILE) not in ("", str(address))
-        _set_keys(own / "coord.toml", hosts.peer_settings() | (hosts.listening_settings(member) if has_moved else {}))
-        _set_keys(own / PROFILE, {"servers": str(address)})
-    for profile in operator_profile(folder), *sorted(folder.glob(f"apps/[!.]*/{PROFILE}")):
-        servers, slash, chroot = _servers_in(profile).partition("/")
+        member_folder = folder / f"member-{member}"
+        old_address = _read_servers(member_folder / PROFILE)
+        has_moved = old_address is not None and old_address != str(address)
+
+        settings = hosts.peer_settings()
+        if has_moved:
+            settings |= hosts.listening_settings(member)
+        _set_keys(member_folder / "coord.toml", settings)
+        _set_keys(member_folder / PROFILE, {"servers": str(address)})
+
+
+def _update_client_profiles(folder: Path, hosts: Hosts) -> None:
+    """Update the servers in the operator's and the applications' profiles, unless the first server is an alias."""
+    app_profiles = sorted(folder.glob(f"apps/[!.]*/{PROFILE}"))
+    for profile in [operator_profile(folder), *app_profiles]:
+        value = _read_servers(profile) or ""
+        servers, slash, chroot = value.partition("/")
         if not servers:
             click.echo(f"warning: {profile} was not updated, because it has no readable line `servers`", err=True)
-        elif servers.split(",")[0].rsplit(":", 1)[0].strip("[]") not in hosts.aliases:
+        elif _first_host(servers) not in hosts.aliases:
             _set_keys(profile, {"servers": hosts.servers + slash + chroot})
 
 
-def _servers_in(profile: Path) -> str:
-    """Return the first value of `servers` in a file; "" if the file is unreadable, or lacks the key."""
-    found = re.search(rb'(?m)^servers = "([ -~]*?)"', profile.read_bytes()) if _is_readable(profile) else None
-    return found[1].decode() if found else ""
+def _first_host(servers: str) -> str:
+    """Return the host of the first address in a list such as `[fd00::1]:2181,zk2:2181`."""
+    first_address = servers.split(",", maxsplit=1)[0]
+    host = first_address.rsplit(":", 1)[0]
+    return host.strip("[]")
+
+
+def _read_servers(profile: Path) -> str | None:
+    """Return the first value of `servers` in a file; None if the file is unreadable, or has no such value."""
+    if not _is_readable(profile):
+        return None
+    match = re.search(rb'(?m)^servers = "([ -~]*?)"', profile.read_bytes())  # printable ASCII
+    if match is None or not match[1]:
+        return None
+    return match[1].decode()
 
 
 def _set_keys(file: Path, values: Mapping[str, str]) -> None:
-    """Replace the first line of each key that a file has, and print the file's name if that changes it."""
-    old = new = file.read_bytes() if file.is_file() else b""
+    """Replace the first value of each key that the file already has, and print the file's name if that changes it."""
+    if not file.is_file():
+        return
+
+    old_content = file.read_bytes()
+    content = old_content
     for key, value in values.items():
-        if found := re.search(rf'(?m)^{re.escape(key)} = ".*?"'.encode(), new):
-            new = new[: found.start()] + toml({key: value}).rstrip() + new[found.end() :]
-    if new != old:
-        replace_file(file.resolve(), new)
+        pattern = rf'(?m)^{re.escape(key)} = ".*?"'
+        match = re.search(pattern.encode(), content)
+        if match is not None:
+            assignment = encode_toml({key: value}).rstrip()
+            content = content[: match.start()] + assignment + content[match.end() :]
+
+    if content != old_content:
+        replace_file(file.resolve(), content)
         click.echo(file)
