@@ -1,10 +1,12 @@
-"""coord: a coordination service in the style of ZooKeeper.
+"""Run coord servers from Python, for tests and local development.
 
-    coord.embedded()       a server inside this process, see `coord.testing.local.embedded`
-    coord.open_cluster()   three servers as processes, as in the pytest fixture `coord_cluster`
-    coord.simulated()      a cluster and its clients in virtual time, see `coord.testing.sim.simulated`
+coord is a coordination service in the style of ZooKeeper. This package offers three ways to start it:
 
-`coord.admin` has the calls for operators. The client library is `coord_client`.
+    coord.embedded()       one server inside this process
+    coord.open_cluster()   three servers in separate processes, like the pytest fixture `coord_cluster`
+    coord.simulated()      a simulated cluster and its clients, in virtual time
+
+Applications connect with the client library, `coord_client`. The API for operators is in `coord.admin`.
 """
 
 from importlib import import_module
@@ -42,11 +44,12 @@ _MODULES = {
     "SimulatedWorld": "coord.testing.sim.simulated",
     "simulated": "coord.testing.sim.simulated",
 }
-"""Module of each public name. A module is imported when its name is first used, because the server's code takes a
-quarter of a second to load, and `import coord` must stay fast."""
+"""The module that defines each public name. Modules are imported on first use, because the server's code takes a
+quarter of a second to load and `import coord` must stay fast."""
 
 
 def __getattr__(name: str) -> Any:
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(_MODULES[name]), name)
+    module = import_module(_MODULES[name])
+    return getattr(module, name)

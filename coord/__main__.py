@@ -12,22 +12,30 @@ from coord.platform.unix_tool import run_tool
 OBJECTS_PER_COLLECTION = 100_000
 """Threshold of the garbage collector.
 
-It exceeds the number of objects that a short command creates, because collections would take a sixth of that command's
-time. A server sets its own threshold when it has loaded its state.
+It is higher than the number of objects that a short command creates, because collections would take a sixth of such a
+command's time. A server sets its own threshold after it has loaded its state.
 """
 
 
 def main() -> None:
-    """Run the command line. A server ignores SIGHUP whenever it does not handle it, also during the imports."""
+    """Run the command line."""
     is_server = sys.argv[1:2] == ["serve"]
     if is_server and IS_UNIX:
+        # A server ignores SIGHUP whenever it has no handler for it, which includes the time of the imports.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
+
     gc.set_threshold(OBJECTS_PER_COLLECTION)
-    atexit.register(gc.freeze)  # otherwise Python spends time on collecting all modules at the exit
+    atexit.register(gc.freeze)  # otherwise Python spends time collecting all modules at exit
+
     # A server handles SIGTERM while it serves. Before and after that, the signal ends it at once, which is always safe.
     ending_signals = () if is_server else existing_signals("SIGTERM", "SIGHUP")
-    # On Windows, click would replace values such as `*` and `$HOME`, also in quotes.
-    run_tool(lambda: import_module("coord.cli").main(prog_name="coord", windows_expand_args=False), ending_signals)
+    run_tool(_import_and_run_cli, ending_signals)
+
+
+def _import_and_run_cli() -> None:
+    cli = import_module("coord.cli")
+    # On Windows, click would expand arguments such as `*` and `$HOME`, even if they are quoted.
+    cli.main(prog_name="coord", windows_expand_args=False)
 
 
 if __name__ == "__main__":

@@ -3,9 +3,10 @@
 The check does not require a quorum. Docker Swarm publishes the name of a container only when the container is healthy.
 If health required a quorum, the members of a new cluster would never find each other.
 
-The check finds the server's addresses in the variables, and in the configuration file that its argument names. It asks
-the HTTP port, which also answers if the client port is full. Only a server without an HTTP port is asked at its client
-port. The check sends nothing that the server would refuse, because the server logs each refusal as a warning.
+The check reads the server's addresses from the environment and from the configuration file given as its argument. It
+probes the HTTP port, which answers even when the client port is at its connection limit, and uses the client port only
+if the server has no HTTP port. It sends nothing that the server would refuse, because each refusal is logged as a
+warning.
 """
 
 import os
@@ -30,13 +31,14 @@ READ_BYTES: Final = 64 * 1024  # more than any answer, because unread data would
 def make_tls_hello() -> bytes:
     """Return the first message of a TLS handshake. A server answers it before it needs the client's certificate."""
     output = ssl.MemoryBIO()
-    connection = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), output)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    connection = context.wrap_bio(ssl.MemoryBIO(), output)
     with suppress(ssl.SSLWantReadError):
         connection.do_handshake()
     return output.read()
 
 
-def ask(address: Address, request: bytes) -> None:
+def probe(address: Address, request: bytes) -> None:
     """Send a request, and wait for the start of its answer. Raises `OSError` if no answer arrives."""
     host = "127.0.0.1" if is_wildcard(address.host) else address.host
     with connect_blocking(Address(host, address.port), TIMEOUT, SHORT_LOOKUP_TIMEOUT) as sock:
@@ -46,9 +48,12 @@ def ask(address: Address, request: bytes) -> None:
 
 
 def main(file: Path) -> None:
-    in_file = tomli.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
-    settings = {"client": str(DEFAULT_CLIENT_ADDRESS)} | in_file | settings_in(os.environ)
-    requires_tls = settings.get("tls.required", in_file.get("tls", {}).get("required"))
+    file_settings = tomli.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
+    defaults = {"client": str(DEFAULT_CLIENT_ADDRESS)}
+    settings = defaults | file_settings | settings_in(os.environ)
+    # The environment yields dotted keys, whereas the file has nested tables.
+    file_requires_tls = file_settings.get("tls", {}).get("required")
+    requires_tls = settings.get("tls.required", file_requires_tls)
 
     # Only the server's main loop answers these requests.
     if "http" in settings:
@@ -59,7 +64,7 @@ def main(file: Path) -> None:
         request = make_tls_hello() if requires_tls else b"srvr"
 
     try:
-        ask(Address.parse(settings[key]), request)
+        probe(Address.parse(settings[key]), request)
     except OSError as error:
         sys.exit(f"no answer from {settings[key]}: {error}; if the server has another address, set COORD_{key.upper()}")
 
