@@ -5,8 +5,8 @@
     python examples/live_config.py --set '{"pause": "oops"}'
 
 Each greeting uses the current configuration. An invalid configuration is reported, and the last valid one stays in use.
-If all servers are down for a while, the program continues, and reports that its configuration may be old. If they are
-down at its start, the program begins with the defaults.
+If all servers are down for a while, the program keeps running and reports that its configuration may be stale. If they
+are down when it starts, it begins with the defaults.
 """
 
 import argparse
@@ -26,21 +26,23 @@ class Settings:
     pause: float = 0.5
 
 
-async def tell_changes(config: ConfigCache[Settings]) -> None:
+async def print_changes(config: ConfigCache[Settings]) -> None:
     async with config.changes() as changes:
         async for state in changes:
-            print("value", state.value, "live" if state.is_live else "may be old", flush=True)
+            freshness = "live" if state.is_live else "may be old"
+            print("value", state.value, freshness, flush=True)
             if state.refused is not None:
                 print("refused", state.refused.data.decode(), repr(state.refused.error), flush=True)
 
 
-async def main(servers: str, new: str | None) -> None:
+async def main(servers: str, new_config: str | None) -> None:
     async with connect(servers, wait=False) as client:
-        if new is not None:
-            await client.put(PATH, new.encode(), make_parents=True)
+        if new_config is not None:
+            await client.put(PATH, new_config.encode(), make_parents=True)
             return
+
         async with client.config(PATH, Settings, default=Settings()) as config, anyio.create_task_group() as tasks:
-            tasks.start_soon(tell_changes, config)
+            tasks.start_soon(print_changes, config)
             while True:
                 print(config.value.greeting, flush=True)
                 await anyio.sleep(config.value.pause)
@@ -49,6 +51,7 @@ async def main(servers: str, new: str | None) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
     parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
-    parser.add_argument("--set", dest="new", metavar="JSON", help="write this configuration and exit")
+    parser.add_argument("--set", dest="new_config", metavar="JSON", help="write this configuration and exit")
+    options = parser.parse_args()
     with suppress(KeyboardInterrupt):
-        anyio.run(main, *vars(parser.parse_args()).values())
+        anyio.run(main, options.servers, options.new_config)

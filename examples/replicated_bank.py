@@ -1,4 +1,4 @@
-"""A bank whose accounts are the same in every process. Run these commands in any order, also at the same time:
+"""A bank whose accounts are the same in every process. Run these commands in any order, or concurrently:
 
     python examples/replicated_bank.py deposit ann 5
     python examples/replicated_bank.py transfer bob 1000 --to ann
@@ -22,7 +22,7 @@ class Account:
 
 
 class Overdrawn(Exception):
-    """The account has less money than a transfer takes."""
+    """The account does not have enough money for a transfer."""
 
 
 def deposit(draft: Draft[Account], name: str, amount: int) -> int:
@@ -60,5 +60,5 @@ if __name__ == "__main__":
     parser.add_argument("amount", type=int)
     parser.add_argument("--to", default="savings", help="the account that receives a transfer")
     parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
-    given = parser.parse_args()
-    anyio.run(main, given.servers, given.action, given.account, given.amount, given.to)
+    options = parser.parse_args()
+    anyio.run(main, options.servers, options.action, options.account, options.amount, options.to)

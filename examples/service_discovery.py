@@ -9,6 +9,7 @@ once. A killed server disappears when its session expires; until then, the calle
 """
 
 import argparse
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -29,12 +30,13 @@ class Greeter:
 
 async def serve(servers: str, name: str) -> None:
     listener = await anyio.create_tcp_listener(local_host="127.0.0.1")
-    own = Greeter("127.0.0.1", listener.extra(SocketAttribute.local_port))
+    port = listener.extra(SocketAttribute.local_port)
+    record = Greeter("127.0.0.1", port)
     async with (
         connect(servers, name=name, session_timeout=4.0) as client,
         stop_on_signals(client),
         client.replicated(GREETERS, Greeter) as greeters,
-        greeters.register(name, own),
+        greeters.register(name, record),
     ):
         print(name, "serves", flush=True)
 
@@ -43,21 +45,27 @@ async def serve(servers: str, name: str) -> None:
                 # NodeExists: a newer server has registered this name, and its record must stay.
                 with suppress(anyio.BrokenResourceError, ConnectionLost, NodeExists):
                     await caller.send(f"hello from {name}".encode())
-                    own.calls += 1
-                    await greeters.set(name, own)
+                    record.calls += 1
+                    await greeters.set(name, record)
 
         await listener.serve(answer)
+
+
+async def call_any(greeters: Iterable[Greeter]) -> None:
+    """Call the server with the fewest calls. If that fails, try the next one."""
+    for greeter in sorted(greeters, key=lambda greeter: greeter.calls):
+        with suppress(OSError, anyio.EndOfStream):
+            async with await anyio.connect_tcp(greeter.address, greeter.port) as server:
+                greeting = await server.receive()
+                print(greeting.decode(), flush=True)
+                return
 
 
 async def call(servers: str, name: str) -> None:
     async with connect(servers, name=name) as client, client.replicated(GREETERS, Greeter) as greeters:
         while True:
-            print(len(greeters), "servers", flush=True)  # reads come from memory, and follow each change
-            for greeter in sorted(greeters.values(), key=lambda each: each.calls):
-                with suppress(OSError, anyio.EndOfStream):
-                    async with await anyio.connect_tcp(greeter.address, greeter.port) as server:
-                        print((await server.receive()).decode(), flush=True)
-                        break
+            print(len(greeters), "servers", flush=True)  # reads come from a local cache, which follows each change
+            await call_any(greeters.values())
             await anyio.sleep(0.2)
 
 
@@ -67,5 +75,6 @@ if __name__ == "__main__":
     parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
     parser.add_argument("--name", default="a", help="name of this process")
     options = parser.parse_args()
+    role = serve if options.role == "serve" else call
     with suppress(KeyboardInterrupt):
-        anyio.run(serve if options.role == "serve" else call, options.servers, options.name)
+        anyio.run(role, options.servers, options.name)

@@ -12,10 +12,10 @@ The whole state is stored in znodes, so no worker is special:
 What happens once, and what may be repeated:
 
 * Each job gets exactly one result, because one transaction removes the job from the queue and writes its result.
-* SIGTERM and Ctrl-C repeat no work. The worker hands the leadership on, finishes its job, and exits with 0.
+* SIGTERM and Ctrl-C repeat no work. The worker hands over its leadership, finishes its job, and exits with 0.
 * A failure may repeat the work on a job. If a worker dies before that transaction, another worker starts the job again.
 * A job that has failed ten times gets no result. It becomes a dead letter in /pool/jobs/dead.
-* Only the present leader can write the report. The fence refuses a write of a former leader, however late it arrives.
+* Only the current leader can write the report. The fence refuses a former leader's write, however late it arrives.
 """
 
 import argparse
@@ -25,13 +25,17 @@ import anyio
 
 from coord_client import Client, Create, Item, Leadership, Set, connect, stop_on_signals
 
-JOBS, RESULTS, REPORT, LEADER = "/pool/jobs", "/pool/results", "/pool/report", "/pool/leader"
+JOBS = "/pool/jobs"
+RESULTS = "/pool/results"
+REPORT = "/pool/report"
+LEADER = "/pool/leader"
+
 SERVER_TIMEOUT = 120  # seconds for which the worker waits for a server; the default is only the session timeout
 MAX_HOLD = 30  # seconds without a report after which a hung leader is replaced
 
 
 async def do_job(client: Client, job: Item[bytes]) -> None:
-    """Do one job. A planned stop waits for this function. A lost session cancels it before the job moves."""
+    """Do one job. A graceful shutdown waits for it. If the session is lost, it is cancelled before the job moves on."""
     print(client.name, "begins", job.value.decode(), flush=True)
     await anyio.sleep(0.4)  # your work goes here
     await job.consume(Create(f"{RESULTS}/result-", job.value, sequence=True))
@@ -42,9 +46,11 @@ async def report_progress(client: Client, leadership: Leadership) -> None:
     """Write the report each second. This function ends before another worker can lead."""
     print(client.name, "leads with token", leadership.token, flush=True)
     while not leadership.should_stop():
-        done, left = await client.count_descendants(RESULTS), await client.queue(JOBS).size()
-        await client.transaction(leadership.fence(), Set(REPORT, f"{done} done, {left} left".encode()))
-        leadership.renew()
+        done = await client.count_descendants(RESULTS)
+        left = await client.queue(JOBS).size()
+        report = f"{done} done, {left} left"
+        await client.transaction(leadership.fence(), Set(REPORT, report.encode()))
+        leadership.renew()  # restarts the MAX_HOLD timer
         await leadership.sleep(1)
 
 
@@ -65,8 +71,9 @@ async def main(servers: str, name: str, new_jobs: int, session_timeout: float) -
         jobs = client.queue(JOBS)
         await jobs.put_all(f"image-{number}.jpg".encode() for number in range(new_jobs))
 
-        # Both calls continue by themselves after a lost connection or an expired session.
-        async with client.election(LEADER, max_hold=MAX_HOLD).running(partial(report_progress, client)):
+        # Both calls resume automatically after a lost connection or an expired session.
+        election = client.election(LEADER, max_hold=MAX_HOLD)
+        async with election.running(partial(report_progress, client)):
             await jobs.run(partial(do_job, client))
 
 

@@ -3,8 +3,8 @@
     export COORD_SERVERS=127.0.0.1:2181 CELERY_BROKER_URL=redis://127.0.0.1
     coord elect /services/beat -- celery -A celery_beat beat
 
-Beat stores the time of each task's last run in a local file. So after a failover, the next beat may send a task that
-the previous one has sent. A task that must not be repeated also uses `once_per`.
+Beat stores the time of each task's last run in a local file, so after a failover the new beat may send a task that the
+old one has already sent. If a task is not idempotent, guard it with `once_per` as well.
 """
 
 import os

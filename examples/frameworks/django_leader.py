@@ -1,10 +1,10 @@
-"""Django under gunicorn with threads: one worker runs a background task, all run jobs, and all start without coord.
+"""Django under gunicorn: one worker runs a background task, and all workers run jobs. They start even if coord is down.
 
     export COORD_SERVERS=127.0.0.1:2181
     gunicorn --workers 2 --threads 4 --config python:django_leader django_leader:application
 
-In a real project, the two hooks belong into `gunicorn.conf.py`, and the part for Django is your own application.
-`--worker-class gevent` works as well. After SIGTERM, a worker hands over its leadership, and finishes its job.
+In a real project, the two hooks belong in `gunicorn.conf.py`, and the Django part is your own application.
+`--worker-class gevent` works as well. On SIGTERM, a worker hands over its leadership and finishes its current job.
 """
 
 import os
@@ -27,7 +27,7 @@ def send_reminders(leadership: Leadership) -> None:
 
 
 def send_mail(item: Item[bytes]) -> None:
-    """Runs in its own thread, in each process. A planned stop does not interrupt it."""
+    """Runs in its own thread, in each process. A graceful shutdown does not interrupt it."""
     print(f"process {os.getpid()} begins {item.name}", flush=True)
     time.sleep(float(item.value))  # stands for the work
 

@@ -43,7 +43,7 @@ async def order_lock(request: Request, number: int) -> AsyncIterator[Held]:
         yield held
 
 
-# With scope="function", the lock is released before the response is sent. So the response can report a loss.
+# With scope="function", the lock is released before the response is sent, so the response can report a lost lock.
 @app.post("/orders/{number}")
 async def ship(held: Annotated[Held, Depends(order_lock, scope="function")], seconds: float = 0) -> dict[str, int]:
     await asyncio.sleep(seconds)  # cancelled if the lock is lost
@@ -58,6 +58,6 @@ def invoice_lock(request: Request, number: int) -> Iterator[SyncHeld]:
 @app.post("/invoices/{number}")
 def bill(held: Annotated[SyncHeld, Depends(invoice_lock, scope="function")], seconds: float = 0) -> dict[str, int]:
     for _ in range(round(seconds * 10)):
-        held.check()  # a thread is not cancelled, so it checks before each step
+        held.check()  # a thread cannot be cancelled, so it checks the lock before each step
         time.sleep(0.1)
     return {"token": held.token}

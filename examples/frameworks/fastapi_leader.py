@@ -1,8 +1,8 @@
-"""FastAPI with several workers: one of them runs a background task, all run jobs, and all start without coord.
+"""FastAPI: one worker runs a background task, and all workers run jobs. They start even if coord is down.
 
     COORD_SERVERS=127.0.0.1:2181 uvicorn --workers 2 fastapi_leader:app
 
-After SIGTERM, a worker hands over its leadership, and finishes its job.
+On SIGTERM, a worker hands over its leadership and finishes its current job.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ async def send_reminders(leadership: Leadership) -> None:
 
 
 async def send_mail(item: Item[bytes]) -> None:
-    """Runs in each process. A planned stop does not interrupt it."""
+    """Runs in each process. A graceful shutdown does not interrupt it."""
     print(f"process {os.getpid()} begins {item.name}", flush=True)
     await asyncio.sleep(float(item.value))  # stands for the work
 

@@ -22,7 +22,7 @@ async def client(coord_server: EmbeddedServer) -> AsyncIterator[Client]:
 
 @pytest_asyncio.fixture
 async def held(client: Client) -> AsyncIterator[Held]:
-    # Not `async with`: the fixture's two halves and the test run in three different tasks.
+    # Not `async with`, because the fixture's setup, the test and the teardown run in three different tasks.
     lock = client.lock("/locks/report")
     yield await lock.acquire()
     await lock.release()

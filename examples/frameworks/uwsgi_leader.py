@@ -4,7 +4,7 @@ r"""uWSGI: one worker runs a background task, and all workers run jobs.
     uwsgi --http-socket :8000 --master --processes 2 --enable-threads --module uwsgi_leader \
         --hook-master-start 'unix_signal:15 gracefully_kill_them_all'
 
-The last option makes SIGTERM a graceful shutdown. A worker then hands over its leadership, and finishes its job.
+The last option makes SIGTERM a graceful shutdown: a worker hands over its leadership and finishes its current job.
 """
 
 import os
@@ -25,12 +25,12 @@ def send_reminders(leadership: Leadership) -> None:
 
 
 def send_mail(item: Item[bytes]) -> None:
-    """Runs in its own thread, in each process. A planned stop does not interrupt it."""
+    """Runs in its own thread, in each process. A graceful shutdown does not interrupt it."""
     print(f"process {os.getpid()} begins {item.name}", flush=True)
     time.sleep(float(item.value))  # stands for the work
 
 
-background = ExitStack()  # it stays open: the exit of the worker is a planned stop of both functions
+background = ExitStack()  # never closed: when the worker exits, both functions get a graceful shutdown
 
 
 def start_worker() -> None:

@@ -13,7 +13,8 @@ from examples.replicated_bank import Account, Overdrawn, deposit, transfer
 
 @pytest.mark.trio
 async def test_refused_transfer_changes_nothing(coord_world: coord.SimulatedWorld) -> None:
-    async with (await coord_world.connect()).replicated("/bank", Account) as accounts:
+    client = await coord_world.connect()
+    async with client.replicated("/bank", Account) as accounts:
         await accounts.update(lambda draft: deposit(draft, "ann", 5))
 
         with pytest.raises(Overdrawn):
@@ -26,15 +27,17 @@ async def test_refused_transfer_changes_nothing(coord_world: coord.SimulatedWorl
 async def pay_bob(client: Client, balances: list[int]) -> None:
     async with client.replicated("/bank", Account) as accounts:
         for _ in range(20):
-            balances.append(await accounts.update(lambda draft: transfer(draft, "ann", "bob", 1)))
+            balance = await accounts.update(lambda draft: transfer(draft, "ann", "bob", 1))
+            balances.append(balance)
             assert sum(account.balance for account in accounts.values()) == 60
 
 
 @pytest.mark.trio
 async def test_each_transfer_counts_once(coord_world: coord.SimulatedWorld) -> None:
     clients = [await coord_world.connect() for _ in range(3)]
+    observer = await coord_world.connect()
     balances: list[int] = []
-    async with (await coord_world.connect()).replicated("/bank", Account) as accounts:
+    async with observer.replicated("/bank", Account) as accounts:
         await accounts.set("ann", Account(60))
         async with trio.open_nursery() as nursery:
             for client in clients:

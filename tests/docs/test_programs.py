@@ -21,7 +21,7 @@ EXPECTED = {  # output that shows that all commands of a program have worked
     "live_config.py": "good evening.*refused.*oops.*good evening",
     "replicated_bank.py": "ann has .*refused: bob has.*ann has ",
     "service_discovery.py": "a serves.*hello from a",
-    "threads_lock.py": "w1-3 turn=.*w1-3 turn=",
+    "threads_lock.py": "w1-3 number=.*w1-3 number=",
     "worker_pool.py": "w1 leads.*w1 done.*w1 done",
 }
 
