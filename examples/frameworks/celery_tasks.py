@@ -7,8 +7,8 @@
 Celery forks its worker processes, so each process opens its own client.
 """
 
-import functools
 import os
+import threading
 
 from celery import Celery
 
@@ -16,20 +16,26 @@ from coord_client.sync import Client, Create, connect
 
 app = Celery("reports")
 
+SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
 
-@functools.cache
-def client_of(process: int) -> Client:
-    return connect(os.environ.get("COORD_SERVERS", "127.0.0.1:2181"), name=f"celery {process}")
+# Both are keyed by process id, because a forked process must not use its parent's client or lock.
+_clients: dict[int, Client] = {}
+_connect_locks: dict[int, threading.Lock] = {}
 
 
-def coordination() -> Client:
-    """Return the client of this process, and open it if necessary."""
-    return client_of(os.getpid())
+def get_client() -> Client:
+    """Return this process's client, and connect on first use. Concurrent threads get the same client."""
+    pid = os.getpid()
+    lock = _connect_locks.setdefault(pid, threading.Lock())
+    with lock:
+        if pid not in _clients:
+            _clients[pid] = connect(SERVERS, name=f"celery {pid}")
+        return _clients[pid]
 
 
 @app.task
 def write_report(day: str) -> None:
-    client = coordination()
+    client = get_client()
     client.ensure_path("/reports")
     with client.lock("/locks/report", timeout=30) as held:
         if client.exists(f"/reports/{day}") is None:  # a broker may deliver a task twice

@@ -6,27 +6,34 @@ With `--preload`, the master process runs this module and then forks. A worker c
 opens its own. Each client is closed when its process exits.
 """
 
-import functools
 import os
+import threading
 from wsgiref.types import StartResponse, WSGIEnvironment
 
 from coord_client.sync import Client, connect
 
+SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
 
-@functools.cache
-def client_of(process: int) -> Client:
-    return connect(os.environ.get("COORD_SERVERS", "127.0.0.1:2181"), name=f"gunicorn {process}")
-
-
-def coordination() -> Client:
-    """Return the client of this process, and open it if necessary."""
-    return client_of(os.getpid())
+# Both are keyed by process id, because a forked process must not use its parent's client or lock.
+_clients: dict[int, Client] = {}
+_connect_locks: dict[int, threading.Lock] = {}
 
 
-coordination().ensure_path("/site")  # the start fails if no server can be reached
+def get_client() -> Client:
+    """Return this process's client, and connect on first use. Concurrent threads get the same client."""
+    pid = os.getpid()
+    lock = _connect_locks.setdefault(pid, threading.Lock())
+    with lock:
+        if pid not in _clients:
+            _clients[pid] = connect(SERVERS, name=f"gunicorn {pid}")
+        return _clients[pid]
+
+
+get_client().ensure_path("/site")  # the start fails if no server can be reached
 
 
 def app(environment: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
-    visits = coordination().counter("/site/visits").add(1).value
+    client = get_client()
+    visits = client.counter("/site/visits").add(1).value
     start_response("200 OK", [("Content-Type", "text/plain")])
-    return [f"visit {visits}, served by {coordination().name}\n".encode()]
+    return [f"visit {visits}, served by {client.name}\n".encode()]
