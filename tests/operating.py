@@ -5,7 +5,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from coord.admin import Admin
 from coord_client.sync import Client
-from coord_client.sync._facade import unwrapped
+from coord_client.sync._facade import unwrap_facades
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -15,7 +15,7 @@ def operate(
     client: Client, call: Callable[Concatenate[Admin, P], Awaitable[T]], *args: P.args, **kwargs: P.kwargs
 ) -> T:
     """Call a method of `Admin` with the session of `client`, and block: `operate(client, Admin.snapshot)`."""
-    portal, (target,) = unwrapped(client)
+    portal, (target,) = unwrap_facades(client)
 
     async def run() -> T:
         return await call(Admin(target), *args, **kwargs)

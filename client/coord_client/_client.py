@@ -21,9 +21,9 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import made_by
 from coord_client._session.session import Session
 from coord_client.crdt import Crdts
-from coord_client.recipes._codec import codec_for
+from coord_client.recipes._codec import build_codec
 from coord_client.recipes._common.contender import Layout
-from coord_client.recipes.config import ConfigCache, config, parser_for
+from coord_client.recipes.config import ConfigCache, build_parser, config
 from coord_client.recipes.counter import Counter
 from coord_client.recipes.election import Election, Leadership, choose_election_format
 from coord_client.recipes.holding import Held
@@ -50,7 +50,8 @@ class Client(BaseClient):
 
     `connect` creates the client, which cannot be used after it is closed.
 
-    Leases, CRDTs and all recipes except `config` need coord's servers. On ZooKeeper, they raise `ExtensionUnavailable`.
+    Leases, CRDTs and all recipes except `config` need coord's servers. On ZooKeeper, they raise
+    `ExtensionUnavailable`.
     """
 
     def __init__(self, *, session: Session, default_acl: tuple[ACL, ...]) -> None:
@@ -344,7 +345,7 @@ class Client(BaseClient):
 
         Returns a `Queue`.
         """
-        codec = codec_for(path, kind, converter)
+        codec = build_codec(path, kind, converter)
         return Queue(
             client=self,
             path=path,
@@ -454,7 +455,7 @@ class Client(BaseClient):
         - The error of the conversion: the data is invalid, and there is no `default`.
         - `NoAuth`: the client may not read the znode.
         """
-        return config(self, path, parser_for(path, kind, parse, converter), default)
+        return config(self, path, build_parser(path, kind, parse, converter), default)
 
     @overload
     def replicated(self, path: str) -> AbstractAsyncContextManager[Replicated[bytes]]: ...

@@ -16,7 +16,7 @@ from coord_client._client import Client
 from coord_client._profiles.settings import choose_settings
 from coord_client._runtime.event_loop import check_event_loop
 from coord_client._runtime.misuse import checked_scope
-from coord_client._runtime.timeouts import seconds_of
+from coord_client._runtime.timeouts import timeout_to_seconds
 from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
 from coord_client._session.dialing import Dial, dial_tcp
@@ -182,7 +182,9 @@ async def open_client(
         look_up_timeout = LOOK_UP_TIMEOUT if connect_timeout is None else 0.0
     options = SessionOptions(
         session_timeout=session_timeout,
-        connect_timeout=session_timeout if connect_timeout is None else seconds_of(connect_timeout, "connect_timeout"),
+        connect_timeout=session_timeout
+        if connect_timeout is None
+        else timeout_to_seconds(connect_timeout, "connect_timeout"),
         look_up_timeout=look_up_timeout,
         retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
         drift=drift,

@@ -29,10 +29,10 @@ class Address(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     @classmethod
-    def parse(cls, text: str, default_port: int | None = None, lowest_port: int = 1) -> Address:
+    def parse(cls, text: str, default_port: int | None = None, min_port: int = 1) -> Address:
         """Parse HOST:PORT. Raises `ValueError`.
 
-        `default_port` is used if `text` has no port. Pass 0 as `lowest_port` for an address to listen on, where port 0
+        `default_port` is used if `text` has no port. Pass 0 as `min_port` for an address to listen on, where port 0
         lets the kernel choose a port. An IPv6 address needs brackets if the port may be omitted: `::1:5` would be
         ambiguous.
 
@@ -45,10 +45,10 @@ class Address(NamedTuple):
             has_brackets = found["ip"] is not None
             must_be_ipv6 = has_brackets or (":" in host and default_port is None)
             is_valid = _is_ipv6(host) if must_be_ipv6 else _is_host_name(host)
-            if is_valid and port is not None and lowest_port <= port <= MAX_PORT:
+            if is_valid and port is not None and min_port <= port <= MAX_PORT:
                 return cls(host, port)
         raise ValueError(
-            f"{text!r}: expected HOST:PORT with a port from {lowest_port} to {MAX_PORT},"
+            f"{text!r}: expected HOST:PORT with a port from {min_port} to {MAX_PORT},"
             " such as 127.0.0.1:2181 or [::1]:2181"
         )
 

@@ -122,12 +122,12 @@ def with_sequence(path: str, creates: int) -> str | None:
     return path + str(number).zfill(SEQUENCE_DIGITS)
 
 
-def sequence_of(path: str) -> int | None:
+def parse_sequence(path: str) -> int | None:
     """Return the number at the end of a sequential znode's name; None if the name has no number.
 
     The result is never negative, because a minus sign cannot be told from a dash at the end of the name's prefix.
 
-    >>> sequence_of("/q/n-0000000007"), sequence_of("/q/n")
+    >>> parse_sequence("/q/n-0000000007"), parse_sequence("/q/n")
     (7, None)
     """
     digits = path[-SEQUENCE_DIGITS:]

@@ -137,12 +137,12 @@ def parse_policy(text: str) -> Policy:
     return policy
 
 
-def type_mismatch(expected: DataType | None, actual: DataType | None) -> str:
+def describe_type_mismatch(expected: DataType | None, actual: DataType | None) -> str:
     """Return why a request for the CRDT type `expected` is refused in a subtree of type `actual`; "" if it is not.
 
     `expected` is None for a request that accepts any type. `actual` is None outside CRDT subtrees.
 
-    >>> type_mismatch(DataType.MAXIMUM, DataType.SET)
+    >>> describe_type_mismatch(DataType.MAXIMUM, DataType.SET)
     'the subtree has type=set, and this request needs a subtree with kind=crdt type=max'
     """
     needed = f"kind=crdt type={expected or '…'}"
@@ -155,10 +155,10 @@ def type_mismatch(expected: DataType | None, actual: DataType | None) -> str:
     return f"the subtree has type={actual}, and this request needs a subtree with {needed}"
 
 
-def reason_for(code: int, path: str) -> str:
+def explain_refusal(code: int, path: str) -> str:
     """Return why servers refuse to write the system znode `path` with this error code; "" for other znodes.
 
-    >>> reason_for(Code.NOT_EMPTY, "/zookeeper/policy/visits")
+    >>> explain_refusal(Code.NOT_EMPTY, "/zookeeper/policy/visits")
     'the subtree /visits must be empty to get a CRDT policy; to end one, run `coord policy clear`'
     """
     if not path.startswith("/zookeeper/"):

@@ -23,8 +23,8 @@ from coord.admin.server_status import read_status
 from coord_client import Client
 from coord_client._grants.blocks import outside_of_blocks
 from coord_client._operations.pages import ChildPages
-from coord_client._operations.policies import crdt_type, read_policy, require_policies
-from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
+from coord_client._operations.policies import read_crdt_type, read_policy, require_policies
+from coord_client._runtime.timeouts import REPLY_TIMEOUT, timeout_to_seconds
 from coord_client._session.request import Request
 from coord_client._session.session import Session
 from coord_protocol.arguments import require_seconds, require_type
@@ -62,7 +62,7 @@ async def find_crdt_subtrees(client: Client, path: str) -> dict[str, DataType]:
 
     If `path` is in a CRDT subtree, the result has `path` as the only root.
     """
-    if (type_ := await crdt_type(client, path)) is not None:
+    if (type_ := await read_crdt_type(client, path)) is not None:
         return {path: type_}
 
     session = client.session
@@ -99,7 +99,7 @@ def _time_limit(client: Client, server_path: str, timeout: float) -> Iterator[fl
     """Yield the time at which the block stops waiting for other members. Cancel the block if the server is silent."""
     require_seconds(timeout=timeout)
     # The additional time is for the reads that explain which member is missing.
-    with anyio.move_on_after(seconds_of(timeout) + REPLY_TIMEOUT):
+    with anyio.move_on_after(timeout_to_seconds(timeout) + REPLY_TIMEOUT):
         yield anyio.current_time() + timeout
         return
     path = client.session.chroot.to_client(server_path)

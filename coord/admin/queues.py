@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple, get_args
 from coord_client import Client, Delete
 from coord_client._operations.transaction import Extension, commit
 from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_client.recipes.queue._claims import SETTLED_AT_ONCE, settlement
+from coord_client.recipes.queue._claims import SETTLE_BATCH_SIZE, build_settlement
 from coord_client.recipes.queue._retries import Verdict
 from coord_protocol.errors import NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import join, split
@@ -194,8 +194,8 @@ async def settle_items(client: Client, items: Sequence[FoundItem], how: Settleme
     Return the settled items. An item that has changed since it was found is skipped.
     """
     settled = []
-    for start in range(0, len(items), SETTLED_AT_ONCE):
-        batch = list(items[start : start + SETTLED_AT_ONCE])
+    for start in range(0, len(items), SETTLE_BATCH_SIZE):
+        batch = list(items[start : start + SETTLE_BATCH_SIZE])
         while batch:
             steps = [(item, op) for item in batch for op in _build_operations(item, how)]
             try:
@@ -212,4 +212,4 @@ async def settle_items(client: Client, items: Sequence[FoundItem], how: Settleme
 
 
 def _build_operations(item: FoundItem, how: Settlement) -> list[Delete | Extension]:
-    return [*map(Delete, item.claims), settlement(item.path, Verdict(how))]
+    return [*map(Delete, item.claims), build_settlement(item.path, Verdict(how))]

@@ -37,7 +37,7 @@ from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, ROOT, SYS
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, is_valid_path, parent_of
-from coord_protocol.policies import POLICY_PATH, reason_for
+from coord_protocol.policies import POLICY_PATH, explain_refusal
 from coord_protocol.printable import printable
 from coord_protocol.records import MAX_ACL_ENTRIES
 
@@ -221,10 +221,10 @@ class _Validation:
         else:
             code = self._refusal(path, znode.data)
             if code and (znode.child_count or path.endswith(STATS)) and not self._refusal(path, None):
-                self._drop_data(path, reason_for(code, path), remedy)
+                self._drop_data(path, explain_refusal(code, path), remedy)
                 code = None
         if code:
-            self._drop_subtree(path, reason_for(code, path), remedy)
+            self._drop_subtree(path, explain_refusal(code, path), remedy)
             return False
         parent_path = parent_of(path)
         childless = replace(self._znodes[path], children=None, child_count=0)

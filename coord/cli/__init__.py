@@ -167,9 +167,9 @@ class LazyGroup(click.Group):
 
     @_exiting_on_interruption()
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        return super().parse_args(ctx, self.reordered(ctx, args))
+        return super().parse_args(ctx, self.reorder_arguments(ctx, args))
 
-    def reordered(self, ctx: click.Context, args: list[str]) -> list[str]:
+    def reorder_arguments(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Return the arguments, with the `CONNECTION_OPTIONS` that precede the command's name moved behind that name.
 
         Options that the command lacks are dropped, so that an alias such as `coord --timeout 9` fits all commands.

@@ -18,26 +18,26 @@ NEWEST_KEPT: Final[Annotated[int, Limit(smallest=2)]] = 512
 class Durations:
     """Statistics of durations in seconds. One thread adds values; any thread may read."""
 
-    __slots__ = ("_newest", "count", "greatest", "least", "total")
+    __slots__ = ("_newest", "count", "max_seconds", "min_seconds", "total")
 
     def __init__(self) -> None:
-        self.least = inf
-        self.greatest = 0.0
+        self.min_seconds = inf
+        self.max_seconds = 0.0
         self.total = 0.0
         self.count = 0
         self._newest: deque[float] = deque(maxlen=NEWEST_KEPT)
 
     def add(self, seconds: float) -> None:
-        self.least = min(self.least, seconds)
-        self.greatest = max(self.greatest, seconds)
+        self.min_seconds = min(self.min_seconds, seconds)
+        self.max_seconds = max(self.max_seconds, seconds)
         self.total += seconds
         self.count += 1
         self._newest.append(seconds)
 
     def forget_extremes(self) -> None:
-        """Reset `least` and `greatest`. The totals continue, because rates are computed from them."""
-        self.least = inf
-        self.greatest = 0.0
+        """Reset `min_seconds` and `max_seconds`. The totals continue, because rates are computed from them."""
+        self.min_seconds = inf
+        self.max_seconds = 0.0
 
     def statistics(self) -> DurationStatistics:
         """Return the totals and the recent quantiles in milliseconds, for the status."""
@@ -46,8 +46,8 @@ class Durations:
         return DurationStatistics(
             samples=self.count,
             total_ms=_ms(self.total),
-            min_ms=_ms(self.least) if self.least < inf else 0.0,
-            max_ms=_ms(self.greatest),
+            min_ms=_ms(self.min_seconds) if self.min_seconds < inf else 0.0,
+            max_ms=_ms(self.max_seconds),
             p50_ms=p50,
             p95_ms=p95,
             p99_ms=p99,

@@ -2,7 +2,7 @@
 
 # Not python:slim, whose standard library has no bytecode: an unprivileged server would compile it at each start.
 # netcat is for the health checks in compose files and charts: `echo ruok | nc localhost 2181`.
-# Not Debian 12 or older: its OpenSSL 3.0 needs several times as much processor time for a TLS handshake.
+# Not Debian 12 or older: its OpenSSL 3.0 needs several times as much CPU time for a TLS handshake.
 FROM debian:trixie-slim AS base
 RUN apt-get update \
     && apt-get install -y --no-install-recommends netcat-openbsd python3 tini \

@@ -106,7 +106,7 @@ def check_writable(path: str | Path) -> None:
         raise OSError(code, os.strerror(code), str(path))
 
 
-def birth_of(path: str) -> int:
+def read_birth(path: str) -> int:
     """Return a number that a directory entry keeps for its whole life, and that its copies lack. Raises `OSError`.
 
     On Linux this is the time of its creation in ns, which no program can set. Without such times it is the file handle,
@@ -198,7 +198,7 @@ def has_writer(path: Path) -> bool:
     set_signal = getattr(fcntl, "F_SETSIG", None)
 
     # NFS refuses each lease for which its server has granted no delegation.
-    if set_lease is None or set_signal is None or (file_system_of(path) or "").startswith(("nfs", "cifs", "smb")):
+    if set_lease is None or set_signal is None or (find_file_system(path) or "").startswith(("nfs", "cifs", "smb")):
         return False
     try:
         with path.open("rb") as file:  # closing the file ends the lease
@@ -209,7 +209,7 @@ def has_writer(path: Path) -> bool:
     return False
 
 
-def file_system_of(place: Path) -> str | None:
+def find_file_system(place: Path) -> str | None:
     """Return the type of the file system that contains `place`, such as "ext4"; None if the kernel does not tell."""
     try:
         mounts = Path("/proc/self/mounts").read_text().splitlines()

@@ -210,7 +210,7 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
     if _ending_signals:
         return  # timeout(1) and a closing terminal send their signal twice, and the cleanup must go on
     _ending_signals.append(number)
-    # trio and asyncio install a handler for SIGINT, which raises the exception at a place where that is safe.
+    # trio installs a handler for SIGINT, which raises the exception at a place where that is safe.
     handler = signal.getsignal(signal.SIGINT)
     if not callable(handler):
         handler = signal.default_int_handler

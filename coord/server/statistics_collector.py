@@ -110,7 +110,7 @@ class StatisticsCollector:
             baseline=self._baseline,
             configuration=partial(_configuration, self._settings, self._directory, mode),
             mode=mode,
-            leading=_leading(replica),
+            leading=_collect_leader_statistics(replica),
             membership=(machine.znodes[CONFIG_PATH].data or b"").decode(),
             clients=_clients(replica, self._hub.clients),
             resources=Resources(
@@ -240,7 +240,7 @@ def _mode(status: ServerStatus, replica: Replica) -> Mode | None:
     return modes.get(status.role, Mode.OBSERVER)
 
 
-def _leading(replica: Replica) -> LeaderStatistics | None:
+def _collect_leader_statistics(replica: Replica) -> LeaderStatistics | None:
     """Return the leader's view of the other members; None unless this server leads a cluster of several members."""
     raft = replica.raft
     if not isinstance(raft.role, Leader) or raft.configuration.members == (raft.member,):

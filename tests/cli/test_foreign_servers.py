@@ -109,7 +109,7 @@ async def test_learned_server_gets_credentials_only_if_it_is_of_the_same_cluster
         relay(ours.address, with_second_member(learned.address)) as named,
     ):
         cluster = ClusterOptions(named.address, AUTH)
-        await ask_cluster(cluster.addresses, cluster.status_of)
+        await ask_cluster(cluster.addresses, cluster.fetch_status)
 
     assert learned.received
     assert PASSWORD in named.received

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 import coord.cli
 from coord.cli import COMMANDS, main
-from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes, exit_code_of
+from coord.cli.common.exit_codes import ExitCode, Failure, choose_exit_code, errors_as_exit_codes
 from coord_protocol import errors
 from coord_protocol.errors import ConnectionLost, CoordError, NoNode, OperationTimeout
 from tests.cli.commands import all_commands
@@ -60,7 +60,7 @@ def test_every_error_has_documented_exit_code() -> None:
     kinds = [each for _, each in inspect.getmembers(errors, inspect.isclass) if issubclass(each, CoordError)]
 
     assert len(kinds) > 30
-    assert {exit_code_of(kind.__new__(kind)) for kind in kinds} <= codes
+    assert {choose_exit_code(kind.__new__(kind)) for kind in kinds} <= codes
     assert set(ExitCode) == codes
 
 

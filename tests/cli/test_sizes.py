@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.servers.serve import serve, settings_of
+from coord.cli.servers.serve import resolve_settings, serve
 from coord.server.configuration.environment import settings_in
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
@@ -21,7 +21,7 @@ def test_each_size_takes_a_unit_everywhere(name: str, tmp_path: Path) -> None:
 
     assert attrgetter(name)(load_settings(file, {})) == 2_000_000
     assert settings_in({key.variable: "2MiB"}) == {name: 2 << 20}
-    assert attrgetter(name)(settings_of(flags.pop("config"), flags)) == 2_000_000
+    assert attrgetter(name)(resolve_settings(flags.pop("config"), flags)) == 2_000_000
 
 
 @pytest.mark.parametrize("text", ["-1", "1.5", "true", "''", "'MB'", "'2XB'", "'1e3'"])

@@ -7,8 +7,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from coord.cli.common.time_options import format_time, parse_moment, time_at
-from coord.cli.common.znode_documents import iso_time, ms_of
+from coord.cli.common.time_options import format_time, parse_moment, resolve_time
+from coord.cli.common.znode_documents import format_iso_time, to_epoch_ms
 from coord.cli.tui.widgets.times import format_clock
 from tests.cli.commands import Ended, Shell
 
@@ -27,7 +27,7 @@ def in_berlin() -> Iterator[None]:
 
 def typed(text: str, now: datetime = NOW) -> int | datetime:
     moment = parse_moment(text)
-    return moment if isinstance(moment, int) else time_at(moment, now)
+    return moment if isinstance(moment, int) else resolve_time(moment, now)
 
 
 @pytest.mark.parametrize(
@@ -55,9 +55,9 @@ def test_printed_time_names_the_same_moment_in_another_zone_and_an_hour_later(zo
         now = datetime.fromisoformat(f"{day}T00:00:00.250Z") + timedelta(minutes=minutes)
         for moment in (now - timedelta(minutes=age) for age in (-60, 0, 50, 600, 3000, 600_000)):
             for text in (
-                format_clock(ms_of(moment), ms_of(now), ZoneInfo(zone)),
+                format_clock(to_epoch_ms(moment), to_epoch_ms(now), ZoneInfo(zone)),
                 format_time(moment),
-                iso_time(ms_of(moment)),
+                format_iso_time(to_epoch_ms(moment)),
             ):
                 assert typed(text, now + timedelta(hours=1)) == moment, text
 

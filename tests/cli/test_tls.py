@@ -174,7 +174,7 @@ def diagnosis(shell: Shell, *options: str) -> str:
 @pytest.fixture
 def short_survey(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the doctor's attempts to read a status, for tests in which these attempts cannot succeed."""
-    monkeypatch.setattr(ClusterOptions, "status_of", partialmethod(ClusterOptions.status_of, timeout=0.05))
+    monkeypatch.setattr(ClusterOptions, "fetch_status", partialmethod(ClusterOptions.fetch_status, timeout=0.05))
 
 
 def test_doctor_accepts_correct_options(secured: Secured) -> None:

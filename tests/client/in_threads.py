@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 import anyio
 
 from coord_client.sync._facade import Facade
-from coord_client.sync._portal import the_portal
+from coord_client.sync._portal import get_portal
 from tests.client.opening import open_sync_client
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ class _Thread:
 
     def _interrupt(self) -> None:
         """Cancel the call that the thread waits for, if any."""
-        portal = the_portal()
+        portal = get_portal()
         for call in portal._calls.copy():
             if call.caller.thread == self._thread.ident:
                 portal.post(call.cancel)

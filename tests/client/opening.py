@@ -7,7 +7,7 @@ from coord_client import Client, sync
 from coord_client._connecting import open_client
 from coord_client._session.host_provider import HostProvider
 from coord_client.sync._facade import ClientFacade
-from coord_client.sync._portal import the_portal
+from coord_client.sync._portal import get_portal
 from coord_protocol.address import Address
 from tests.client.inline_server import InlineServer
 
@@ -40,7 +40,7 @@ def client_of(
 
 def open_sync_client(hosts: str | None = None, **options: Any) -> "sync.Client":
     """Like `coord_client.sync.connect`, with the further arguments of `open_client`."""
-    return cast("sync.Client", ClientFacade.opened(open_client(hosts, **options), the_portal()))
+    return cast("sync.Client", ClientFacade.opened(open_client(hosts, **options), get_portal()))
 
 
 def cut(server: InlineServer, client: Client) -> None:

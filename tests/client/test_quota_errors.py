@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from coord.admin import Admin, DataType, Policy
-from coord.cli.znodes.quota import limits_text
+from coord.cli.znodes.quota import format_limits
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH
 from coord_client import Client, Create, QuotaExceeded
 from coord_protocol.requests import OpCode
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 async def limit(client: Client, subtree: str, **limits: int) -> None:
     await client.ensure_path(subtree)
-    await client.put(QUOTA_PATH + subtree + LIMITS, limits_text(**limits), make_parents=True)
+    await client.put(QUOTA_PATH + subtree + LIMITS, format_limits(**limits), make_parents=True)
 
 
 async def take_lock(client: Client) -> None:

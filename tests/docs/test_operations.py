@@ -77,7 +77,7 @@ stop_all; rm -r coord-cluster/member-[34]/data
 }
 
 
-def commands_of(guide: str, section: str) -> list[str]:
+def decode_commands(guide: str, section: str) -> list[str]:
     """Return the text of each shell block in a section of a guide."""
     return [text for _, text in blocks(f"{GUIDES}/{guide}.md", section)]
 
@@ -85,8 +85,8 @@ def commands_of(guide: str, section: str) -> list[str]:
 @pytest.mark.needs("uv")
 @pytest.mark.slow
 def test_operations(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
-    assert all(commands_of(*section) for section in CHECKS)
-    script = FUNCTIONS + "".join("".join(commands_of(*section)) + checks for section, checks in CHECKS.items())
+    assert all(decode_commands(*section) for section in CHECKS)
+    script = FUNCTIONS + "".join("".join(decode_commands(*section)) + checks for section, checks in CHECKS.items())
     script = script.replace("for n in 1 2 3", "for n in 1 3 4")  # the restores follow the replacement of member 2
     (installation,) = installations("README.md")
     environment = install(installation)
@@ -98,7 +98,7 @@ def test_each_shell_block_of_these_guides_is_run() -> None:
     """`test_production.py` runs the other blocks of the production guide, and `test_busy_application.py` runs the block
     that brings back a subtree."""
     sections = [section for section in CHECKS if section[0] != "production"]
-    tested = {text for section in sections for text in commands_of(*section)}
-    tested |= {*commands_of("history", "Bring back a deleted subtree")}
+    tested = {text for section in sections for text in decode_commands(*section)}
+    tested |= {*decode_commands("history", "Bring back a deleted subtree")}
 
     assert {text for guide, _ in sections for text in shell_blocks(f"{GUIDES}/{guide}.md")} == tested

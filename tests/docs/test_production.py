@@ -77,14 +77,14 @@ for n in 1 3 4; do ready $n; has_all $n; done
 """
 
 
-def commands_of(section: str) -> str:
+def decode_commands(section: str) -> str:
     return "".join(text for _, text in blocks(PAGE, section))
 
 
 @pytest.mark.e2e
 @pytest.mark.needs("bash")
 def test_six_commands_lead_to_a_lock_that_only_its_application_can_use(tmp_path: Path) -> None:
-    commands = commands_of("Start a secure cluster")
+    commands = decode_commands("Start a secure cluster")
     hosts = local_hosts(3)
     script = commands.replace("127.0.0.1 127.0.0.1 127.0.0.1", " ".join(hosts))
     folder, servers = tmp_path / "coord-cluster", ",".join(hosts)
@@ -141,7 +141,7 @@ def replacement() -> str:
 @pytest.mark.needs("bash")
 def test_new_member_gets_a_vote_and_serves_the_application(tmp_path: Path) -> None:
     script = f"""
-        {commands_of("Start a secure cluster")}
+        {decode_commands("Start a secure cluster")}
         export COORD_PROFILE=$PWD/coord-cluster/operator/profile.toml
         kill $(jobs -p | sed -n 2p)
         {replacement()}
@@ -189,7 +189,7 @@ def test_no_write_is_lost_from_installation_to_replacement(
         "UV_CONSTRAINT": str(tmp_path / "versions"),
         "WRITER": str(Path(__file__).with_name("writer.py")),
     }
-    script = "".join(commands_of(section) + checks for section, checks in CHECKS.items())
+    script = "".join(decode_commands(section) + checks for section, checks in CHECKS.items())
     script += re.sub(r"coord serve .*", "start 4", replacement()) + AFTER_REPLACEMENT
     host = f"{new_network()}.1"
     (tmp_path / "prometheus.yml").write_text(prometheus_settings(host))

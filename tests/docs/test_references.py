@@ -33,9 +33,9 @@ def parse(command: click.Command, arguments: list[str]) -> None:
     """Parse a command line without its values. Raises `UsageError` if a subcommand or an option does not exist."""
     context = click.Context(command)
     if isinstance(command, LazyGroup):
-        arguments = command.reordered(context, arguments)
+        arguments = command.reorder_arguments(context, arguments)
     if isinstance(command, TakesNegativeValue):
-        arguments = command.reordered(arguments)
+        arguments = command.reorder_arguments(arguments)
     _, rest, _ = command.make_parser(context).parse_args(arguments)
     if isinstance(command, click.Group) and rest:
         _, subcommand, rest = command.resolve_command(context, rest)

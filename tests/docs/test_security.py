@@ -61,7 +61,7 @@ def test_sizes_of_the_log_in_memory_match_the_code() -> None:
     assert list(map(int, numbers)) == [(RETAINED_LOG_BYTES + SNAPSHOT_LOG_BYTES) >> 20, MEMORY_BYTES >> 20]
 
 
-def commands_of(section: str) -> list[str]:
+def decode_commands(section: str) -> list[str]:
     return [text for _, text in blocks(PAGE, section)]
 
 
@@ -85,9 +85,9 @@ def script_with_cluster(hosts: list[str], script: str) -> str:
 @pytest.mark.e2e
 @pytest.mark.needs("bash")
 def test_guide_adds_repairs_and_rekeys_an_application(tmp_path: Path) -> None:
-    add, set_quota, list_and_remove = commands_of("Add an application")
-    rekey, undo, _ = commands_of("Replace leaked credentials")
-    repair, revoke = commands_of("Act as an operator")
+    add, set_quota, list_and_remove = decode_commands("Add an application")
+    rekey, undo, _ = decode_commands("Replace leaked credentials")
+    repair, revoke = decode_commands("Act as an operator")
     (tmp_path / "program.py").write_text(example_with("connect(profile="))
     script = f"""
         start
@@ -122,7 +122,7 @@ def test_guide_adds_repairs_and_rekeys_an_application(tmp_path: Path) -> None:
 @pytest.mark.needs("bash")
 def test_guide_renews_certificates_after_and_before_they_expire(tmp_path: Path) -> None:
     """The members read the files in place."""
-    (renew,) = commands_of("Renew certificates and secrets")
+    (renew,) = decode_commands("Renew certificates and secrets")
     script = f"""
         coord renew --valid-for 1s
         sleep 2
@@ -149,7 +149,7 @@ def test_guide_renews_certificates_after_and_before_they_expire(tmp_path: Path) 
 @pytest.mark.e2e
 @pytest.mark.needs("bash")
 def test_guide_replaces_all_keys_after_the_replacement_of_a_member(tmp_path: Path) -> None:
-    *_, replace_keys = commands_of("Replace leaked credentials")
+    *_, replace_keys = decode_commands("Replace leaked credentials")
     _, *replace_member = (text for _, text in blocks("coord/docs/guides/members.md", "Replace a failed member"))
     script = f"""
         start
@@ -221,7 +221,7 @@ def test_other_clients_use_the_folder_and_keep_their_znodes_private(tmp_path: Pa
 @pytest.mark.e2e
 @pytest.mark.needs("openssl")
 def test_guide_closes_a_cluster_and_sets_up_a_tenant(tmp_path: Path) -> None:
-    superuser, close_root, erase_history, tenant, as_tenant = commands_of("Secure a cluster with your own files")
+    superuser, close_root, erase_history, tenant, as_tenant = decode_commands("Secure a cluster with your own files")
     script = f"""
         refused() {{ "$@" && return 1; [ $? = 4 ]; }}
         {in_background(superuser)}

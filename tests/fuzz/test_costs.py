@@ -38,9 +38,9 @@ def test_every_opcode_and_kind_of_command_is_measured() -> None:
         if scene.machine.applied_index == before:
             continue
         for batch in scene.replica.raft.log.following(before, 1 << 30):
-            for command in commands.commands_of(batch):
+            for command in commands.decode_commands(batch):
                 body = commands.body_of(command)
-                kinds.update(map(type, (body, *commands.operations_of(body))))
+                kinds.update(map(type, (body, *commands.decode_operations(body))))
                 has_numbered |= command.numbers is not None
 
     assert scene.opcodes == set(OpCode)

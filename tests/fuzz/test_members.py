@@ -24,7 +24,7 @@ from coord.server.peers.handshake import (
     encode_verdict,
 )
 from coord.server.peers.hellos import meet_acceptor, meet_dialler
-from coord.server.security.peer_credentials import credentials_of
+from coord.server.security.peer_credentials import load_peer_credentials
 from coord.server.security.tls import StartTls
 from coord_protocol.frames import frame
 from tests.certificates import Authority
@@ -104,7 +104,7 @@ class Stranger:
 def start_tls(tmp_path_factory: pytest.TempPathFactory) -> StartTls | None:
     authority = Authority(tmp_path_factory.mktemp("members"))
     papers = authority.issue("member.example")
-    return credentials_of(Settings(peer_tls=PeerTls(authority.pem, papers.cert, papers.key))).value
+    return load_peer_credentials(Settings(peer_tls=PeerTls(authority.pem, papers.cert, papers.key))).value
 
 
 @pytest.mark.ci

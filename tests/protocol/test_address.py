@@ -63,4 +63,4 @@ def test_default_port_makes_no_address_ambiguous(text: str) -> None:
 
 
 def test_port_0_is_only_for_listening() -> None:
-    assert Address.parse("127.0.0.1:0", lowest_port=0) == ("127.0.0.1", 0)
+    assert Address.parse("127.0.0.1:0", min_port=0) == ("127.0.0.1", 0)

@@ -8,7 +8,7 @@ from coord_protocol.paths import (
     is_valid_path,
     join,
     parent_of,
-    sequence_of,
+    parse_sequence,
     split,
     validate_path,
     with_sequence,
@@ -93,6 +93,6 @@ def test_sequence_numbers() -> None:
     assert with_sequence("/a/", 0) == "/a/0000000000"
     assert with_sequence("/n", 2**31 - 2) == "/n2147483646"
     assert with_sequence("/n", 2**32) == "/n4294967297"
-    assert sequence_of("/locks/x-lock-0000000012") == 12
-    assert sequence_of("/short7") is None
-    assert sequence_of("/n-000000005") is None
+    assert parse_sequence("/locks/x-lock-0000000012") == 12
+    assert parse_sequence("/short7") is None
+    assert parse_sequence("/n-000000005") is None

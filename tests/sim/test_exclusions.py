@@ -23,7 +23,7 @@ EXCLUSIONS = (
     Exclusion(
         "so many disks lose data that no quorum is intact, without a rebuild",
         "cluster:CheckedCluster.may_lose",
-        "guides/backup.md#a-majority-is-lost",
+        "guides/backup.md#permanent-quorum-loss",
     ),
     Exclusion(
         "a disk loses data, and no other member could notice that",

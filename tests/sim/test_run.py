@@ -123,7 +123,7 @@ def test_torn_writes_are_truncated_at_restart() -> None:
     """The power fails in the middle of writes. Torn entries were never acknowledged."""
     failures = [Kill(at, LEADER, 0.1, True, "writing", None) for at in times(0.5, 0.3, 15)]
 
-    scenario("queue queue", 5.0, *failures, members=1).reach("torn write cut off")
+    scenario("queue queue", 5.0, *failures, members=1).reach("torn write truncated")
 
 
 @pytest.mark.slow  # `test_command_prints_how_to_reproduce_a_failure` reduces a simpler one

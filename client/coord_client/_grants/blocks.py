@@ -60,7 +60,7 @@ def leave_block(grant: Grant, entry: object) -> None:
 
 
 @asynccontextmanager
-async def block_of(grant: Grant) -> AsyncIterator[None]:
+async def grant_block(grant: Grant) -> AsyncIterator[None]:
     """Run a block under a grant, by the rule of this module. The exit swallows the cancellation, or `ScopeEnded`.
 
     It also swallows an exception group that only reports the end of this grant. An `asyncio.TaskGroup` raises such
@@ -100,7 +100,7 @@ def current_blocks() -> tuple[Grant, ...]:
     return tuple([grant for grant in grants if grant._entries])
 
 
-def ended_among(blocks: Sequence[Grant]) -> Grant | None:
+def find_ended_grant(blocks: Sequence[Grant]) -> Grant | None:
     """Return a grant that has ended inside of its block, or None. `blocks` is an earlier result of `current_blocks`."""
     for grant in blocks:
         reason = grant.lost if grant._entries else grant._lost_in_block  # `_entries` is empty after the block
@@ -109,9 +109,9 @@ def ended_among(blocks: Sequence[Grant]) -> Grant | None:
     return None
 
 
-def ended_block() -> Grant | None:
+def find_ended_block() -> Grant | None:
     """Return the ended grant of a block around the running code, or None if the code may write."""
-    return ended_among(current_blocks())
+    return find_ended_grant(current_blocks())
 
 
 def is_in_cancelled_block() -> bool:
@@ -129,10 +129,10 @@ def is_in_cancelled_block() -> bool:
 async def refuse_write(grant: Grant) -> NoReturn:
     """Raise a pending cancellation, or else the error of the grant."""
     await anyio.lowlevel.checkpoint()
-    raise refusal_by(grant)
+    raise build_write_refusal(grant)
 
 
-def refusal_by(grant: Grant) -> LockLost:
+def build_write_refusal(grant: Grant) -> LockLost:
     """Return the error for a write from the block of an ended grant."""
     error = grant._error(f"{grant.lost}; writes from its `with` block are refused")
     error.definite = False  # the caller's operation may have sent other requests
@@ -199,7 +199,7 @@ class Entered(Protocol):
 E = TypeVar("E", bound=Entered)
 
 
-def entry_to_leave(entries: Sequence[E], holder: object, subject: str) -> E:
+def find_entry_to_leave(entries: Sequence[E], holder: object, subject: str) -> E:
     """Return the latest entry of `holder`, or else the only entry. Raises `RuntimeError`."""
     for entry in reversed(entries):
         if entry._holder is holder:

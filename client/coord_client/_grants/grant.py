@@ -19,7 +19,7 @@ from coord_client._grants.cancellation import OVERDUE_AFTER, AsyncioScope, IsIns
 from coord_client._grants.life_cycle import LifeCycle, Phase
 from coord_client._runtime.event_loop import current_clock, new_event, running_trio
 from coord_client._runtime.logs import log
-from coord_client._runtime.timeouts import waiting
+from coord_client._runtime.timeouts import wait_deadline
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import LockLost
 
@@ -27,20 +27,20 @@ DEFAULT_GRACE_PERIOD: Final = 20.0
 """Default grace period of a job, and of a function passed to `run` or `running`, in seconds. Together with the
 cleanup and the client's close, a graceful shutdown fits into the 30 s that Kubernetes allows."""
 
-CLEAN_UP_AFTER_LOSS: Final = 1.0
+CLEANUP_AFTER_LOSS: Final = 1.0
 """Seconds after a loss until the work is cancelled again, unless the margin is longer or the deadline is earlier."""
 
 MARGIN_SHARE: Final = 0.05
 """Share of a session timeout or ttl that is reserved for cleanup, and so is not available for finding a server."""
 
 
-def least_margin(timeout: float) -> float:
+def min_margin(timeout: float) -> float:
     """Return the minimum margin of a grant with this session timeout or ttl.
 
-    >>> least_margin(10), least_margin(60)
+    >>> min_margin(10), min_margin(60)
     (0.5, 1.0)
     """
-    return min(MARGIN_SHARE * timeout, CLEAN_UP_AFTER_LOSS)
+    return min(MARGIN_SHARE * timeout, CLEANUP_AFTER_LOSS)
 
 
 def max_margin_share(drift: float) -> float:
@@ -188,7 +188,7 @@ class Grant:
         """Return the seconds until the deadline, or until the end of a cleanup; 0 if the grant has ended."""
         if self.lost is not None:
             return 0.0
-        ends_at = min(self.deadline, self._life.clean_up_ends_at)
+        ends_at = min(self.deadline, self._life.cleanup_ends_at)
         return ends_at - self._now()
 
     async def sleep(self, seconds: float) -> None:
@@ -227,7 +227,7 @@ class Grant:
 
         - `WaitTimeout`: the timeout has passed first.
         """
-        with waiting(timeout, f"{self._subject}: no stop"):
+        with wait_deadline(timeout, f"{self._subject}: no stop"):
             await self._wait_until(self.should_stop)
         # Without a grace period, the cancellation is raised here rather than in the caller's cleanup.
         await anyio.lowlevel.checkpoint()
@@ -247,7 +247,7 @@ class Grant:
 
         - `WaitTimeout`: the grant is still held after the timeout.
         """
-        with waiting(timeout, f"{self._subject}: not lost"):
+        with wait_deadline(timeout, f"{self._subject}: not lost"):
             await self._wait_until(lambda: self.lost)
         assert self.lost is not None
         return self.lost
@@ -367,7 +367,7 @@ class Grant:
             self._scope.call_at(self._due_at, self._on_transition)
         elif self._scope is not None:
             # `_run_trio_timer` handles `hold_ends_at`, which another thread can postpone without touching this scope.
-            self._scope.deadline = min(self._life.confirmed_until, self._life.clean_up_ends_at)
+            self._scope.deadline = min(self._life.confirmed_until, self._life.cleanup_ends_at)
 
     # The work.
 
@@ -418,7 +418,7 @@ class Grant:
         If the deadline has passed during a pause of this process, the cleanup still gets its time.
         """
         now = self._now()
-        end = now + max(self._margin, CLEAN_UP_AFTER_LOSS)
+        end = now + max(self._margin, CLEANUP_AFTER_LOSS)
         if now < self.deadline:
             return min(end, self.deadline)
         return end

@@ -63,7 +63,7 @@ class LifeCycle:
     """Reason for that loss."""
     grace_ends_at: float = inf
     """Time from which a graceful shutdown may cancel the work; inf if none has begun."""
-    clean_up_ends_at: float = inf
+    cleanup_ends_at: float = inf
     """Time at which a graceful shutdown becomes a loss; inf until the shutdown has cancelled the work."""
     hold_ends_at: float = inf
     """Time at which the grant is lost, unless its holder renews it first; inf without `max_hold`."""
@@ -73,12 +73,12 @@ class LifeCycle:
     @property
     def lost_at(self) -> float:
         """Time at which the grant is lost if nothing else happens."""
-        return min(self.confirmed_until, self.clean_up_ends_at, self.hold_ends_at)
+        return min(self.confirmed_until, self.cleanup_ends_at, self.hold_ends_at)
 
     @property
     def is_cancelled(self) -> bool:
         """Whether a graceful shutdown has cancelled the work."""
-        return self.clean_up_ends_at != inf
+        return self.cleanup_ends_at != inf
 
     def phase(self, now: float) -> Phase:
         end = self._find_end(now)
@@ -108,13 +108,13 @@ class LifeCycle:
 
     def cancel(self, now: float) -> None:
         """Record that a graceful shutdown cancels the work, which begins the cleanup time."""
-        self.clean_up_ends_at = now + CLEANUP_TIME
+        self.cleanup_ends_at = now + CLEANUP_TIME
 
     def abort(self, now: float) -> None:
         """Record a second Ctrl-C: the grant is lost, and its grace period and cleanup are over."""
         self.lose("a second Ctrl-C has ended its graceful shutdown", now)
         self.stop(now)
-        self.clean_up_ends_at = now
+        self.cleanup_ends_at = now
 
     def release(self, now: float) -> None:
         self._end = self._find_end(now) or _RELEASED
@@ -140,6 +140,6 @@ class LifeCycle:
             return None
         if lost_at == self.confirmed_until:
             return _End(Phase.LOST, self.unconfirmed)
-        if lost_at == self.clean_up_ends_at:
+        if lost_at == self.cleanup_ends_at:
             return _End(Phase.LOST, _CLEANUP_IS_OVER)
         return _End(Phase.LOST, _HELD_TOO_LONG)

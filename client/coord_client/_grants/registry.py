@@ -125,7 +125,7 @@ class Grants:
     # The graceful shutdown.
 
     @property
-    def longest_stop(self) -> float:
+    def max_shutdown_time(self) -> float:
         """Seconds that a stop may take from now on: the longest grace period, the cleanup, and the release."""
         max_grace_period = max((grant._grace_period for grant in self.held), default=0)
         return max_grace_period + CLEANUP_TIME + RELEASE_TIME
@@ -170,7 +170,7 @@ class Grants:
             if runner.grant is not None:
                 runner.grant._abort()
 
-    def runners_around(self, blocks: Sequence[Grant]) -> list[Stoppable]:
+    def find_runners_around(self, blocks: Sequence[Grant]) -> list[Stoppable]:
         """Return the runners in whose functions the code inside of `blocks` runs."""
         return [runner for runner in self.runners if runner.grant in blocks]
 
@@ -179,10 +179,10 @@ class Grants:
 
         `blocks` are the blocks around the caller. Their work is waiting for this call, so it is not waited for.
         """
-        calling_runners = self.runners_around(blocks)
+        calling_runners = self.find_runners_around(blocks)
         self.stop()
 
-        with anyio.move_on_after(self.longest_stop):
+        with anyio.move_on_after(self.max_shutdown_time):
             while runner := self._find_runner_to_await(calling_runners):
                 if self.reaches(runner.outer):  # it may have started after the stop began
                     runner.stop()

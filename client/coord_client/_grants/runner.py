@@ -16,7 +16,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 import anyio
 
-from coord_client._grants.blocks import act_inside_of, current_blocks, ended_among, ended_block
+from coord_client._grants.blocks import act_inside_of, current_blocks, find_ended_block, find_ended_grant
 from coord_client._grants.grant import Grant
 from coord_client._grants.registry import Grants, is_second_ctrl_c
 from coord_client._runtime.event_loop import is_cancelled_by_asyncio, new_event, withdraw_cancellation_by_asyncio
@@ -128,7 +128,7 @@ class Runner:
         """During a stop, end the grant at once if a grant around the caller has ended."""
         if not self.is_stopping or self.grant is None or self.grant.lost:
             return
-        outer = ended_among(self.outer)
+        outer = find_ended_grant(self.outer)
         if outer is not None:
             self.grant._lose(f"the grant around it has ended: {outer!r}: {outer.lost}")
 
@@ -211,7 +211,7 @@ class Runner:
 
         Returns False in the block of a lost grant, where each further write would be refused.
         """
-        if not _is_only_loss(error) or ended_block() is not None:
+        if not _is_only_loss(error) or find_ended_block() is not None:
             return False
 
         outcome = "stopped" if self.is_stopping else "starting again"
@@ -248,7 +248,7 @@ async def keep_running(
         except (Exception, anyio.get_cancelled_exc_class()) as error:
             if is_own_cancellation(error):
                 raise
-            if isinstance(error, LockLost) and ended_block() is not None:
+            if isinstance(error, LockLost) and find_ended_block() is not None:
                 return
             if is_stopping():
                 if not isinstance(error, ClientClosed):

@@ -21,7 +21,7 @@ from coord_client._operations.transaction import (
     commit,
     has_ephemeral,
     missing_parent_error,
-    not_creatable,
+    not_creatable_error,
 )
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.streams import Stream
@@ -265,7 +265,7 @@ class BaseClient:
         try:
             await self.session.call(Request(OpCode.EXISTS, body, full, is_repeatable=True))
         except NoNode:
-            raise not_creatable(self.session.chroot.to_client(full), self.session.chroot) from None
+            raise not_creatable_error(self.session.chroot.to_client(full), self.session.chroot) from None
 
     def _choose_acl(self, acl: Sequence[ACL] | None) -> tuple[ACL, ...]:
         """Return the ACL of a new znode: `acl`, or `default_acl` if that is None."""
@@ -593,7 +593,7 @@ class BaseClient:
         )
 
     def _has_seen(self, position: int) -> bool:
-        return 0 <= self.session.lineage.zxid_of(position) <= self.session.last_zxid
+        return 0 <= self.session.lineage.to_zxid(position) <= self.session.last_zxid
 
     def position(self) -> int:
         """Get a token with which another client can catch up with the newest state that this client has seen.
@@ -684,7 +684,7 @@ class BaseClient:
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
 
         full = self.session.chroot.to_server(path)
-        zxid = self.session.lineage.zxid_of(after)
+        zxid = self.session.lineage.to_zxid(after)
         reader = TransactionReader(self.session, full, zxid, is_recursive=recursive)
         await reader.fetch()  # so that entering the block raises the first page's errors, such as `HistoryCompacted`
         with closing(ChangeStream(self.session, path, reader)) as stream:

@@ -28,12 +28,12 @@ async def commit_below(client: BaseClient, parent: Parent, operations: Sequence[
 
     An ephemeral znode is created in the session of this call or not at all, so that the recipe knows its owner.
     """
-    first = ensuring(client, parent)
+    first = build_parent_operations(client, parent)
     is_bound = has_ephemeral(operations)
     return await commit(client.session, client.default_acl, operations, first=first, is_bound=is_bound)
 
 
-def ensuring(client: BaseClient, parent: Parent) -> list[Extension]:
+def build_parent_operations(client: BaseClient, parent: Parent) -> list[Extension]:
     """Return the operations with which coord's servers create `parent` and the client's chroot, if they are missing."""
     operations = []
     if client.session.chroot.path:

@@ -43,7 +43,7 @@ async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy 
     return innermost
 
 
-async def crdt_type(client: BaseClient, path: str) -> DataType | None:
+async def read_crdt_type(client: BaseClient, path: str) -> DataType | None:
     """Return the type of the CRDT subtree that contains `path`.
 
     Return None if `path` is not in a CRDT subtree, or if the client cannot read policies.

@@ -97,7 +97,7 @@ def lease_fence(key: LeaseKey) -> Check:
     return fence
 
 
-def fencing(fence: Check | None) -> tuple[Check, ...]:
+def build_fence_checks(fence: Check | None) -> tuple[Check, ...]:
     """Return the operations that a recipe adds to the end of a transaction for its argument `fence`."""
     require_type("fence", fence, Check, optional=True)
     if fence is None:
@@ -207,7 +207,7 @@ def missing_parent_error(path: str, chroot: Chroot, remedy: str) -> NoNode:
     return NoNode(path, remedy, summary=f"{named} does not exist")
 
 
-def not_creatable(path: str, chroot: Chroot) -> NoAuth:
+def not_creatable_error(path: str, chroot: Chroot) -> NoAuth:
     """Return the error for a missing znode that the client needs, and may not create."""
     if path == "/":
         summary = f"the chroot {chroot.path} does not exist, and this client may not create it"
@@ -257,7 +257,7 @@ async def commit(
     if op_index is not None:
         raise _build_error(operations, op_index, code, chroot)
     if _is_refused_parent(refused, code):
-        raise not_creatable(refused.path, chroot)
+        raise not_creatable_error(refused.path, chroot)
     raise error_for(code, refused.path)
 
 
@@ -301,7 +301,7 @@ def _build_error(operations: Sequence[Op | Extension], index: int, code: int, ch
     elif code == Code.BAD_ARGUMENTS and isinstance(operation, Create) and operation.sequence:
         error = BadArguments(operation.path, f"{place}; {NO_SEQUENCE_NUMBER}")
     elif _is_refused_parent(operation, code):
-        error = not_creatable(operation.path, chroot)
+        error = not_creatable_error(operation.path, chroot)
     else:
         error = error_for(code, operation.path, place)
 

@@ -152,7 +152,7 @@ class Mailbox(Stream[T]):
         self._arrived.set()
 
     @contextmanager
-    def subscribed(self, readers: list[Self], *, is_closed: bool) -> Iterator[Self]:
+    def subscribe(self, readers: list[Self], *, is_closed: bool) -> Iterator[Self]:
         """Keep the mailbox in `readers` during its scope. `is_closed`: whether the source sends no further items."""
         if is_closed:
             self.close()

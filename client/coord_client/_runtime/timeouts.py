@@ -28,12 +28,12 @@ RequireAnswer = Callable[[str], Awaitable[None]]
 """Type of `Session.require_answer`. A wait that sends no requests calls it at its timeout, to detect an outage."""
 
 
-def seconds_of(timeout: float | None, name: str = "timeout") -> float:
+def timeout_to_seconds(timeout: float | None, name: str = "timeout") -> float:
     """Return the seconds that a call with this timeout may take. `name`: the argument's name, for errors.
 
     Raises `ValueError` for a negative number, which means "no limit" in `threading`, and for NaN.
 
-    >>> seconds_of(None), seconds_of(0.25), seconds_of(0)
+    >>> timeout_to_seconds(None), timeout_to_seconds(0.25), timeout_to_seconds(0)
     (inf, 0.25, 1.0)
     """
     require_optional_seconds(**{name: timeout})
@@ -48,7 +48,7 @@ def seconds_of(timeout: float | None, name: str = "timeout") -> float:
 
 def within(timeout: float | None) -> anyio.CancelScope:
     """Return a cancel scope that silently ends its block when `timeout` has passed."""
-    return anyio.move_on_after(seconds_of(timeout))
+    return anyio.move_on_after(timeout_to_seconds(timeout))
 
 
 @contextmanager
@@ -62,7 +62,7 @@ def request_deadline(timeout: float | None, subject: str, *, definite: bool = Tr
         yield inf
         return
 
-    seconds = 0 if timeout == 0 else seconds_of(timeout)
+    seconds = 0 if timeout == 0 else timeout_to_seconds(timeout)
     deadline = anyio.current_time() + seconds
     with anyio.CancelScope(deadline=deadline + REPLY_TIMEOUT) as scope:
         yield deadline
@@ -71,7 +71,7 @@ def request_deadline(timeout: float | None, subject: str, *, definite: bool = Tr
 
 
 @contextmanager
-def waiting(timeout: float | None, problem: str) -> Iterator[None]:
+def wait_deadline(timeout: float | None, problem: str) -> Iterator[None]:
     """Interrupt the block with `WaitTimeout` after `timeout`. Use it for waits that send no request.
 
     `problem` begins the error's message.
@@ -80,7 +80,7 @@ def waiting(timeout: float | None, problem: str) -> Iterator[None]:
         yield
         return
 
-    seconds_of(timeout)  # only to validate the timeout
+    timeout_to_seconds(timeout)  # only to validate the timeout
     with anyio.move_on_after(timeout) as scope:
         yield
     if scope.cancelled_caught:

@@ -53,7 +53,7 @@ async def client_tasks(session: Session) -> AsyncIterator[None]:
         top.closing_blocks = current_blocks()
         top.left.set()
         with anyio.CancelScope(shield=True):
-            if session.grants.runners_around(top.closing_blocks):
+            if session.grants.find_runners_around(top.closing_blocks):
                 # A runner's function is closing the client, and must not wait for the end of its own task.
                 await top.closed.wait()
             else:

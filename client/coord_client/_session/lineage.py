@@ -79,7 +79,7 @@ class Lineage:
         cluster_offset = self.cluster % (FIRST_POSITION // 2)
         return FIRST_POSITION + cluster_offset + zxid
 
-    def zxid_of(self, position: int) -> int:
+    def to_zxid(self, position: int) -> int:
         """Return the zxid for a position or a plain zxid. A position of another cluster is out of range."""
         if position < FIRST_POSITION:
             return position

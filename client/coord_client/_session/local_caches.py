@@ -38,7 +38,7 @@ class LocalCaches:
         self._paths: dict[LocalCache, str] = {}
 
     @contextmanager
-    def including(self, cache: LocalCache, path: str) -> Iterator[None]:
+    def register(self, cache: LocalCache, path: str) -> Iterator[None]:
         """Make the client's grants wait for the cache of `path`, for the duration of the `with` block."""
         self._paths[cache] = path
         try:

@@ -3,7 +3,7 @@
 from enum import Enum, auto
 from typing import Final
 
-from coord_client._grants.blocks import ended_among
+from coord_client._grants.blocks import find_ended_grant
 from coord_client._grants.grant import Grant
 from coord_client._runtime.event_loop import Event
 from coord_client._session.watches import Watch
@@ -107,7 +107,7 @@ class Request:
     @property
     def is_withdrawn(self) -> bool:
         """Whether this write must not be sent any more."""
-        return self.is_abandoned or ended_among(self.blocks) is not None
+        return self.is_abandoned or find_ended_grant(self.blocks) is not None
 
     def on_answer(self, zxid: int, err: int, frame: bytes) -> None:
         self.state = RequestState.ANSWERED

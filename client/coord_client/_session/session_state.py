@@ -82,7 +82,7 @@ class StateBroadcast:
         """Return a mailbox that receives the current state and each later state. A full mailbox drops its oldest."""
         reader: Mailbox[SessionState] = Mailbox(STATES_KEPT)
         reader.put(self.current)
-        return reader.subscribed(self._readers, is_closed=self._is_closed)
+        return reader.subscribe(self._readers, is_closed=self._is_closed)
 
     def _wake_waiting(self) -> None:
         self._changed.set()

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from coord_client._runtime.callbacks import call_application, call_listener
 from coord_client._runtime.event_loop import Event, new_event
-from coord_client._runtime.timeouts import RequireAnswer, waiting
+from coord_client._runtime.timeouts import RequireAnswer, wait_deadline
 from coord_client._session.chroot import Chroot
 from coord_protocol.errors import RequestTooLarge, WaitTimeout
 from coord_protocol.frames import LENGTH
@@ -122,7 +122,7 @@ class Watch:
             timeout = None
 
         try:
-            with waiting(timeout, "the watch has not fired"):
+            with wait_deadline(timeout, "the watch has not fired"):
                 await self._fired.wait()
         except WaitTimeout as error:
             if self._require_answer is not None:

@@ -27,7 +27,7 @@ class Codec(Protocol[V]):
         """Return a new object for the data of a znode. Raises `InvalidRecord`."""
 
 
-def codec_for(path: str, kind: object, converter: Converter | None) -> Codec[Any]:
+def build_codec(path: str, kind: object, converter: Converter | None) -> Codec[Any]:
     """Return the codec for the arguments of the recipe at `path`. Raises `TypeError` for an unsupported type."""
     if kind is bytes and converter is None:
         return _BytesCodec()

@@ -39,7 +39,7 @@ from coord_client._runtime.streams import Stream
 from coord_client._session.transport import Transport
 from coord_client._session.watches import Watch
 from coord_client._znode import Znode
-from coord_client.recipes._codec import codec_for
+from coord_client.recipes._codec import build_codec
 from coord_client.recipes._common.background import running
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import ApiError, ClusterReset, CoordError, NoAuth, NoNode
@@ -174,7 +174,7 @@ class ConfigCache(Generic[T]):
         """
         reader: Mailbox[ConfigState[T]] = Mailbox(1, self._client.session.require_answer)
         reader.put(self._current())
-        with reader.subscribed(self._readers, is_closed=self._client.session.is_closed):
+        with reader.subscribe(self._readers, is_closed=self._client.session.is_closed):
             yield reader
 
     async def refresh(self) -> None:
@@ -349,7 +349,7 @@ class ConfigCache(Generic[T]):
 
 
 class _ConfigCopy(NamedTuple):
-    """Adapts a configuration to the `Copy` protocol, through which a new grant waits for local caches to catch up."""
+    """Adapts a configuration to the `LocalCache` protocol, so that a new grant waits for it to catch up."""
 
     cache: ConfigCache[Any]
 
@@ -366,14 +366,14 @@ class _ConfigCopy(NamedTuple):
             self.cache._mark_stale()
 
 
-def parser_for(
+def build_parser(
     path: str, kind: object, parse: Callable[[bytes], Any] | None, converter: Converter | None
 ) -> Callable[[bytes], Any]:
     """Return the function that parses the znode's data, given the arguments of `Client.config`. Raises `TypeError`."""
     if inspect.isroutine(kind) or isinstance(kind, partial):
         raise TypeError(f"{path}: the second argument is the type of the value; pass a function as `parse=`")
     if parse is None:
-        codec = codec_for(path, kind, converter)
+        codec = build_codec(path, kind, converter)
         return partial(codec.decode, path)
 
     if kind is not bytes or converter is not None:
@@ -396,7 +396,7 @@ async def config(
     try:
         await cache._start()
         async with running(client, cache._follow):
-            with client.session.copies.including(_ConfigCopy(cache), path):
+            with client.session.local_caches.register(_ConfigCopy(cache), path):
                 yield cache
     finally:
         cache._is_open = False

@@ -22,8 +22,8 @@ from typing import Generic, NamedTuple, TypeVar
 from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, commit_below
-from coord_client._operations.policies import crdt_type
-from coord_client._operations.transaction import Extension, fencing
+from coord_client._operations.policies import read_crdt_type
+from coord_client._operations.transaction import Extension, build_fence_checks
 from coord_client._runtime.misuse import made_by
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import ExtensionError, InvalidRecord, MarshallingError, NoNode
@@ -108,11 +108,11 @@ class Counter(Generic[Number]):
 
         await self._client.session.require_extensions(f"{self.path}: a counter needs coord's servers")
         try:
-            results, _ = await commit_below(self._client, self._znode, [addition, *fencing(fence)])
+            results, _ = await commit_below(self._client, self._znode, [addition, *build_fence_checks(fence)])
         except MarshallingError:
             raise InvalidRecord(self.path, f"its data is not {self._kind.__name__}") from None
         except ExtensionError:
-            if await crdt_type(self._client, self.path) is None:
+            if await read_crdt_type(self._client, self.path) is None:
                 raise
             remedy = "use `client.crdt.counter` in a subtree with type=counter, or choose another path"
             raise ExtensionError(self.path, f"`client.counter` does not work in a CRDT subtree; {remedy}") from None

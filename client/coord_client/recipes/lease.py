@@ -39,8 +39,8 @@ from typing import Final, Literal, overload
 
 import anyio
 
-from coord_client._grants.blocks import block_of
-from coord_client._grants.grant import Grant, least_margin, require_grace_period
+from coord_client._grants.blocks import grant_block
+from coord_client._grants.grant import Grant, min_margin, require_grace_period
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.pages import add_older_znodes, read_lease, read_leases
@@ -80,7 +80,8 @@ REFUSED_PAUSE: Final = 0.2  # seconds to wait after a server has refused a keep-
 class Lease(Grant):
     """A time limit for znodes, which `Client.lease` provides.
 
-    The client renews the lease in the background. If it expires, the servers delete its znodes. Its `token` is its id.
+    The client renews the lease in the background. If it expires, the servers delete its znodes. The lease's
+    `token` is its id.
     """
 
     _is_lease = True
@@ -93,7 +94,7 @@ class Lease(Grant):
             key.id,
             lease_fence(key),
             deadline=confirmed_at + ttl * (1 - client.session.options.drift),
-            margin=least_margin(ttl),
+            margin=min_margin(ttl),
             grace_period=grace_period,
         )
         self.key = key
@@ -236,7 +237,7 @@ class LeaseKeeper:
         self._session.grants.add(lease)
         try:
             self._start_renewing(lease)
-            async with block_of(lease):
+            async with grant_block(lease):
                 yield lease
             loss = lease._loss
         finally:
@@ -351,7 +352,7 @@ class LeaseKeeper:
             return
         except TimeoutError:
             # If a new connection would come too late, only a late answer on this connection can save the leases.
-            time_left = min(lease.remaining() - least_margin(lease.ttl) for lease in [*due, *self._held])
+            time_left = min(lease.remaining() - min_margin(lease.ttl) for lease in [*due, *self._held])
             if time_left <= 0 or self._session.connector.may_connect_within(time_left):
                 reason = f"no answer to a keep-alive of leases for {timeout:g} s"
                 await self._session.leave_if_unanswered(request, reason)

@@ -44,7 +44,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack
 from typing import Final, Literal
 
-from coord_client._grants.blocks import block_of
+from coord_client._grants.blocks import grant_block
 from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.timeouts import request_deadline
 from coord_client.recipes._common.contender import (
@@ -114,7 +114,7 @@ async def lock_all(locks: Sequence[Lock], timeout: float | None) -> AsyncIterato
         async with AsyncExitStack() as blocks:
             for path, held in grants.items():
                 held._limit_hold(locks_by_path[path].max_hold)
-                held._block = block_of(held)
+                held._block = grant_block(held)
                 await blocks.enter_async_context(held._block)
             yield [grants[lock.path] for lock in locks]
 

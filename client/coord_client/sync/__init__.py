@@ -72,7 +72,7 @@ from typing import Any
 import coord_client
 from coord_client._grants.grant import ScopeEnded
 from coord_client.sync._facade import ClientFacade, adapt_docstring, get_facade_class
-from coord_client.sync._portal import the_portal
+from coord_client.sync._portal import get_portal
 from coord_client.sync._signals import stop_on_signals as stop_on_signals
 
 __all__ = coord_client.__all__ + ["ScopeEnded"]  # noqa: RUF005  (linters understand only this form)
@@ -83,7 +83,7 @@ def connect(hosts: str | None = None, **options: Any) -> ClientFacade:
 
     The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
     """
-    portal = the_portal()
+    portal = get_portal()
     portal.check()
     return ClientFacade.opened(coord_client.connect(hosts, **options), portal)
 

@@ -1,4 +1,4 @@
-"""Client for threads, without async: the same names as `coord_client`, without `await`.
+"""The client for threads: the same API as `coord_client`, without `async` and `await`.
 
 Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""
 
@@ -174,86 +174,118 @@ def connect(
     drift: float = ...,
     max_request_bytes: int = ...,
 ) -> Client:
-    """Open a session with one of `hosts` ("host:port,host:port/chroot"), and return its client.
+    """Open a session with one of `hosts` ("host:port,host:port/chroot"), and return a client for threads.
 
     The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
 
-    Without `hosts`, the servers, credentials, default ACL and TLS files are chosen as by the command `coord`: from
-    `COORD_SERVERS` and the other variables, then from the profile in `~/.config/coord.toml`. The default server is
-    127.0.0.1:2181. Arguments take precedence. With `hosts` and without `profile`, no variable or file is read.
+        with connect("zk1:2181,zk2:2181,zk3:2181", name="worker 7") as client:
+            client.put("/greeting", b"hello")
 
-    Raises `OperationTimeout` if no server accepts the session in time, and `AuthFailed` if a login is refused.
+    Without `hosts`, the servers, credentials, default ACL and TLS files are chosen as the `coord` command chooses them:
+    from `COORD_SERVERS` and the other environment variables, and then from the profile in `~/.config/coord.toml`.
+    Arguments take precedence over both. With `hosts` and without `profile`, no variable or file is read.
 
-    Identity and security:
+    Arguments:
 
-    - `profile`: name of the profile to use, or the path of a profile's file, as `coord app add` writes it. The
+    - `hosts`: the servers, as "host:port,host:port/chroot"; the chroot is optional. If neither a variable nor a profile
+      names servers, the default is 127.0.0.1:2181.
+    - `profile`: name of the profile to use, or the path of a profile file such as `coord app add` writes. The
       environment variables are then ignored.
     - `name`: shown as the holder of this client's locks and znodes, and in the list of sessions, the history and the
       audit log. The default is `host:pid`.
     - `auth`: a list of identities such as ("digest", "user:password"). ("sasl", "user:password") logs in with SASL
       DIGEST-MD5. ("kerberos", "zookeeper") logs in with a Kerberos ticket for the principal zookeeper/HOST. For
       passwords that change, see `coord_client.renewal`.
-    - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile.
-      Otherwise `coord_client.renewal.tls_files(…)`, or an `ssl.SSLContext`. New connections use renewed files.
+    - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile. For a private CA
+      or mutual TLS (mTLS), you can also pass `coord_client.renewal.tls_files(…)` or an `ssl.SSLContext`. When TLS files
+      are renewed, new connections use the new files.
     - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. By
       default, all clients can use these znodes; with `CREATOR_ALL_ACL`, only clients with the same identities can.
-
-    Times, in seconds:
-
-    - `session_timeout`: time for which the servers keep the session without hearing from the client.
-    - `connect_timeout`: time to wait for the first connection. With 0, the servers get one second. The default is
+    - `session_timeout`: seconds for which the servers keep the session without a heartbeat from the client; 10 by
+      default.
+    - `connect_timeout`: seconds to wait for the first connection. With 0, the servers get one second. The default is
       `session_timeout`, and up to 30 s more while a name server is slow.
-    - `retry_timeout`: time for which an operation waits for a connection. The default is `session_timeout`.
-
-    Special cases:
-
-    - `wait`: with False, the scope begins at once, and the client connects in the background without a time limit. So
-      an application can start while the servers are down. Its operations wait as they do after a lost connection.
+    - `retry_timeout`: seconds for which an operation waits for a connection. The default is `session_timeout`.
+    - `wait`: with False, you get the client at once, and it connects in the background without a time limit, so that an
+      application can start while the servers are down. Operations then wait as they do after a lost connection, and
       `Client.config` begins with its default.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
       to CRDT subtrees. Other writes raise `NotReadOnly`.
     - `prefer_near`: move the session to the nearest of `hosts`, and back to it after an outage. A move loses no request
       and no lock, but counts as a reconnect. With False, the client stays at a server until that server fails.
-    - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
-      the timeout that the server has granted. The maximum is 0.2, which leaves locks time to replace a silent server.
+    - `drift`: safety margin for clocks that run at different speeds; 0.05 by default. The client relies on the session
+      for only (1 - drift) of the timeout that the server has granted. The maximum is 0.2, which still leaves a lock
+      holder enough time to replace a silent server.
     - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
-      requests raise `RequestTooLarge`."""
+      requests raise `RequestTooLarge`.
+
+    Returns the `Client`, as the target of the `with` statement.
+
+    Raises:
+
+    - `OperationTimeout`: no server has accepted the session within `connect_timeout`.
+    - `AuthFailed`: a server has refused a login."""
 
 def stop_on_signals(client: Client, *others: Client) -> AbstractContextManager[None]:
-    """`with connect(…) as client, stop_on_signals(client): …`: end the block at SIGTERM or Ctrl-C.
+    """Shut down gracefully on SIGTERM or Ctrl-C, and then end the block.
 
-    `coord_client.stop_on_signals` explains the stop of `client` and of the `others`. A `SystemExit` interrupts the
-    block, and the `with` swallows it. In other threads, `run` and `take` raise `SystemExit` too, which ends a thread
-    without a message.
+        with connect() as client, stop_on_signals(client):
+            client.queue("/jobs").run(send_mail)
+
+    The signal starts a graceful shutdown of the clients: all their grants stop at the same time, and no queue hands out
+    another item. When all work has finished or used up its grace period, a `SystemExit` interrupts the block, and the
+    `with` statement swallows it. In other threads, `run` and `take` also raise `SystemExit`, which ends a thread
+    without a message. `coord_client.stop_on_signals` describes what a second signal does.
+
+    Arguments:
+
+    - `client`: the client to shut down.
+    - `others`: more clients to shut down at the same time.
+
+    Raises:
+
+    - `RuntimeError`: the call was made outside the main thread.
     """
 
 class ChangeStream(Stream[ChangeSet]):
-    """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
+    """Delivers the changes of a `Client.watch` to one task or thread, as one `ChangeSet` for each transaction.
 
-    The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
-    raises `HistoryCompacted` if the member no longer has the next change, and `NoAuth` if the client may no longer read
-    the watched znode. It raises `ClusterReset` if the cluster was restored or replaced."""
+    The iteration continues across lost connections and expired sessions. No change is lost if a wait times out, or if
+    async code cancels it.
+
+    The iteration raises:
+
+    - `HistoryCompacted`: the server no longer has the next change.
+    - `NoAuth`: the client may no longer read the watched znode.
+    - `ClusterReset`: the cluster was restored or replaced."""
 
     path: str
 
     @property
     def position(self) -> int:
-        """A 64-bit number for `zxid` in this cluster. A new watch with `after=position` continues the iteration."""
+        """Token for resuming this watch: pass it to `Client.watch` as `after`.
+
+        It is a 64-bit number that identifies both `zxid` and the cluster."""
 
     @property
     def zxid(self) -> int:
-        """Zxid up to which the iteration has returned all changes. Store `position`, which names the cluster too."""
+        """Zxid up to which the iteration has returned all changes. To resume the watch, store `position` instead."""
 
     def close(self) -> None:
-        """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
+        """End the iteration, even if its reader is waiting. Leaving the watch's `with` block also does this."""
 
     def __next__(self) -> ChangeSet: ...
 
 class Client(_BaseClient):
-    """All operations of one session. `connect` creates a client, which is unusable after the end of that scope.
+    """A session with a coord cluster, and the entry point for znodes, watches, transactions, locks and other recipes.
 
-    Leases, CRDTs and all recipes except `config` need coord's servers. They raise `ExtensionUnavailable` if the server
-    is a ZooKeeper."""
+        with connect("127.0.0.1:2181") as client:
+            client.put("/greeting", b"hello")
+
+    `connect` creates the client, which cannot be used after it is closed.
+
+    Leases, CRDTs and all recipes except `config` need coord's servers. On ZooKeeper, they raise
+    `ExtensionUnavailable`."""
 
     leases: Leases
     crdt: Crdts
@@ -261,12 +293,28 @@ class Client(_BaseClient):
     def lease(
         self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"", grace_period: float = 0.0
     ) -> AbstractContextManager[Lease]:
-        """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see
-        `coord_client.recipes.lease`.
+        """Get a lease: a time limit for znodes, which the client renews in the background during a `with` block.
 
-        `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
-        list of leases. Raises `NoAuth` unless the client may create children of the root, a child of the root, or the
-        root of a subtree with a quota. `lock` explains `grace_period`."""
+            with client.lease(ttl=10, name="nightly") as lease:
+                lease.create("/nightly-owner", b"db7")  # deleted when the lease ends
+
+        The end of the block revokes the lease. If the lease is lost earlier, the block is stopped like the block of a
+        `lock`. See `coord_client.recipes.lease` for the details.
+
+        Arguments:
+
+        - `ttl`: time to live in seconds, at least 1.
+        - `name`: shown in the list of leases. The default is the client's name.
+        - `meta`: any data to show in the list of leases.
+        - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
+
+        Returns a context manager that yields the `Lease`.
+
+        Raises:
+
+        - `NoAuth`: the client may create children neither of the root, nor of a child of the root, nor of the root of a
+          subtree with a quota.
+        - `LockLost`: the lease was lost during the block."""
 
     def lock(
         self,
@@ -281,31 +329,49 @@ class Client(_BaseClient):
         grace_period: float | None = None,
         layout: LockLayout = "kazoo",
     ) -> Lock:
-        """Return a lock: `with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
+        """Return a distributed lock, which lets one task or thread at a time run a block, across all machines.
+
+            with client.lock("/locks/report", timeout=30) as held:
+                client.transaction(held.fence(), Set("/report", b"done"))
+
+        This call sends no request: the `with` statement acquires the lock, and releases it at the end. The lock is fair
+        and not reentrant. See `coord_client.recipes.lock` for read/write locks and semaphores.
+
+        If the lock is lost, for example in a network partition, the block is stopped, and the `with` statement raises
+        `LockLost`. Async code is cancelled before another client can get the lock. A thread cannot be cancelled: it
+        stops at its next blocking call of the client, or at `held.check()`.
+
+        A `with` block has no grace period by default, so `stop_on_signals` interrupts it at once. To let it finish its
+        current step, set `grace_period` longer than the slowest step, and end the block when `held.should_stop()`
+        returns True.
+
+        Arguments:
 
         - `path`: the lock's znode. It is created if it does not exist.
-        - `shared`: hold the lock as a reader, together with other readers. By default, the holder excludes all others.
-        - `permits`: number of holders at a time, as in a semaphore. Clients with different numbers exclude each other.
-        - `name`: shown to other clients; by default the client's name.
-        - `timeout`: seconds to wait before `WaitTimeout` is raised; 0: take the lock only if it is free; None: no
-          limit.
+        - `shared`: hold the lock as a reader, together with other readers. By default, the lock is exclusive.
+        - `permits`: maximum number of simultaneous holders, as in a semaphore. Clients that pass different numbers
+          exclude each other.
+        - `name`: the holder's name, as other clients see it. The default is the client's name.
+        - `timeout`: seconds to wait for the lock; 0 for a try-lock. The default, None, waits without a limit.
         - `max_hold`: seconds after which the lock is lost and freed, even if its holder hangs. `Held.renew` restarts
-          this timer. None: no limit.
-        - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
-          The client reserves at least 5 % of the session timeout, or one second if that is less. A margin above a fifth
-          of the session timeout (with the default `drift`) raises `ValueError`: one silent server would end the lock.
-        - `grace_period`: seconds after the start of a planned stop at which the work is cancelled. Work that uses
-          `Grant.should_stop` needs this time to end by itself. None means 20 s for a function passed to `run` or
-          `running`, and 0 s for a `with` block.
-        - `layout`: the names of the znodes; see below.
+          this timer. The default, None, sets no limit.
+        - `margin`: seconds before the lock's deadline at which the block is stopped, for work that takes time to stop.
+          The client reserves at least 5 % of the session timeout, or one second if that is less. The maximum is a fifth
+          of the session timeout (with the default `drift`), because otherwise one silent server would end the lock.
+        - `grace_period`: seconds that the work may continue after a graceful shutdown has begun. The default, None,
+          means 0 s for a `with` block, and 20 s for a function passed to `run` or `running`.
+        - `layout`: the naming of the znodes, which decides what other library can use the same lock: "kazoo" for
+          kazoo's `Lock`, `ReadLock` and `WriteLock`, "curator" for Curator's `InterProcessMutex`, or
+          "curator-read-write" for its `InterProcessReadWriteLock`. coord's clients exclude each other in all layouts.
 
-        coord's clients exclude each other in all layouts. The layout decides which other library can use the same path:
+        Returns a `Lock`. Its `with` statement yields a `Held`, which has the fencing token.
 
-        - "kazoo": kazoo's `Lock`, `ReadLock` and `WriteLock`.
-        - "curator": Curator's `InterProcessMutex`.
-        - "curator-read-write": Curator's `InterProcessReadWriteLock`.
+        Raises:
 
-        Raises `ValueError` for arguments that contradict each other, such as `shared` with several permits."""
+        - `ValueError`: `margin` is too long, or arguments contradict each other, such as `shared` and several permits.
+        - `WaitTimeout`, from the `with` statement: another holder kept the lock until the timeout.
+        - `OperationTimeout`, from the `with` statement: no server answered until the timeout.
+        - `LockLost`, from the `with` statement: the lock was lost during the block."""
 
     def lock_all(
         self,
@@ -317,16 +383,33 @@ class Client(_BaseClient):
         grace_period: float = 0.0,
         layout: LockLayout = "kazoo",
     ) -> AbstractContextManager[list[Held]]:
-        """Hold several exclusive locks without a deadlock: `with client.lock_all(a, b) as (held_a, held_b): …`.
+        """Hold several exclusive locks for one block, without the risk of a deadlock.
 
-        The locks are taken one by one, in the sorted order of their `paths`, and a repeated path is locked once. The
-        block gets one `Held` for each argument, in the order of the arguments. See `coord_client.recipes.lock`.
+            with client.lock_all("/locks/alice", "/locks/bob") as (alice, bob):
+                print(alice.token, bob.token)
 
-        `timeout` limits the whole wait, in seconds. Each lock has its own `max_hold` timer, which starts with the
-        block. `lock` explains `name`, `margin`, `grace_period` and `layout`.
+        The locks are acquired one by one, in the sorted order of their paths. If the session expires during the wait,
+        the call acquires all locks again in the next session. After any error, all locks are released. See
+        `coord_client.recipes.lock` for fairness and loss.
 
-        Raises `WaitTimeout`, and `LockLost` if any lock is lost during the block. After any error, all locks are
-        released. If the session expires during the wait, the call takes all locks again in the next session."""
+        The block has no grace period by default, so `stop_on_signals` interrupts it at once unless you set
+        `grace_period`.
+
+        Arguments:
+
+        - `paths`: the locks' znodes. A repeated path is locked once.
+        - `timeout`: seconds to wait for all locks together; 0 for a try-lock. The default, None, waits without a limit.
+        - `max_hold`: seconds after which a lock is lost and freed. Each lock has its own timer, which starts with the
+          block. The default, None, sets no limit.
+        - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
+        - `name`, `margin`, `layout`: the same as for `lock`.
+
+        Returns a context manager that yields one `Held` for each path, in the order of the arguments.
+
+        Raises:
+
+        - `WaitTimeout`: another holder kept one of the locks until the timeout.
+        - `LockLost`: any of the locks was lost during the block."""
 
     def election(
         self,
@@ -339,25 +422,57 @@ class Client(_BaseClient):
         grace_period: float | None = None,
         layout: Layout = "kazoo",
     ) -> Election:
-        """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`.
+        """Return a leader election, which makes one client of a group the leader, and replaces it when it fails.
 
-        `path` is the election's znode. `lock` explains `name`, `timeout`, `max_hold`, `margin` and `grace_period`.
+            with client.election("/scheduler") as leadership:
+                print("leading with token", leadership.token)
 
-        With the `layout` "kazoo", kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can
-        take part."""
+        The block begins when this client is the leader. If the leadership is lost, the block is stopped like the block
+        of a `lock`, and the `with` statement raises `LockLost`. To compete again after each loss, use the election's
+        `run` or `running`. See `coord_client.recipes.election` for the details.
+
+        A `with` block has no grace period by default, so `stop_on_signals` interrupts it at once unless you set
+        `grace_period`.
+
+        Arguments:
+
+        - `path`: the election's znode. It is created if it does not exist.
+        - `name`: the candidate's name, as other clients see it. The default is the client's name.
+        - `timeout`: seconds to wait for the leadership. The default, None, waits without a limit.
+        - `grace_period`: seconds that the leader's work may continue in a graceful shutdown. The default, None, means
+          0 s for a `with` block, and 20 s for a function passed to `run` or `running`.
+        - `max_hold`, `margin`: the same as for `lock`.
+        - `layout`: "kazoo" lets kazoo's `Election` take part, and "curator" lets Curator's `LeaderSelector` take part.
+
+        Returns an `Election`. Its `with` statement yields a `Leadership`."""
 
     def once_per(
         self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None, grace_period: float = ...
     ) -> AbstractContextManager[Held | None]:
-        """Run a job on one worker per `interval` seconds: `with client.once_per(path, 60) as run: if run: …`.
+        """Run a periodic job on only one of several workers, like a distributed cron job.
 
-        All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other
-        workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
+            with client.once_per("/jobs/report", 60) as run:
+                if run:
+                    print("writing the report")
 
-        With `wait`, raises `WaitTimeout` if this worker gets no period in `timeout` seconds. Raises `OperationTimeout`
-        if no server answers by then; a period is skipped if this worker was just claiming it.
+        See `coord_client.recipes.once` for the exact guarantee.
 
-        `grace_period`: seconds that a running job gets to finish in a planned stop."""
+        Arguments:
+
+        - `path`: the znode under which the recipe keeps its state. All workers pass the same path.
+        - `interval`: length of a period in seconds. Each period has at most one run.
+        - `wait`: if another worker has the current period, wait for a later period instead of yielding None.
+        - `timeout`: seconds to wait. The default, None, waits without a limit.
+        - `grace_period`: seconds that a running job gets to finish in a graceful shutdown. The default is 20.
+
+        Returns a context manager that yields a `Held` on the chosen worker, and None on the other workers.
+
+        Raises:
+
+        - `WaitTimeout`: with `wait`, this worker got no period until the timeout.
+        - `OperationTimeout`: no server answered until the timeout. If this worker was just claiming a period, that
+          period is skipped.
+        - `LockLost`: the job's lock was lost during the block."""
 
     @overload
     def queue(
@@ -388,11 +503,22 @@ class Client(_BaseClient):
     def partitions(
         self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0, grace_period: float = ...
     ) -> Partitioner[Id]:
-        """Return a worker that shares partitions: `client.partitions(path, range(64)).run(work)`; see
-        `coord_client.recipes.partitioner`.
+        """Share partitions among a group of workers, so that each partition has at most one owner at a time.
 
-        All workers pass the same `path`, where the recipe keeps its znodes. `ids` are the partitions that this worker
-        can own: numbers, or names that are valid for znodes. `lock` explains `name`, `margin` and `grace_period`."""
+            client.partitions("/orders", range(64)).run(consume)
+
+        See `coord_client.recipes.partitioner` for how partitions are assigned and moved.
+
+        Arguments:
+
+        - `path`: the znode under which the recipe keeps its state. All workers pass the same path.
+        - `ids`: the partitions that this worker can own, as numbers or as valid znode names.
+        - `name`: the worker's name, as other clients see it. The default is the client's name.
+        - `margin`: the same as for `lock`.
+        - `grace_period`: seconds that the work on a partition may continue when the partition moves, or in a graceful
+          shutdown. The default is 20.
+
+        Returns a `Partitioner`. The worker joins the group when you call its `run` or `running`."""
 
     @overload
     def counter(self, path: str, *, default: int = ..., ttl: float | None = ...) -> Counter[int]: ...
@@ -423,81 +549,111 @@ class Client(_BaseClient):
         self, path: str, kind: object, *, converter: Converter | None = ...
     ) -> AbstractContextManager[Replicated[Any]]: ...
     def close(self) -> None:
-        """End the session; its ephemeral znodes and locks are deleted at once. Further calls do nothing.
+        """End the session, which deletes its ephemeral znodes and releases its locks at once. Closing is idempotent.
 
-        In a child process after a fork, this also does nothing, as the session belongs to the parent. In the
-        client's own thread, where a callback or `__del__` may run, the call returns before the session ends."""
+        In a child process after a fork, this does nothing, because the session belongs to the parent. In the client's
+        own thread, where a callback or `__del__` may run, the call returns without waiting for the session to end."""
 
     def __enter__(self) -> Self: ...
     def __exit__(self, kind: object, error: object, trace: object) -> None: ...
 
 class ConfigCache(Generic[T]):
-    """A configuration in memory. `Client.config` opens it.
+    """A local cache of one znode's parsed data, which follows the znode's changes.
 
-    After the end of its scope, `is_live` is False, and a read of the value raises `RuntimeError`. With the async
-    client, each use in another thread raises `RuntimeError` too."""
+    `Client.config` opens it:
+
+        with client.config("/config/limits", dict[str, int], default={}) as config:
+            print(config.value.get("mails"))
+
+    After the block has ended, `is_live` is False, and reading the value raises `RuntimeError`. The async client's cache
+    also raises `RuntimeError` if it is used from another thread."""
 
     path: str
 
     @property
     def value(self) -> T:
-        """Latest valid value, or the default."""
+        """The latest valid value, or the default."""
 
     @property
     def stat(self) -> Stat | None:
-        """`Stat` of the znode when it had `value`; None if the znode does not exist or had no valid value yet."""
+        """The znode's `Stat` when it had `value`; None if the znode does not exist, or has had no valid value yet."""
 
     @property
     def version(self) -> int | None:
-        """Version of the znode that holds `value`. Pass it to `set` so that a newer value is not overwritten."""
+        """The znode's version when it had `value`, or None. Pass it to `set` to avoid overwriting a newer value."""
 
     @property
     def refused(self) -> RejectedData | None:
-        """Current data of the znode and the error, if the data is invalid or unreadable; otherwise None."""
+        """The znode's current data and the error, if that data is invalid or unreadable; otherwise None."""
 
     @property
     def is_live(self) -> bool:
-        """Whether the znode was read on the current connection, so that `value` follows its changes.
+        """Whether `value` is following the znode's changes, because the znode was read on the current connection.
 
-        This is also False after a pause of the process that the session may not have survived."""
+        This is also False after the process was paused for so long that the session may have expired."""
 
     @property
     def since(self) -> float:
-        """Time at which `is_live` last changed or the scope began, on the clock of `anyio.current_time()`."""
+        """Time at which `is_live` last changed, or at which the cache was opened, on the `anyio.current_time` clock."""
 
     def changes(self) -> AbstractContextManager[Stream[ConfigState[T]]]:
-        """`with config.changes() as changes: for state in changes: …`
+        """Subscribe to the changes of the configuration.
 
-        Yields the current state, then each newer one. A slow reader skips states that were replaced in the meantime,
-        but always receives the newest. The iteration ends with the configuration's scope, or with its client."""
+            with config.changes() as changes:
+                for state in changes:
+                    print(state.value, state.is_live)
+
+        The stream yields the current `ConfigState`, and then each newer one. A slow reader skips intermediate states,
+        but always receives the newest. The stream ends when the configuration or its client is closed."""
 
     def refresh(self) -> None:
-        """Read the znode now, so that `value` includes this client's own writes. Raises the errors of a connection."""
+        """Read the znode now, so that `value` includes this client's own writes.
+
+        Raises connection errors such as `ConnectionLost`, like any other read."""
 
 class Counter(Generic[Number]):
-    """A number in a znode, with exactly-once additions. `Client.counter` returns it."""
+    """A number that many clients share, and to which each addition is applied exactly once.
+
+    `Client.counter` returns it."""
 
     path: str
     default: Number
 
     def value(self) -> Number:
-        """Return the number, or the default if the znode does not exist.
+        """Return the current value, or the default if the znode does not exist.
 
-        Raises `InvalidRecord` if the znode's data is not a number."""
+        Raises:
+
+        - `InvalidRecord`: the znode's data is not a number."""
 
     def add(self, amount: Number, *, fence: Check | None = None) -> Added[Number]:
-        """Add `amount`, which may be negative. Creates the znode and its parents if they are missing.
+        """Add to the counter atomically. The znode and its parents are created if they are missing.
 
-        `fence`: see `Held.fence`. Raises `InvalidRecord` if the znode's data is not a number, and `BadArguments` if
-        the sum would have more than 64 characters."""
+            added = client.counter("/visits").add(1)
+            print(added.previous, added.value)
+
+        Arguments:
+
+        - `amount`: the number to add, which may be negative.
+        - `fence`: with `fence=held.fence()`, the amount is added only if that lock is still held.
+
+        Returns the counter's values after and before this addition.
+
+        Raises:
+
+        - `InvalidRecord`: the znode's data is not a number.
+        - `BadArguments`: the sum would have more than 64 characters.
+        - `LockLost`: the fence was refused."""
 
 class Crdts:
-    """The data types of CRDT subtrees; see `coord_client.crdt`. `Client.crdt` is this object."""
+    """Gives access to the counters, registers and sets in CRDT subtrees, as `Client.crdt`.
+
+    `coord_client.crdt` describes their guarantees."""
 
     def counter(self, path: str) -> _CrdtCounter:
         """Return the counter at `path`, in a subtree with `kind=crdt type=counter`.
 
-        The ordinary counter, which needs no policy and gives unique values, is `Client.counter`."""
+        For an ordinary counter, which needs no policy and returns unique values, use `Client.counter`."""
 
     def max_register(self, path: str) -> _CrdtMaxRegister:
         """Return the max-register at `path`, in a subtree with `kind=crdt type=max`."""
@@ -509,57 +665,76 @@ class Crdts:
         """Return the set at `path`, in a subtree with `kind=crdt type=set`."""
 
 class Election(_Lockable[Leadership]):
-    """A candidate in a leader election, or an observer of it. `Client.election` returns it.
+    """A leader election, in which this client can be a candidate or an observer. `Client.election` returns it.
 
-    `with` and `acquire` return when we are the leader."""
+    A `with` block begins, and `acquire` returns, when this client has become the leader."""
 
     def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""
 
     def candidates(self) -> list[Contender]:
-        """All candidates, the leader first."""
+        """Return all candidates in queue order, with the leader first."""
 
     def watch_leader(self) -> AbstractContextManager[Stream[Contender | None]]:
-        """`with election.watch_leader() as leaders: for leader in leaders: …`
+        """Follow who leads the election, without becoming a candidate.
 
-        Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
-        a short time may be skipped. Continues through connection loss and session expiry."""
+            with election.watch_leader() as leaders:
+                for leader in leaders:
+                    print(leader)
+
+        The stream yields the current leader and then each new leader, or None while there is no leader. It may skip a
+        leader that leads only briefly. It continues through connection loss and session expiry."""
 
 class Grant:
-    """Something that this client holds: a lock, a permit, a leadership, a partition, a lease or an item.
+    """Something that this client holds: a lock, a permit, a leadership, a partition, a lease or a queue item.
 
-    A loss cancels the work under the grant at once. A *planned stop* sets the flag `should_stop`, and cancels the work
-    after the `grace_period` of its recipe. The grant then stays valid for the work's clean-up, for up to 5 s. If the
-    work holds further grants, such as the item of a running job, the cancellation also waits for their grace periods.
+    Work under a grant uses this object to find out when it must stop:
+
+        while not held.should_stop():
+            ...  # do one step
+
+    A *loss* stops the work at once. Async code is cancelled. A thread cannot be cancelled, and stops at its next
+    blocking call of the client, or when it calls `check`.
+
+    A *graceful shutdown* first makes `should_stop` return True, and stops the work only after the recipe's
+    `grace_period`. The grant then stays valid for up to 5 s, for the work's cleanup. If the work holds further grants,
+    such as the item of a running job, it also gets their grace periods.
 
     Any thread may call `check`, `should_stop`, `remaining` and `fence`."""
 
     token: int
 
     def fence(self) -> Check:
-        """Return an operation for a transaction, which then raises `LockLost` if we no longer hold the grant.
+        """Return an operation that makes a transaction fail with `LockLost` if this client no longer holds the grant.
 
-        The writes of recipes accept it as their argument `fence`."""
+            client.transaction(held.fence(), Set("/report", b"done"))
+
+        The write methods of recipes accept it as their `fence` argument."""
 
     def release(self) -> None:
         """Give up the grant, without waiting.
 
-        This is a planned stop of the grant's `with` block, which then ends without an error. The end of that block
-        frees the grant. After `acquire`, and for an `Item`, the grant ends at once."""
+        This begins a graceful shutdown of the grant's `with` block, which then ends without an error and frees the
+        grant. After `acquire`, and for an `Item`, the grant ends at once."""
 
     def should_stop(self) -> bool:
-        """Return whether the work should end, because a planned stop has begun, or because the grant has ended.
+        """Return whether the work should end, because a graceful shutdown has begun or the grant has ended.
 
-        In a planned stop, the work has its recipe's `grace_period` to finish a step and save its state."""
+        In a graceful shutdown, the work has its recipe's `grace_period` to finish a step and save its state."""
 
     def check(self) -> None:
-        """Raise `LockLost` if the grant is lost or released. During a planned stop, we still hold the grant.
+        """Make sure that this client still holds the grant, for example before a step that must not run twice.
 
-        With the client for threads, this call also raises the `ScopeEnded` that ends a grace period."""
+        A grant is still held during a graceful shutdown.
+
+        Raises:
+
+        - `LockLost`: the grant is lost or released.
+        - `ScopeEnded`: only in a thread, when the grace period is over."""
 
     @property
     def lost(self) -> str | None:
-        """Reason why the grant is lost or released; None while we hold the grant, also during a planned stop."""
+        """Reason why the grant is lost or released; None while it is held, even during a graceful shutdown."""
 
     @property
     def deadline(self) -> float:
@@ -568,32 +743,71 @@ class Grant:
         Each answered ping or keep-alive extends the deadline. The grant ends earlier if another client revokes it."""
 
     def remaining(self) -> float:
-        """Return the seconds until the deadline, or until the end of a clean-up; 0 if the grant has ended."""
+        """Return the seconds until the deadline, or until the end of a cleanup; 0 if the grant has ended."""
 
     def sleep(self, seconds: float) -> None:
-        """Sleep for `seconds`. Use this in place of `time.sleep` and `asyncio.sleep`.
+        """Sleep, but wake up when the work should stop. Use this instead of `time.sleep` or `asyncio.sleep`.
 
-        A planned stop ends one call early. Later calls take their full time, so that a loop that ignores the stop does
-        not spin. Raises `LockLost` if the grant is lost or released."""
+        A graceful shutdown ends only one call early. Later calls take their full time, so that a loop that ignores the
+        shutdown does not spin.
+
+        Arguments:
+
+        - `seconds`: how long to sleep.
+
+        Raises:
+
+        - `LockLost`: the grant is lost or released."""
 
     def wait_for_stop(self, timeout: float | None = None) -> None:
-        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
+        """Wait until `should_stop` returns True.
+
+        Arguments:
+
+        - `timeout`: seconds to wait. The default, None, waits without a limit.
+
+        Raises:
+
+        - `WaitTimeout`: the timeout has passed first."""
 
     def wait_lost(self, timeout: float | None = None) -> str:
-        """Wait until the grant is lost or released, and return the reason.
+        """Wait until the grant is lost or released.
 
-        Use this after `acquire`, and in tasks that are not cancelled with the grant's block. Raises `WaitTimeout` if
-        the grant is still held after `timeout` seconds."""
+        Use this after `acquire`, and in tasks and threads that are not stopped together with the grant's block.
+
+        Arguments:
+
+        - `timeout`: seconds to wait. The default, None, waits without a limit.
+
+        Returns the reason, as in `lost`.
+
+        Raises:
+
+        - `WaitTimeout`: the grant is still held after the timeout."""
 
 class Held(Grant):
-    """A lock, a permit or the run of a periodic job that this client holds."""
+    """A lock, a semaphore permit or a run of a periodic job that this client holds.
+
+    Use it to fence your writes, and to find out whether you still hold the lock:
+
+        with client.lock("/locks/report") as held:
+            client.transaction(held.fence(), Set("/report", b"done"))
+
+    If the lock is lost, its block is stopped, and the `with` statement raises `LockLost`. Async code is cancelled. A
+    thread continues until its next blocking call of the client, or until it calls `check`.
+
+    A `with` block has no grace period by default, so `stop_on_signals` interrupts it at once. To let the block finish
+    its current step, pass `grace_period` to `Client.lock`, and end the block when `should_stop` returns True."""
 
     path: str
     name: str
     znode: str
 
     def release(self) -> None:
-        """Begin a planned stop of the `with` block, without waiting. After `acquire`, the grant ends at once."""
+        """Give up the lock, without waiting for the servers.
+
+        In a `with` block, this begins a graceful shutdown of the block, and the end of the block frees the lock. After
+        `acquire`, the grant ends at once, and its znode is deleted in the background."""
 
     def renew(self) -> None:
         """Restart the `max_hold` timer, to show that the work is making progress. This sends no request.
@@ -601,10 +815,13 @@ class Held(Grant):
         Any thread may call it. Raises `LockLost` if the lock is already lost or released."""
 
 class Item(Grant, Generic[V]):
-    """An item that this client holds. A job that returns counts as finished, and its item is consumed.
+    """An item that this client has taken from a queue, and holds while it processes it.
 
-    A job that may take longer than its queue's `grace_period` can check `should_stop`, save its progress, and call
-    `release`."""
+    `Queue.take` and `Queue.run` provide the item. A job that returns normally counts as finished, and its item is
+    consumed.
+
+    A job that may run longer than its queue's `grace_period` should check `should_stop` regularly. During a graceful
+    shutdown, it can then save its progress and call `release`."""
 
     path: str
     name: str
@@ -614,45 +831,82 @@ class Item(Grant, Generic[V]):
 
     @property
     def value(self) -> V:
-        """The item's data as an object of the queue's type. Raises `InvalidRecord` if the data cannot be decoded."""
+        """The item's data, decoded as the queue's type. Raises `InvalidRecord` if the data cannot be decoded."""
 
     @property
     def is_over(self) -> bool:
         """Whether the item was consumed, requeued or released."""
 
     def consume(self, *operations: Op, fence: Check | None = None) -> None:
-        """Delete the item now, in one transaction with `operations`. Leave the body after this.
+        """Delete the item now, atomically with other writes, so that those writes happen exactly once.
 
-        If one of `operations` fails, raises its error, with `op_index` counted within `operations`; we still hold the
-        item then. Raises `LockLost` if we no longer held the item. `fence`: the fence of another grant."""
+        The end of the block consumes the item anyway, so call this only to add operations. Leave the block afterwards.
+
+            with queue.take() as item:
+                item.consume(Create("/results/" + item.name, b"done"))
+
+        Arguments:
+
+        - `operations`: operations to apply in the same transaction, such as `Create` and `Set`.
+        - `fence`: with `fence=held.fence()`, the transaction also fails if that lock has been lost.
+
+        Raises:
+
+        - `LockLost`: this client no longer holds the item, or the fence was refused.
+        - `ApiError`: one of the operations failed. The error's `op_index` is its position in `operations`, and this
+          client still holds the item.
+        - `RuntimeError`: the item was already consumed, requeued or released."""
 
     def requeue(self) -> None:
-        """Move the item to the end of its queue, with all its attempts again. Leave the body after this.
+        """Move the item to the end of its queue, and reset its attempts. Leave the block afterwards.
 
-        A dead letter returns to the queue from which it came. Raises `LockLost` if we no longer held the item."""
+        A dead letter returns to the queue that it came from.
+
+        Raises:
+
+        - `LockLost`: this client no longer holds the item.
+        - `RuntimeError`: the item was already consumed, requeued or released."""
 
     def release(self, *, delay: float | None = None) -> None:
-        """Return the item to the queue. The body is cancelled without a grace period, as it need not finish the job.
+        """Give up the job, and return the item to the queue.
 
-        `delay`: seconds before the next attempt, in place of the queue's growing delay. To store an error with the
-        item, raise the error directly after this call.
+        The block ends without a grace period, because it no longer needs to finish the job. In async code, the block is
+        cancelled. In a thread, its next blocking call raises `ScopeEnded`. To store an error with the item, raise that
+        error directly after this call.
 
-        The take counts like a failed attempt, except in a planned stop. After the end of the body, the call does
-        nothing."""
+        The take counts as a failed attempt, except during a graceful shutdown. After the block has ended, this call
+        does nothing.
+
+        Arguments:
+
+        - `delay`: seconds before the next attempt. By default, the queue's exponential backoff applies."""
 
 class Leadership(Held):
-    """The leadership of an election: a `Held` that the leader can end with `release` or `hand_over`.
+    """This client's term as the leader of an election: a `Held` that the leader can end with `release` or `hand_over`.
 
-    The token is higher than the token of every earlier leader. Refuse requests that carry an older token."""
+    Its token is higher than the token of every earlier leader, so other services can refuse requests that carry an
+    older token."""
 
     def hand_over(self, name: str) -> None:
-        """Hand the leadership to the candidate `name`: the body stops, and then that candidate leads.
+        """Step down, and make a particular candidate the next leader.
 
-        It ends like `release`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
-        the successor has left the queue when the body ends, the next candidate leads."""
+        The leader's block ends as after `release`, and then the successor leads. If the successor has left the queue by
+        then, the next candidate leads.
+
+        Arguments:
+
+        - `name`: the successor's name, as `Election.candidates` shows it.
+
+        Raises:
+
+        - `NoCandidate`: no other candidate has this name. This client stays the leader.
+        - `LockLost`: the leadership has already ended."""
 
 class Lease(Grant):
-    """A lease that this client keeps alive. Its token is its id."""
+    """A time limit for znodes, which `Client.lease` provides.
+
+    The client renews the lease in the background. If it expires, the servers delete its znodes. The lease's
+    `token` is its id."""
 
     key: LeaseKey
     id: int
@@ -660,12 +914,14 @@ class Lease(Grant):
     ttl: float
 
     def release(self) -> None:
-        """Begin a planned stop of the lease's `with` block, without waiting. The block's end revokes the lease."""
+        """Begin a graceful shutdown of the lease's `with` block, without waiting. The block's end revokes the lease."""
 
     def detach(self) -> LeaseKey:
-        """Keep the lease at the end of the scope, and return its key.
+        """Let the lease outlive its `with` block, so that another process can take it over.
 
-        The lease then ends after its ttl, unless a process takes it over with the key."""
+        The lease then expires after its ttl, unless a process passes the key to `Leases.resume`.
+
+        Returns the lease's key."""
 
     @overload
     def create(
@@ -691,45 +947,85 @@ class Lease(Grant):
     ) -> tuple[str, Stat]: ...
 
 class Leases:
-    """The leases and sessions of the cluster. `Client.leases` is this object. `Client.lease` adds a lease."""
+    """Lists, takes over and revokes the cluster's existing leases and sessions. It is available as `Client.leases`.
+
+    To get a new lease, use `Client.lease`."""
 
     def resume(self, key: LeaseKey, *, grace_period: float = 0.0) -> AbstractContextManager[Lease]:
-        """Take over a lease: `with client.leases.resume(LeaseKey.parse(text)) as lease: …`.
+        """Take over a lease that was detached, or whose holder has died, and keep it alive during a `with` block.
 
-        `key` is the `Lease.key` of a lease that was detached, or whose holder has died. Raises `NoLease` if the lease
-        has ended. `Client.lock` explains `grace_period`."""
+            with client.leases.resume(LeaseKey.parse(text)) as lease:
+                print(lease.name)
+
+        Arguments:
+
+        - `key`: the lease's `Lease.key`.
+        - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
+
+        Returns a context manager that yields the `Lease`.
+
+        Raises:
+
+        - `NoLease`: the lease has ended."""
 
     def revoke(self, key: LeaseKey) -> None:
         """End the lease with this `key` now, and delete its znodes.
 
-        Raises `NoLease` if the lease has ended already. An operator needs no key: see `coord.admin`."""
+        An operator can revoke a lease without its key: see `coord.admin`.
+
+        Raises:
+
+        - `NoLease`: the lease has already ended."""
 
     def get(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
-        """Return the lease or session `lease_id`. `with_znodes` is the same as in `list`. Raises `NoLease`."""
+        """Look up one lease or session.
+
+        Arguments:
+
+        - `lease_id`: the id of the lease or session.
+        - `with_znodes`: whether to list the paths of its znodes. If False, the znodes are only counted.
+
+        Returns its `LeaseInfo`.
+
+        Raises:
+
+        - `NoLease`: there is no such lease or session."""
 
     def list(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
-        """List the leases and sessions, or only those of one `kind`, with their names, znodes and remaining times.
+        """List the leases and sessions, with their names, znodes and remaining times.
 
-        The list is read in pages. `LeaseInfo.znodes` has paths on the server, which include the chroot, because some
-        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`. Without `with_znodes`, the
-        znodes are only counted."""
+        The list is read in pages. `LeaseInfo.znodes` has the paths on the server, including the chroot, because some
+        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`.
+
+        Arguments:
+
+        - `kind`: "lease" or "session" to list only that kind. By default, both are listed.
+        - `with_znodes`: whether to list the paths of the znodes. If False, the znodes are only counted.
+
+        Returns a `LeaseInfo` for each lease or session."""
 
 class Lock(_Lockable[Held]):
-    """A fair lock, which `Client.lock` returns.
+    """A fair distributed lock, read/write lock or semaphore. `Client.lock` returns it.
 
-    The lock is not re-entrant, not even for a reader, because a writer may wait between the reader's two requests. A
-    reader cannot become a writer. With several permits, each task or thread gets its own permit."""
+        lock = client.lock("/locks/report", timeout=30)
+        with lock as held:
+            print(held.token)
+
+    The lock is safe to share between tasks and threads. With several permits, each task or thread gets its own permit.
+
+    The lock is not reentrant, not even for a reader, because a writer may be waiting between the reader's two requests.
+    A reader cannot upgrade to a writer."""
 
     def holders(self) -> list[Contender]:
-        """Return the holders, the oldest first: one writer, several readers, or the owners of permits.
+        """Return the current holders, oldest first: one writer, several readers, or the holders of permits.
 
         The list is empty if the lock is free."""
 
     def contenders(self) -> list[Contender]:
-        """Return the holders, and then the waiting clients in the order of the queue."""
+        """Return the holders, followed by the waiters in queue order."""
 
 class Partition(Held, Generic[Id]):
-    """A partition that this worker owns. Its token is higher than the token of each earlier owner of the partition."""
+    """A partition that this worker owns. Its token is higher than the token of every earlier owner of the partition."""
 
     id: Id
 
@@ -740,24 +1036,43 @@ class Partitioner(Generic[Id]):
     name: Any
 
     def run(self, work: Callable[[Partition[Id]], object]) -> NoReturn:
-        """Join the group, and call `work` for each partition that this worker gets, until this call is cancelled.
+        """Join the group, and call a function for each partition that this worker gets, until this call is interrupted.
 
-        The calls of `work` run at the same time. If a partition moves, or this call is cancelled, `work` gets a planned
-        stop, in which it still owns the partition: see `Grant`. A loss stops it like the block of a lock.
+        The calls run concurrently. If a partition moves, or if this call is cancelled (in a thread: Ctrl-C), `work`
+        gets a graceful shutdown, during which it still owns the partition: see `Grant`. A loss stops it like the block
+        of a lock. This call continues through connection loss and session expiry.
 
-        If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged, and `work` is
-        called again after a pause. So one bad partition does not stop the other partitions.
+        If `work` returns, the worker keeps the partition. If it raises an error, the error is logged, and `work` is
+        called again after a pause, so one bad partition does not stop the others.
 
-        Continues through connection loss and session expiry. Raises `ClientClosed`, `NoAuth`, and `RequestTooLarge` if
-        the list of partitions does not fit into a request."""
+        Arguments:
+
+        - `work`: the function to call. Its only argument is the `Partition`.
+
+        Raises:
+
+        - `ClientClosed`: the client was closed.
+        - `NoAuth`: the client may not use the group's znodes.
+        - `RequestTooLarge`: the list of partitions does not fit into a request."""
 
     def running(self, work: Callable[[Partition[Id]], object]) -> AbstractContextManager[None]:
-        """`with partitioner.running(work): …`: call `run` with `work` in the background, and log its errors.
+        """Take part in the group in the background: call `run` with `work` during a `with` block, and log its errors.
 
-        The end of the scope is a planned stop: it leaves the group, and waits for all calls of `work`."""
+            with client.partitions("/orders", range(64)).running(consume):
+                ...  # the rest of the program
+
+        The end of the block is a graceful shutdown: the worker leaves the group, and waits for all calls of `work`."""
 
 class Queue(Generic[V]):
-    """A queue with at-least-once delivery, which `Client.queue` returns. Several tasks may share the object."""
+    """A work queue that hands each item to one consumer at a time, and delivers it at least once.
+
+    `Client.queue` returns it. The queue is safe to share between tasks.
+
+        queue = client.queue("/jobs")
+        queue.put(b"resize 7.jpg")
+
+        with queue.take() as item:
+            print(item.value)"""
 
     path: str
     max_attempts: int | None
@@ -767,88 +1082,150 @@ class Queue(Generic[V]):
 
     @property
     def dead_letters(self) -> Queue[V]:
-        """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
+        """The items that have used up their attempts, as a queue with unlimited attempts.
+
+        To retry dead letters, use `Item.requeue` or `requeue_dead_letters`."""
 
     def put(self, value: V, priority: int = ..., *, delay: float = 0.0, fence: Check | None = None) -> str:
-        """Add an item with `value`, and return its name when it is committed. Creates missing parents.
+        """Add an item to the queue. Missing parent znodes are created.
 
-        The item keeps its name: see `Item.name`. Logs, `coord queue` and `coord history` show it.
+            name = queue.put(b"resize 7.jpg", priority=50, delay=60)
 
-        `priority`: 0 is taken first, 999 last. Raises `ValueError` for another number. `delay`: seconds before the
-        item is due. Time without a leader does not count. `fence`: see `Held.fence`.
+        Arguments:
 
-        A value that a consumer could not read again is not sent: it raises `InvalidRecord`, or `TypeError` in a queue
-        of bytes."""
+        - `value`: the item's content, of the queue's type.
+        - `priority`: a number from 0, which is taken first, to 999, which is taken last. The default is 100.
+        - `delay`: seconds before the item is due; 0 by default. Time in which the cluster has no leader does not count.
+        - `fence`: with `fence=held.fence()`, the item is added only if that lock is still held.
+
+        Returns the item's name once the item is committed. The name never changes, and appears in `Item.name`, in logs,
+        in `coord queue` and in `coord history`.
+
+        Raises:
+
+        - `InvalidRecord`: a consumer could not decode the value. Nothing is sent.
+        - `TypeError`: the queue holds bytes, and the value has another type.
+        - `ValueError`: the priority or the delay is out of range.
+        - `LockLost`: the fence was refused."""
 
     def put_all(
         self, values: Iterable[V], priority: int = ..., *, delay: float = 0.0, fence: Check | None = None
     ) -> list[str]:
-        """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
+        """Add several items in one transaction, so that either all of them are added or none.
 
-        Returns the names of the items. `put` explains `priority`, `delay` and `fence`."""
+        Arguments:
+
+        - `values`: the contents of the items. The whole transaction may be at most 1 MB.
+        - `priority`: a number from 0, which is taken first, to 999, which is taken last. The default is 100.
+        - `delay`: seconds before the items are due; 0 by default.
+        - `fence`: with `fence=held.fence()`, the items are added only if that lock is still held.
+
+        Returns the names of the items. Raises the same errors as `put`."""
 
     def size(self) -> int:
         """Return the number of items, including those that are held or delayed."""
 
     def requeue_dead_letters(self) -> int:
-        """Move the dead letters back to the queue, with all their attempts again. Return their number.
+        """Move the dead letters back to the queue, and reset their attempts.
 
-        Dead letters that a client holds stay."""
+        A dead letter that a client currently holds is skipped.
+
+        Returns the number of moved items."""
 
     def requeue(self, names: Iterable[str]) -> list[str]:
         """Move the items and dead letters with these `names` to the end of the queue.
 
-        They are due at once, and have all attempts again.
+        The items are due immediately, and their attempts are reset. An item is skipped if it does not exist, or if a
+        client holds it.
 
-        Returns the names of the moved items. An item that is missing, or that a client holds, is skipped."""
+        Returns the names of the moved items."""
 
     def drop(self, names: Iterable[str]) -> list[str]:
         """Delete the items and dead letters with these `names`.
 
-        Returns the names of the deleted items. An item that is missing, or that a client holds, is skipped."""
+        An item is skipped if it does not exist, or if a client holds it.
+
+        Returns the names of the deleted items."""
 
     def run(self, work: Callable[[Item[V]], object]) -> NoReturn:
-        """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
+        """Run a consumer that takes items one at a time and calls `work` with each of them.
 
-        A cancellation is a planned stop: `work` finishes its item, and no further item is taken. If `work` has not
-        ended after the queue's `grace_period`, it is cancelled, and the item returns to the queue.
+            queue.run(send_mail)
 
-        An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
-        expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent all takes."""
+        If `work` returns, its item is consumed. If it raises, the error is logged and counts as a failed attempt. The
+        consumer keeps running through connection loss and session expiry, and the call never returns normally.
+
+        Cancelling the call in async code, or interrupting it in a thread, starts a graceful shutdown: `work` finishes
+        its current item, and no further item is taken. If `work` is still running after the queue's `grace_period`, it
+        is stopped and the item returns to the queue. An async function is stopped by cancellation. In a thread, the
+        next blocking call raises `ScopeEnded`.
+
+        Arguments:
+
+        - `work`: a function that takes an `Item`. It is an async function for the async client, and a plain function
+          for the threads client.
+
+        Raises:
+
+        - `ClientClosed`: the client was closed.
+        - `ApiError`: an error such as `NoAuth` prevents all takes."""
 
     def running(self, work: Callable[[Item[V]], object]) -> AbstractContextManager[None]:
-        """`with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
+        """Run a consumer in the background for the duration of a block.
 
-        The end of the scope is a planned stop: it waits until `work` has finished its item."""
+            with queue.running(send_mail):
+                serve_requests()
+
+        The consumer calls `work` with each item, as `run` does, but errors are logged instead of raised. Leaving the
+        block starts a graceful shutdown, which waits until `work` has finished its current item."""
 
     def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item[V]]:
-        """`with queue.take() as item: …`: take the first item that is free and due.
+        """Take the first item that is free and due, and hold it for the duration of a block.
 
-        Raises `WaitTimeout` if no item was free for `timeout` seconds, and `OperationTimeout` if no server answers
-        then. We hold nothing after these errors. With a `timeout` of 0, the call waits for no item; it may raise
-        `ConnectionLost`. On exit, raises `LockLost` if we no longer hold the item. An item that this client may not
-        read raises `NoAuth`, and counts as a failed attempt.
+            with queue.take(timeout=30) as item:
+                print(item.value)
 
-        A planned stop of the client, or of a grant around the call, waits for the body. Later calls get no item.
+        If the block ends normally, the item is consumed. If it raises, the take counts as a failed attempt.
 
-        After its timeout, the call waits up to one more second for the server's last answer."""
+        A graceful shutdown of the client, or of a grant such as a lock around this call, waits for the block to finish.
+        Calls that are made later get no item.
+
+        Arguments:
+
+        - `timeout`: seconds to wait for an item; None, the default, waits forever. With 0, the call takes only an item
+          that is already free. After the timeout, the call waits up to one more second for the server's last answer.
+
+        Raises:
+
+        - `WaitTimeout`: no item became free within the timeout. The client holds no item.
+        - `OperationTimeout`: no server answered at the end of the timeout. The client holds no item.
+        - `ConnectionLost`: the timeout is 0, and there is no connection.
+        - `NoAuth`: this client may not read the item. This counts as a failed attempt.
+        - `LockLost`: at the end of the block, if this client no longer holds the item."""
 
 class Replicated(Generic[V]):
-    """This process's replica of a mapping from strings to records; see `coord_client.recipes.replicated`.
+    """A mapping from strings to records that all clients share, with local reads and transactional updates.
 
-    `Client.replicated` opens it, and any number of tasks may use it. It supports `replica[key]`, `in`, `len` and
-    iteration. These reads come from memory. Each read of a value returns a new object, so changing that object has no
-    effect. It raises `InvalidRecord` if the record cannot be decoded, and `NoAuth` if the client may not read it.
+    `Client.replicated` opens this process's replica, which is safe to share between tasks:
 
-    Two reads may show different moments, unless one task makes them without a pause. `snapshot`, `keys`, `values` and
-    `items` show one moment.
+        with client.replicated("/limits", int) as limits:
+            limits.set("mails", 10)
+            print(limits["mails"])
 
-    The async client's replica raises `RuntimeError` in other threads. Give such a thread a `snapshot`."""
+    The replica supports `replica[key]`, `in`, `len` and iteration, all of which read from memory. Each read of a value
+    returns a new object, so changing that object has no effect: use `update` instead. A read raises `InvalidRecord` if
+    the record cannot be decoded, and `NoAuth` if the client may not read the record.
+
+    The replica may change between two reads, unless one async task makes both without awaiting anything in between. For
+    a consistent view of several records, use `snapshot`, `keys`, `values` or `items`.
+
+    The async client's replica raises `RuntimeError` if it is used from another thread. Pass that thread a `snapshot`.
+    `coord_client.recipes.replicated` describes the guarantees."""
 
     path: str
 
     def __getitem__(self, key: str) -> V:
-        """Return the record of `key`. Raises `KeyError`."""
+        """Return the record for `key`. Raises `KeyError` if there is no such record."""
 
     @overload
     def get(self, key: str) -> V | None: ...
@@ -860,7 +1237,7 @@ class Replicated(Generic[V]):
         """Iterate over a copy of the keys."""
 
     def snapshot(self) -> Snapshot[V]:
-        """Return all records at this moment. The call copies one reference for each record."""
+        """Return an immutable view of all records as they are now. This copies one reference per record."""
 
     def keys(self) -> KeysView[str]:
         """Return the keys of a new `snapshot`."""
@@ -873,92 +1250,193 @@ class Replicated(Generic[V]):
 
     @property
     def is_live(self) -> bool:
-        """Whether the replica gets each change as soon as its server has that change.
+        """Whether the replica is following changes, so that it gets each change as soon as its server has it.
 
-        This is False without a connection, after a pause of the process that the session may not have survived, and
-        until the replica has all changes that it has missed."""
+        This is False while the client is disconnected, and until the replica has caught up with the changes that it has
+        missed. It is also False after the process was paused for so long that the session may have expired."""
 
     def sync(self, *, timeout: float | None = None) -> None:
-        """Wait until the replica shows all writes that were committed before this call, by any client.
+        """Wait until the replica shows all writes that any client committed before this call.
 
-        Raises `OperationTimeout` after `timeout` seconds."""
+        Arguments:
+
+        - `timeout`: seconds to wait. By default, only the client's `retry_timeout` applies.
+
+        Raises:
+
+        - `OperationTimeout`: the replica did not catch up in time."""
 
     def wait(self, condition: Callable[[Snapshot[V]], object], *, timeout: float | None = None) -> Snapshot[V]:
-        """Wait until `condition` is true for a snapshot, and return that snapshot. Moments may be skipped.
+        """Wait until the records meet a condition, for example until enough members have registered.
 
-        Each snapshot has all writes that were committed before this call. The call continues through lost connections.
+            members = servers.wait(lambda snapshot: len(snapshot) >= 3, timeout=60)
 
-        After `timeout` seconds, the call syncs and checks the condition one last time. It then raises `WaitTimeout`, or
-        `OperationTimeout` if no server answers. Raises `NoAuth` if the client may no longer read the records."""
+        Every snapshot that is checked includes all writes that were committed before this call. Intermediate states may
+        be skipped. The call keeps waiting through connection loss.
+
+        Arguments:
+
+        - `condition`: a function that takes a `Snapshot`, and returns whether the wait is over.
+        - `timeout`: seconds to wait; None, the default, waits forever. At the timeout, the call syncs and checks the
+          condition one last time.
+
+        Returns the first snapshot that meets the condition.
+
+        Raises:
+
+        - `WaitTimeout`: the condition was still false at the timeout.
+        - `OperationTimeout`: no server answered at the timeout.
+        - `NoAuth`: the client may no longer read the records."""
 
     def changes(self) -> AbstractContextManager[Stream[Keys]]:
-        """`with replica.changes() as changes: for keys in changes: …`
+        """Subscribe to the keys of the records that change.
 
-        The first step yields all keys. Each further step waits for changes, and yields the keys that were written or
-        deleted since the previous step. So a slow reader skips moments, and misses no key."""
+            with replica.changes() as changes:
+                for keys in changes:
+                    print({key: replica.get(key) for key in keys})
+
+        The stream first yields the set of all keys. Each later step waits for a change, and yields the keys that were
+        written or deleted since the previous step. A slow reader may skip intermediate states, but never misses
+        a key."""
 
     def update(
         self, function: Callable[[Draft[V]], R], *, fence: Check | None = None, timeout: float | None = None
     ) -> R:
-        """Call `function` with a `Draft`, commit its changes atomically, and return its result.
+        """Read and change any number of records in one atomic transaction.
 
-        The function runs again after a conflict. If it raises an exception, nothing changes, and this call raises that
-        exception. The replica shows the update when the call returns. `fence`: see `Held.fence`.
+            def transfer(draft):
+                draft["ann"].balance -= 5
+                draft["bob"].balance += 5
 
-        Raises `InvalidRecord` for a value that would not be read again as an equal value. Raises `RequestTooLarge` if
-        the changed records and all keys that were read exceed one request, which is 1 MiB by default.
+            accounts.update(transfer)
 
-        The call continues through lost connections. It raises `OperationTimeout` after `timeout` seconds, or after
-        the client's `retry_timeout` without a server. An update takes effect once or not at all
-        after a cancellation, and after an error that is not `definite`."""
+        The function runs again after a conflict, so it must have no side effects. If it raises an exception, nothing
+        changes, and this call raises that exception. When the call returns, the replica already shows the update.
+
+        The call keeps going through connection loss. The update takes effect either once or not at all if the call
+        raises an error that is not `definite`, is cancelled in async code, or is interrupted in a thread.
+
+        Arguments:
+
+        - `function`: a plain function that takes a `Draft`. It runs in the client's event loop, and must not block.
+        - `fence`: with `fence=held.fence()`, the update is committed only if that lock is still held.
+        - `timeout`: seconds to wait for the result. By default, only the client's `retry_timeout` applies.
+
+        Returns the function's result.
+
+        Raises:
+
+        - `InvalidRecord`: a new value would not be decoded to an equal value.
+        - `RequestTooLarge`: the changed records and the keys that were read do not fit into one request, which is 1 MiB
+          by default.
+        - `OperationTimeout`: the timeout has passed, or no server was reachable for the client's `retry_timeout`.
+        - `LockLost`: the fence was refused."""
 
     def set(self, key: str, value: V, *, fence: Check | None = None, timeout: float | None = None) -> None:
-        """Create or replace the record of `key` by `value`. `update` explains `fence`, `timeout` and the errors."""
+        """Create or replace one record. This is a shortcut for `update`, and raises the same errors.
+
+        Arguments:
+
+        - `key`: the record's key, which may be any string.
+        - `value`: the new record.
+        - `fence`: with `fence=held.fence()`, the record is written only if that lock is still held.
+        - `timeout`: seconds to wait for the result. By default, only the client's `retry_timeout` applies."""
 
     def delete(self, key: str, *, fence: Check | None = None, timeout: float | None = None) -> bool:
-        """Delete the record of `key`. Return False if it did not exist. `update` explains `fence` and `timeout`."""
+        """Delete one record. This is a shortcut for `update`, and raises the same errors.
+
+        Arguments:
+
+        - `key`: the record's key.
+        - `fence`: with `fence=held.fence()`, the record is deleted only if that lock is still held.
+        - `timeout`: seconds to wait for the result. By default, only the client's `retry_timeout` applies.
+
+        Returns whether the record existed."""
 
     def register(self, key: str, value: V, *, fence: Check | None = None) -> AbstractContextManager[None]:
-        """`with servers.register(name, Server(…)): …`: keep `value` as the record of `key` during the block.
+        """Publish a record for the duration of a block, for service discovery or group membership.
 
-        The record is an ephemeral znode. If the process dies, the servers delete the record when its session expires.
-        A running process creates a deleted record again, with the latest value that this replica has written to `key`.
-        It logs a warning if that is refused. The block is never cancelled, because a registration excludes no other
-        process. After a normal exit with a connection, this replica no longer has the record.
+            with servers.register("web-1", Server("10.0.0.7", 8080)):
+                serve_requests()
 
-        The call replaces another process's registration of `key`, which is usually from before a restart. Raises
-        `NodeExists` if `key` has an ordinary record, and `ValueError` if this replica has registered `key` already.
+        The record is an ephemeral znode, so if the process dies, the servers delete the record when its session
+        expires. While the block runs, a deleted record is created again, with the latest value that this replica wrote
+        for the key. If the servers refuse that, a warning is logged. The block is never interrupted, because a
+        registration provides no mutual exclusion. If the block ends normally while the client is connected, the record
+        has disappeared from this replica by the end of the `with` statement.
 
-        While another process has replaced this registration, an update that writes `key` raises `NodeExists`.
+        The call replaces another process's registration of the same key, which is usually left over from before a
+        restart. While this registration has itself been replaced, an update that writes the key raises `NodeExists`.
 
-        With a `fence` (see `Held.fence`), the record is created only while that grant holds, also by an update."""
+        Arguments:
+
+        - `key`: the record's key, which should be unique to this process.
+        - `value`: the record's initial value.
+        - `fence`: with `fence=held.fence()`, the record is created only while that lock is held. This also applies if
+          an update creates the record again.
+
+        Raises:
+
+        - `NodeExists`: the key has an ordinary, persistent record.
+        - `ValueError`: this replica has already registered the key."""
 
 class Stream(Generic[T]):
-    """Items that arrive over time, for one reader: `for item in stream: …`. A cancelled step loses no item."""
+    """Delivers items that arrive over time, such as changes or states, to one reader.
+
+        for item in stream:
+            print(item)
+
+    No item is lost if a wait times out, or if async code cancels it."""
 
     def next(self, timeout: float | None = None) -> T:
-        """Wait for the next item, and return it.
+        """Wait for the next item, with an optional timeout.
 
-        Raises `WaitTimeout` after `timeout` seconds. If the items come from the cluster, the call first sends a sync,
-        also with a timeout of 0, and raises `OperationTimeout` if no server answers it. The stream stays usable, and
-        loses no item. A stream that reads its items from the server needs a timeout that is longer than these reads;
-        with 0, they get one second.
+        After a timeout, the stream stays usable and has lost no item.
 
-        Raises `RuntimeError` if the stream has ended."""
+        Arguments:
+
+        - `timeout`: seconds to wait. The default, None, waits without a limit. If the stream has to read its items from
+          the server, the timeout must be long enough for these reads. With 0, the reads get one second.
+
+        Returns the item.
+
+        Raises:
+
+        - `WaitTimeout`: no item has arrived within `timeout`.
+        - `OperationTimeout`: the items come from the cluster, the timeout has passed, and no server answers the sync
+          that the call then sends. The call also sends this sync with a `timeout` of 0.
+        - `RuntimeError`: the stream has ended."""
 
     def __iter__(self) -> Self: ...
     def __next__(self) -> T: ...
 
 class Watch:
-    """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
+    """Waits for the next change of a znode after a read such as `Client.get_and_watch`.
+
+        znode, watch = client.get_and_watch("/config")
+        event = watch.wait()
+
+    A watch is one-shot: it fires once. Only one task or thread may wait for it. To follow every change, use
+    `Client.watch`."""
 
     def wait(self, timeout: float | None = None) -> WatchEvent:
-        """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
+        """Wait until the znode changes.
 
-        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if no server answers a sync then, also with
-        a timeout of 0. The watch stays set in both cases, so call `cancel` if you do not wait again.
+        The watch stays set after a timeout, so call `cancel` if you do not wait again.
 
-        Raises `RuntimeError` if `cancel` is called before the event."""
+        Arguments:
+
+        - `timeout`: seconds to wait. The default, None, waits without a limit.
+
+        Returns the event.
+
+        Raises:
+
+        - `WaitTimeout`: the znode has not changed within `timeout`.
+        - `OperationTimeout`: the timeout has passed, and no server answers the sync that the call then sends. The call
+          also sends this sync with a `timeout` of 0.
+        - `SessionExpired`, `ClientClosed`: the watch has ended with its session or its client.
+        - `RuntimeError`: `cancel` was called before the event."""
 
     @property
     def has_fired(self) -> bool:
@@ -969,10 +1447,12 @@ class Watch:
         """True if `cancel` was called."""
 
     def add_callback(self, callback: Callable[[WatchEvent], None]) -> None:
-        """Have `callback` called with the event, in the task that reads the connection. It must not wait.
+        """Call `callback` with the event when the watch fires.
 
-        `callback` is called at once if the event has arrived already, for example with the answer to the read.
-        Otherwise its exceptions are logged."""
+        The callback runs in the client's event loop, so it must not block. Its exceptions are logged.
+
+        If the event has already arrived, for example together with the answer to the read, the callback is called at
+        once, and its exceptions reach the caller."""
 
     def cancel(self) -> None:
         """Stop waiting for the change. The client removes the server's watch unless another `Watch` shares it."""
@@ -985,10 +1465,16 @@ class _BaseClient:
 
     @property
     def state(self) -> SessionState:
-        """CONNECTED, SUSPENDED or LOST; see `coord_client._session.session`."""
+        """Current state of the session: CONNECTED, SUSPENDED or LOST. `SessionState` describes these states."""
 
     def states(self) -> AbstractContextManager[Stream[SessionState]]:
-        """Iterate over the current and later states: `with client.states() as s: for state in s: …`."""
+        """Follow the state of the session, for example to log outages.
+
+            with client.states() as states:
+                for state in states:
+                    print(state)
+
+        Returns a context manager for a `Stream` that delivers the current `SessionState`, and then each later state."""
 
     @property
     def session_id(self) -> int:
@@ -1029,185 +1515,366 @@ class _BaseClient:
         include_stat: Literal[True],
     ) -> tuple[str, Stat]: ...
     def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
-        """Create `path` and its missing parents, with `acl` or the client's `default_acl`. Existing znodes are kept.
+        """Make sure that a znode exists, by creating it and its parents if they are missing.
 
-        A znode that a recipe has created as a parent stays temporary: the servers delete it after its last child."""
+        Existing znodes stay as they are. In particular, a parent that a recipe has created stays temporary: the servers
+        delete it after its last child.
+
+        Arguments:
+
+        - `path`: path of the znode.
+        - `acl`: ACL of the new znodes. The default is the client's `default_acl`."""
 
     def delete(self, path: str, version: int = ..., *, recursive: bool = False) -> None:
-        """Delete the znode `path`. Raises `NoNode`, `NotEmpty`, `BadVersion`.
+        """Delete a znode, or a whole subtree.
 
-        `version`: the `Stat.version` that the znode must have; -1 accepts any version.
+            client.delete("/app/config")
+            client.delete("/app", recursive=True)
 
-        `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
-        transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
-        the subtree may be deleted. With `recursive`, `NotEmpty` means that other clients keep creating znodes there.
-        As in kazoo, a recursive deletion of a missing znode does nothing."""
+        A recursive deletion is not atomic. It deletes from the leaves up, in transactions of up to 500 znodes, each of
+        which checks `version`. After an error that is not `definite`, a part of the subtree may have been deleted.
+
+        Arguments:
+
+        - `path`: path of the znode.
+        - `version`: the `Stat.version` that the znode must have. The default, -1, accepts any version.
+        - `recursive`: first delete the znode's descendants. As in kazoo, a missing znode is then not an error.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist, and `recursive` is False.
+        - `NotEmpty`: the znode has children. With `recursive`, other clients keep creating znodes below it.
+        - `BadVersion`: the znode has another version."""
 
     def set(self, path: str, data: bytes, version: int = ...) -> Stat:
-        """Write `data` to the znode `path`, and return its new `Stat`. Raises `NoNode`, `BadVersion`.
+        """Replace the data of an existing znode.
 
-        `version`: the `Stat.version` that the znode must have; -1 accepts any version."""
+        With `version`, the write is a compare-and-set:
+
+            znode = client.get("/app/config")
+            client.set("/app/config", b"debug=1", znode.stat.version)
+
+        Arguments:
+
+        - `path`: path of the znode.
+        - `data`: its new content.
+        - `version`: the `Stat.version` that the znode must have. The default, -1, accepts any version.
+
+        Returns the znode's new `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `BadVersion`: the znode has another version."""
 
     def put(self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False) -> Stat:
-        """Write `data` to the znode `path`, or create the znode if it does not exist. Return its new `Stat`.
+        """Write a znode, and create it if it does not exist.
 
-        `acl` and `make_parents` apply to a creation, as in `create`. Raises `NoNode` for a missing parent."""
+            client.put("/app/config", b"debug=1", make_parents=True)
+
+        Arguments:
+
+        - `path`: path of the znode.
+        - `data`: its new content.
+        - `acl`: ACL of the znode if this call creates it. The default is the client's `default_acl`.
+        - `make_parents`: first create missing parents, as persistent znodes with the same ACL.
+
+        Returns the znode's new `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode's parent does not exist."""
 
     def set_acl(self, path: str, acl: Sequence[ACL], version: int = ...) -> Stat:
-        """Replace the ACL of the znode `path` by `acl`. Raises `NoNode`, `BadVersion`.
+        """Change which clients may access a znode, by replacing its ACL.
 
-        `version`: the `Stat.aversion` that the znode must have; -1 accepts any version."""
+        Arguments:
+
+        - `path`: path of the znode.
+        - `acl`: its new ACL.
+        - `version`: the `Stat.aversion` that the znode must have. The default, -1, accepts any version.
+
+        Returns the znode's new `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `BadVersion`: the znode's ACL has another version."""
 
     def transaction(self, *operations: Op) -> list[OpResult]:
-        """Apply all `operations` or none, and return one result for each.
+        """Change several znodes atomically: either all operations are applied, or none.
 
-        `client.transaction(held.fence(), Set("/jobs/7", b"done"), Delete("/todo/7"))`
+            client.transaction(held.fence(), Set("/jobs/7", b"done"), Delete("/todo/7"))
 
-        The result is the znode's path for a `Create`, its `Stat` for a `Set`, and None for a `Delete` or a `Check`.
+        Arguments:
 
-        Raises the error of the operation that was refused. The error's `op_index` is the index of that operation."""
+        - `operations`: any number of `Check`, `Create`, `Set` and `Delete` values, which are applied in this order.
+
+        Returns one result for each operation: the znode's path for a `Create`, its `Stat` for a `Set`, and None for a
+        `Delete` or a `Check`.
+
+        Raises:
+
+        - `ApiError`: an operation was refused, for example with `NoNode` or `BadVersion`. The error's `op_index` is the
+          index of that operation.
+        - `LockLost`: a fence has refused the transaction, because its grant has ended."""
 
     def get(self, path: str) -> Znode:
-        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`."""
+        """Read the znode `path`.
+
+            znode = client.get("/app/config")
+            print(znode.data, znode.stat.version)
+
+        Returns a `Znode` with the data and the `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist."""
 
     def get_and_watch(self, path: str) -> tuple[Znode, Watch]:
-        """Like `get`, and watch `path` for the next write or the deletion. No watch is set if `NoNode` is raised."""
+        """Read the znode `path`, and watch for its next write or its deletion.
+
+            znode, watch = client.get_and_watch("/app/config")
+            event = watch.wait()
+
+        Returns the `Znode` and a one-shot `Watch`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist. No watch is set in this case."""
 
     def exists(self, path: str) -> Stat | None:
-        """Return the `Stat` of the znode `path`, or None if it does not exist."""
+        """Check whether the znode `path` exists.
+
+        Returns the znode's `Stat`, or None if the znode does not exist."""
 
     def exists_and_watch(self, path: str) -> tuple[Stat | None, Watch]:
-        """Like `exists`, and watch `path` for the next write, the deletion or the creation."""
+        """Check whether the znode `path` exists, and watch for its creation, its next write or its deletion.
+
+        Returns the znode's `Stat`, or None if the znode does not exist, and a one-shot `Watch`."""
 
     def count_descendants(self, path: str) -> int:
-        """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
+        """Count the znodes below `path`, at any depth, without listing them.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist."""
 
     def get_children(self, path: str, *, in_pages: bool = False) -> list[str]:
-        """Return the names of the children of `path`, in no defined order. Raises `NoNode`.
+        """List the children of a znode.
 
-        By default, one reply of at most 64 MiB has all names, from one state of the tree. With `in_pages`, the list
-        can have any length, but its pages may show different states. A ZooKeeper sends the whole list in both cases."""
+            names = sorted(client.get_children("/app"))
+
+        Arguments:
+
+        - `path`: path of the parent.
+        - `in_pages`: read the list in pages. It can then have any length, but the pages may show different states of
+          the tree. By default, one reply of at most 64 MiB has all names, from one state. ZooKeeper always sends the
+          whole list in one reply.
+
+        Returns the names of the children, in no particular order.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist."""
 
     def get_children_and_watch(self, path: str) -> tuple[list[str], Watch]:
-        """Like `get_children`, and watch for the next child created or deleted, or the deletion of `path`."""
+        """List the children of `path`, and watch until a child is created or deleted, or the znode itself is deleted.
+
+        Returns the names of the children, in no particular order, and a one-shot `Watch`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist."""
 
     def get_acl(self, path: str) -> tuple[tuple[ACL, ...], Stat]:
-        """Return ACL and `Stat` of the znode `path`. Raises `NoNode`, `NoAuth`."""
+        """Read the ACL of the znode `path`.
+
+        Returns the entries of the ACL, and the znode's `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `NoAuth`: this client may not read the ACL."""
 
     def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> _Reads:
-        """Choose a consistency for reads: `client.reads("linearizable").get(path)`; see `coord_client.reads`.
+        """Read with a chosen consistency, and learn how fresh each answer is.
 
-        `consistency` is one of:
+            answer = client.reads("linearizable").get("/app/config")
+            print(answer.value.data, answer.age_ms)
 
-        - "session": the client sees its own writes, and never an older state than before. Other reads do the same.
+        The consistency levels are:
+
+        - "session": the client sees its own writes, and never an older state than before. Plain reads do the same.
         - "any": the state that the server has. With `connect(read_only=True)`, the server needs no quorum.
         - "linearizable": everything that was committed before the call.
         - "leader": only the leader answers. The client moves its connection to the leader.
 
-        `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server."""
+        Arguments:
+
+        - `consistency`: one of these levels; "session" by default.
+        - `max_age`: maximum age of the server's state, in seconds. The default accepts any age. Requires a coord
+          server.
+
+        Returns a `coord_client.reads.Reads` with the methods `get`, `exists` and `get_children`."""
 
     def sync(self, path: str = "/", *, at_least: int | None = None) -> None:
-        """Wait until the server has applied all writes committed before this call, so that later reads see them.
+        """Make later reads see all writes that were committed before this call, including those of other clients.
 
-        `at_least`: the `position()` of another client. The call then waits only if this client has not seen that state
-        yet. Raises `ClusterReset` for a position of another cluster, or from before a restore.
+        The call waits until this client's server has applied these writes.
 
-        `path` is sent to the server, as in ZooKeeper. The call covers the writes to all paths."""
+        Arguments:
+
+        - `path`: sent to the server, as in ZooKeeper. The call covers the writes to all paths, whatever this path is.
+        - `at_least`: the `position()` of another client. The call then waits only if this client has not seen that
+          state yet.
+
+        Raises:
+
+        - `ClusterReset`: `at_least` is a position of another cluster, or from before a restore."""
 
     def position(self) -> int:
-        """Return a 64-bit number for the newest state that this client has seen.
+        """Get a token with which another client can catch up with the newest state that this client has seen.
 
-        Any client can pass it to `sync` as `at_least`, or to `watch` as `after`."""
+        Returns a 64-bit number. Any client can pass it to `sync` as `at_least`, or to `watch` as `after`."""
 
     def add_auth(self, scheme: str, auth: str | bytes) -> None:
-        """Add an identity, now and after each reconnect: for example `scheme` "digest" with `auth` "user:password".
+        """Authenticate with an additional identity, now and after each reconnect.
 
-        Raises `AuthFailed`; the server then closes the connection, and the client reconnects without the identity."""
+            client.add_auth("digest", "user:password")
+
+        Arguments:
+
+        - `scheme`: the authentication scheme, such as "digest". Pass SASL and Kerberos logins to `connect` instead.
+        - `auth`: the credentials, such as "user:password".
+
+        Raises:
+
+        - `AuthFailed`: the server has refused the credentials. It then closes the connection, and the client reconnects
+          without this identity."""
 
     def who_am_i(self) -> list[tuple[str, str]]:
-        """Return the identities of the connection as (scheme, user)."""
+        """Ask the server which identities it has authenticated for this connection.
+
+        Returns a list of (scheme, user) pairs."""
 
     def watch(
         self, path: str, *, recursive: bool = False, after: int | Literal["now"] = "now"
     ) -> AbstractContextManager[ChangeStream]:
-        """`with client.watch(path) as changes: for change_set in changes: …`: follow each change of `path`.
+        """Follow every change of a znode or a subtree.
 
-        The watch covers the znode, and the creation and deletion of its children. With `recursive`, it covers all
-        znodes in the subtree. `path` need not exist.
+            with client.watch("/jobs", recursive=True) as changes:
+                for change_set in changes:
+                    for event in change_set.events:
+                        print(event.type, event.path, event.data)
 
         The watch delivers one `ChangeSet` for each transaction, with the data and the `Stat` of each change. It misses
-        nothing, also across lost connections and expired sessions. `coord_client._operations.changes` has the details.
-
-        The watch begins with the first change after `after`, which is a `ChangeStream.position` or a zxid. With "now",
-        it begins after all writes that are acknowledged so far. Raises `HistoryCompacted` if the server lacks these
-        changes, and `ClusterReset` for a position of another cluster, or from before a restore.
+        nothing, even across lost connections and expired sessions, because it reads the changes from the servers'
+        history. To resume after a restart of the program, store `ChangeStream.position` and pass it as `after`.
 
         In a CRDT subtree, the watch shows a write only when the log has merged it. A read may show that write earlier.
 
-        Raises `ExtensionUnavailable` on ZooKeeper. `get_and_watch` and `Client.config` work there."""
+        Arguments:
+
+        - `path`: path of the znode, which need not exist. The watch covers the znode, and the creation and deletion of
+          its children.
+        - `recursive`: cover all znodes in the subtree.
+        - `after`: a `ChangeStream.position` or a zxid; the watch begins with the first change after it. With the
+          default, "now", the watch begins after all writes that have been acknowledged so far.
+
+        Returns a context manager for a `ChangeStream`.
+
+        Raises:
+
+        - `HistoryCompacted`: the server no longer has the changes that follow `after`.
+        - `ClusterReset`: `after` is a position of another cluster, or from before a restore.
+        - `ExtensionUnavailable`: the server is a ZooKeeper. Use `get_and_watch` or `Client.config` there."""
 
 class _CrdtCounter:
-    """A whole number that clients add to at any server, also without a quorum. `Crdts.counter` returns it.
+    """An integer counter that accepts additions at any server, even during quorum loss.
 
-    Two additions may return the same value, so do not use it for ids or limits. `Client.counter` is the
-    ordinary counter: it needs no policy, and puts all additions in one order."""
+    `Crdts.counter` returns it. Two additions may return the same value, so do not use this counter for ids or limits.
+    For those, use the ordinary `Client.counter`, which needs no policy and applies all additions in one order."""
 
     def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, and return the value on this server.
+        """Add to the counter.
 
-        Raises `ApiError` if this client has begun 1,000 further additions while an earlier addition still has no
-        reply."""
+            client.crdt.counter("/visits/home").add(1)
+
+        Arguments:
+
+        - `amount`: the integer to add, which may be negative; 1 by default.
+
+        Returns the new value on this server.
+
+        Raises:
+
+        - `ApiError`: this client has started 1,000 more additions while an earlier addition still has no reply."""
 
     def value(self) -> int:
-        """Return the value on this server; 0 if no client has added to it."""
+        """Return the value on this server; 0 if no client has added to the counter."""
 
 class _CrdtMaxRegister:
-    """The highest whole number that any client has written. `Crdts.max_register` returns it."""
+    """A register that keeps the highest integer that any client has written. `Crdts.max_register` returns it."""
 
     def write(self, number: int) -> int:
-        """Raise the value to `number` unless it is higher already, and return the value on this server."""
+        """Raise the value to `number`, unless it is already higher. Returns the resulting value on this server."""
 
     def value(self) -> int | None:
         """Return the value on this server, or None if no client has written a value.
 
-        Creating the znode without data, as `Client.ensure_path` does, writes 0."""
+        Creating the znode without data, as `Client.ensure_path` does, counts as writing 0."""
 
 class _CrdtRegister:
-    """One line of text, or several texts if clients have written at the same time. `Crdts.register` returns it."""
+    """A register for one line of text, which keeps all the texts of concurrent writes. `Crdts.register` returns it."""
 
     def read(self) -> Texts:
-        """Return the current texts, which are empty if no client has written a text."""
+        """Return the current texts. There are none if no client has written to the register."""
 
     def write(self, text: str, seen: bytes | None = None) -> Texts:
-        """Replace the texts that were read with `seen`, or by default all texts that this server has.
+        """Replace the register's texts with a new text.
 
-        A text that this server has not received yet is not replaced. An empty `text` clears the register: a read then
-        returns no texts, unless another client has written a text at the same time.
+            current = register.read()
+            register.write("blue", current.seen)
 
-        Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied."""
+        A text that this server has not received yet is never replaced.
+
+        Arguments:
+
+        - `text`: one line of text. An empty text clears the register, so that a read returns no texts unless another
+          client has written concurrently.
+        - `seen`: `Texts.seen` from an earlier call, to replace only the texts that this call returned. By default, all
+          texts that this server has are replaced.
+
+        Returns the texts after the write.
+
+        Raises:
+
+        - `ConnectionLost`: the reply was lost, so the write may or may not have been applied."""
 
 class _CrdtSet:
-    """A set of names that only grows. Each element is a child of the set's znode. `Crdts.grow_only_set` returns it."""
+    """A grow-only set of names. Each element is a child of the set's znode. `Crdts.grow_only_set` returns it."""
 
     def add(self, element: str) -> None:
-        """Add `element`, which must be a valid name of a znode. Adding it again has no effect."""
+        """Add `element`, which must be a valid znode name. Adding is idempotent."""
 
     def contains(self, element: str) -> bool:
-        """Return whether this server has `element`."""
+        """Return whether the set on this server contains `element`."""
 
     def elements(self) -> frozenset[str]:
-        """Return the elements that this server has. The set is empty if its znode does not exist."""
+        """Return the elements of the set on this server. The set is empty if its znode does not exist."""
 
 H = TypeVar("H", bound=Held)
 
 class _Lockable(Generic[H]):
-    """A grant that is held by a `with` block, or from `acquire` to `release`.
+    """The ways to hold a lock or a leadership: a `with` block, `acquire` and `release`, or `run`.
 
-    When the grant is lost, its block is cancelled, each later write from the block raises, and the `with` statement
-    raises `LockLost`. `coord_client._grants.blocks` has the exact rule.
+    If the grant is lost, its block is stopped, and the `with` statement raises `LockLost`. Async code is cancelled, and
+    a thread is stopped at its next blocking call of the client. Until the block has ended, its writes through a client
+    are refused, including those of tasks and threads that have inherited its context variables.
 
-    Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
-    through the same client, with any object, gets `RuntimeError`."""
+    The object is safe to share between tasks and threads. It is not reentrant: a task or thread that already holds the
+    grant through the same client, even with another object, gets `RuntimeError`."""
 
     path: str
     name: str
@@ -1217,44 +1884,81 @@ class _Lockable(Generic[H]):
     max_hold: float | None
 
     def acquire(self, *, timeout: float | None = None) -> H:
-        """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
+        """Acquire the lock or leadership without a `with` block, and hold it until any task or thread calls `release`.
 
-        Returns a `Held`. A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
-        The client frees a lost grant by itself, after the time for the clean-up.
+            held = lock.acquire(timeout=30)
+            try:
+                client.transaction(held.fence(), Set("/report", b"done"))
+            finally:
+                lock.release(held)
 
-        `timeout`: seconds to wait. None uses the object's timeout, and `math.inf` waits without a limit. With 0, the
-        call waits for no other holder. After the timeout, it waits at most 1 s for the server's last answer.
+        A loss interrupts nothing and refuses no write, so use `check()` and `fence()` of the result. The client frees a
+        lost grant by itself, after the cleanup time. If the session expires during the wait, the wait continues in the
+        next session.
 
-        Raises `WaitTimeout` if another holder has the grant until the timeout, and `OperationTimeout` if no server
-        answers. Our znode is then deleted. If the session expires, the wait continues in the next session."""
+        Arguments:
+
+        - `timeout`: seconds to wait; 0 for a try-lock, `math.inf` for no limit. The default, None, uses the object's
+          timeout. After the timeout, the call waits at most 1 s more for the server's last answer.
+
+        Returns the `Held`, which has the fencing token.
+
+        Raises:
+
+        - `WaitTimeout`: another holder kept the grant until the timeout.
+        - `OperationTimeout`: no server has answered.
+
+        After either error, this client's znode is removed from the queue."""
 
     def release(self, held: H | None = None) -> None:
-        """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
+        """Release a grant that `acquire` has returned, so that the next waiter gets it.
 
-        `held`: the result of `acquire`. Always pass it if another task or thread has called `acquire`. Without it, the
-        call releases the caller's own latest grant, or else the object's only grant. It raises `RuntimeError` if there
-        is no such grant. With `held`, the call does nothing if the grant was released before."""
+        Arguments:
+
+        - `held`: the result of `acquire`. If it was released before, the call does nothing. Always pass it if another
+          task or thread has called `acquire`. By default, the call releases the caller's own latest grant, or else the
+          object's only grant.
+
+        Raises:
+
+        - `LockLost`: the grant was lost before this call.
+        - `RuntimeError`: `held` is omitted, and there is no grant to release, or it is unclear which one is meant."""
 
     def run(self, work: Callable[[H], R]) -> R:
-        """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
+        """Run a function under the lock or leadership, and start it again whenever the grant ends.
 
-        `work` runs in a task of its own. It is stopped like a `with` block if the grant is lost. A cancellation of this
-        call is a planned stop (see `Grant`), and is raised when `work` has ended.
+            client.election("/scheduler").run(schedule_jobs)
 
-        The call continues through connection loss and session expiry. It also starts again if `work` raises these
-        errors, `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even
-        after it has returned just when the grant was lost.
+        `work` runs in its own task, or in its own thread with the client for threads. If the grant is lost, `work` is
+        stopped like a `with` block. Cancelling this call (in a thread: Ctrl-C) begins a graceful shutdown, as described
+        for `Grant`, and the interruption is raised when `work` has ended.
 
-        Work that is cancelled by `Grant.release`, or that returns None after that call, also starts again.
+        The call continues through connection loss and session expiry. It also starts again if `work` raises one of
+        these errors, `OperationTimeout`, or the `LockLost` of any grant. `work` must therefore be able to start again
+        at any point, even after it has returned just as the grant was lost. Work that is cancelled by `Grant.release`,
+        or that returns None after that call, starts again too.
 
-        Any other error of `work` is raised after the release. Raises `WaitTimeout` and `ClientClosed`."""
+        Arguments:
+
+        - `work`: the function to call. Its only argument is the grant.
+
+        Returns the result of `work`.
+
+        Raises:
+
+        - `WaitTimeout`: the grant was not acquired within the object's timeout.
+        - `ClientClosed`: the client was closed.
+        - Any other error of `work`, after the grant is released."""
 
     def running(self, work: Callable[[H], object]) -> AbstractContextManager[None]:
-        """`with election.running(work): …`: call `run` with `work` in the background, until `work` returns.
+        """Compete for the grant in the background, and call `work` as `run` does, until `work` returns.
 
-        The scope begins at once, also without a connection. If `work` raises an error, the error is logged, and this
-        client competes again after a pause. The end of the scope is a planned stop: it waits for `work`, and releases
-        the grant."""
+            with client.election("/scheduler").running(schedule_jobs):
+                ...  # the rest of the program
+
+        The block begins at once, even without a connection. If `work` raises an error, the error is logged, and this
+        client competes again after a pause. The end of the block is a graceful shutdown: it waits for `work`, and
+        releases the grant."""
 
     def __enter__(self) -> H:
         """Acquire the grant for the block. Raises the errors of `acquire`."""
@@ -1264,13 +1968,33 @@ class _Lockable(Generic[H]):
     ) -> bool | None: ...
 
 class _Reads:
-    """Reads of one consistency. `Client.reads` returns it."""
+    """Reads znodes with one chosen consistency. `Client.reads` returns this object."""
 
     def get(self, path: str) -> Answer[Znode]:
-        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`, `StaleState`."""
+        """Read the znode `path`.
+
+        Returns an `Answer` whose value is a `Znode` with the data and the `Stat`.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `StaleState`: the server's state is older than `max_age`."""
 
     def exists(self, path: str) -> Answer[Stat | None]:
-        """Return the `Stat` of the znode `path`, or None if it does not exist. Raises `StaleState`."""
+        """Check whether the znode `path` exists.
+
+        Returns an `Answer` whose value is the znode's `Stat`, or None if the znode does not exist.
+
+        Raises:
+
+        - `StaleState`: the server's state is older than `max_age`."""
 
     def get_children(self, path: str) -> Answer[list[str]]:
-        """Return the names of the children of `path`, in any order. Raises `NoNode`, `StaleState`."""
+        """List the children of the znode `path`.
+
+        Returns an `Answer` whose value is the names of the children, in no particular order.
+
+        Raises:
+
+        - `NoNode`: the znode does not exist.
+        - `StaleState`: the server's state is older than `max_age`."""

@@ -32,7 +32,7 @@ from typing import Any, Final, Self
 import anyio.lowlevel
 
 from coord_client._client import Client
-from coord_client._grants.blocks import entry_to_leave
+from coord_client._grants.blocks import find_entry_to_leave
 from coord_client._grants.grant import Grant
 from coord_client._grants.runner import has_work
 from coord_client._operations.base_client import BaseClient
@@ -347,7 +347,7 @@ def _enter(self: Facade) -> Any:
 
 
 def _exit(self: Facade, kind: object, error: BaseException | None, trace: object) -> bool:
-    scope = entry_to_leave(self._scopes.copy(), current_caller(), repr(self))
+    scope = find_entry_to_leave(self._scopes.copy(), current_caller(), repr(self))
     self._scopes.remove(scope)
     return scope.leave(error)
 
@@ -397,6 +397,6 @@ def _options_to_async(options: dict[str, Any]) -> dict[str, Any]:
     return {name: _to_async(given) for name, given in options.items()}
 
 
-def unwrapped(first: Any, *others: Any) -> tuple[Portal, list[Any]]:
+def unwrap_facades(first: Any, *others: Any) -> tuple[Portal, list[Any]]:
     """Return the portal of some facades, and the objects that they wrap."""
     return first._portal, [facade._target for facade in (first, *others)]

@@ -395,7 +395,7 @@ class Portal:
 
         if registries:
             self.loop.post(lambda: self.loop.spawn(finish))
-            timeout = max(grants.longest_stop for grants in registries)
+            timeout = max(grants.max_shutdown_time for grants in registries)
             finished.acquire(timeout)
 
     def on_loop_died(self, cause: BaseException) -> None:
@@ -439,7 +439,7 @@ def _this_process() -> _Process:
     return _processes.setdefault(os.getpid(), _Process())
 
 
-def the_portal() -> Portal:
+def get_portal() -> Portal:
     """Return the portal of this process, and start it if necessary."""
     process = _this_process()
     with process.starting:

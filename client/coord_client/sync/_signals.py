@@ -8,7 +8,7 @@ from functools import partial
 
 from coord_client._runtime.platform import signal_main_thread
 from coord_client._signals import Shutdown, handling_signals
-from coord_client.sync._facade import ClientFacade, unwrapped
+from coord_client.sync._facade import ClientFacade, unwrap_facades
 
 
 @contextmanager
@@ -34,7 +34,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
     """
     if not all(isinstance(given, ClientFacade) for given in (client, *others)):
         raise TypeError("this stop_on_signals needs a client for threads; in async code, import it from coord_client")
-    portal, async_clients = unwrapped(client, *others)
+    portal, async_clients = unwrap_facades(client, *others)
     interruption = _Interruption.NOT_REQUESTED
 
     def interrupt_main_thread() -> None:

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import anyio
 
 from coord_client._grants.blocks import act_inside_of, enter_block, leave_block
-from coord_client._grants.grant import CLEAN_UP_AFTER_LOSS, Grant, ScopeEnded
+from coord_client._grants.grant import CLEANUP_AFTER_LOSS, Grant, ScopeEnded
 from coord_client._grants.runner import Runner, current_runner
 from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.logs import log
@@ -102,7 +102,7 @@ async def _wait_for_thread(ended: Event, grant: Grant) -> None:
     """Wait for `ended`, or until the time for a graceful shutdown is over. The grant's cancellations are ignored."""
 
     def set_deadline() -> None:
-        scope.deadline = grant._life.clean_up_ends_at + CLEAN_UP_AFTER_LOSS
+        scope.deadline = grant._life.cleanup_ends_at + CLEANUP_AFTER_LOSS
 
     with grant._observing(set_deadline):
         while True:

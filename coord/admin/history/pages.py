@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 import anyio
 
-from coord.admin.history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, time_of
+from coord.admin.history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, from_epoch_ms
 from coord.admin.server_status import read_status
 from coord_client import Client
 from coord_client._operations.changes import EMPTY_PAGE_PAUSE
@@ -49,13 +49,13 @@ class Bound(NamedTuple):
     @property
     def gap(self) -> Gap | None:
         """The jump, if the moment is before it."""
-        if self.jump and time_of(self.ms) < self.jump.time:
+        if self.jump and from_epoch_ms(self.ms) < self.jump.time:
             return self.jump
         return None
 
     def is_before(self, zxid: int, time: datetime) -> bool:
         """Return whether this moment is before the change with this zxid and time."""
-        return zxid > self.zxid and (not self.ms or time > time_of(self.ms))
+        return zxid > self.zxid and (not self.ms or time > from_epoch_ms(self.ms))
 
 
 class Selection(NamedTuple):
@@ -103,13 +103,13 @@ class HistoryReader:
             if moment < 0:
                 raise ValueError(f"{path}: {name} is {moment}; pass a zxid, a datetime or a timedelta")
             await self.client.sync(path, at_least=moment)  # raises an error for a zxid that the cluster has not reached
-            return Bound(zxid=self._session.lineage.zxid_of(moment))
+            return Bound(zxid=self._session.lineage.to_zxid(moment))
         if not isinstance(moment, datetime | timedelta):
             raise wrong_type(name, moment, "a zxid (an int), a datetime or a timedelta")
 
         status = await read_status(self._session)
         history = status.history
-        now = time_of(history.now_ms)
+        now = from_epoch_ms(history.now_ms)
         try:
             time = now - moment if isinstance(moment, timedelta) else moment.astimezone(UTC)
         except (OverflowError, ValueError):
@@ -122,7 +122,7 @@ class HistoryReader:
 
         jump = None
         if history.jump_zxid:
-            jump = Gap(history.jump_zxid, time_of(history.jump_ms), is_clock_jump=True)
+            jump = Gap(history.jump_zxid, from_epoch_ms(history.jump_ms), is_clock_jump=True)
         ms = max((time - EPOCH) // MILLISECOND, 1)  # 0 would mean that the bound is a zxid
         return Bound(history.jump_zxid, ms, jump)
 
@@ -200,7 +200,7 @@ class HistoryReader:
             if limit <= 0:
                 return Coverage(None, is_filtered)
             if page.has_gap:
-                return Coverage(Gap(page.reaches_zxid, time_of(page.reaches_ms)), is_filtered)
+                return Coverage(Gap(page.reaches_zxid, from_epoch_ms(page.reaches_ms)), is_filtered)
             if not page.has_more:
                 return Coverage(since.gap, is_filtered)
 
@@ -229,7 +229,7 @@ def _convert_change(record: HistoryRecord, chroot: Chroot) -> PastChange:
 
     return PastChange(
         zxid=record.zxid,
-        time=time_of(record.time_ms),
+        time=from_epoch_ms(record.time_ms),
         type=EventType(record.type),
         path=chroot.to_client(record.path),
         old=old,

@@ -16,7 +16,7 @@ EPOCH: Final = datetime.fromtimestamp(0, UTC)
 MILLISECOND: Final = timedelta(milliseconds=1)
 
 
-def time_of(ms: int) -> datetime:
+def from_epoch_ms(ms: int) -> datetime:
     """Convert the cluster's time in milliseconds to a `datetime` in UTC."""
     return EPOCH + ms * MILLISECOND
 

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from coord.admin.history.holders import EphemeralZnode, PastHolder, find_holders
 from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
-from coord.admin.history.results import History, PastChange, Tenure, time_of
+from coord.admin.history.results import History, PastChange, Tenure, from_epoch_ms
 from coord.admin.history.scanning import all_paths, scan
 from coord.admin.recognition import KINDS_WITH_CONTENDERS, decode_name, recognize_ephemeral
 from coord_client._operations.pages import read_lease
@@ -240,7 +240,7 @@ def _is_after(change: PastChange, until: Bound | None) -> bool:
 
 
 def _is_created_after(znode: EphemeralZnode, until: Bound | None) -> bool:
-    return until is not None and until.is_before(znode.token, time_of(znode.created_ms))
+    return until is not None and until.is_before(znode.token, from_epoch_ms(znode.created_ms))
 
 
 def _begins_after(holder: PastHolder, until: Bound | None) -> bool:
@@ -259,7 +259,7 @@ def make_tenure(holder: PastHolder) -> Tenure:
     """Return the tenure of a holder."""
     znode, part, grant = holder
     is_plain = part.recipe.path == znode.path
-    joined = time_of(znode.created_ms)
+    joined = from_epoch_ms(znode.created_ms)
     if grant is not None:
         since = grant.time
     elif part.recipe.kind in KINDS_WITH_CONTENDERS:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from coord.backup.bootstrap import machine_without_clients
 from coord.backup.errors import BootstrapError
-from coord.backup.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, is_session, ttl_of
+from coord.backup.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, decode_ttl, is_session
 from coord.core.raft.types import Index, LogId, Term
 from coord.core.state.cluster.members import ClusterIdentity
 from coord.core.state.machine import Machine
@@ -97,7 +97,7 @@ def _znode(path: str, old: OldZnode) -> Znode:
     elif is_session(old.owner):
         owner = old.owner
     elif old.owner:
-        expiry = Expiry(ttl_of(old.owner) or NO_EXPIRY)
+        expiry = Expiry(decode_ttl(old.owner) or NO_EXPIRY)
     znode = Znode(
         data=old.data,
         acl=old.acl,

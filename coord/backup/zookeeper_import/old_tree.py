@@ -33,10 +33,10 @@ _DIGESTED: Final = Struct(">qqqqqiiiq")
 _SYSTEM: Final = "/zookeeper/"
 
 
-def ttl_of(owner: int) -> int | None:
+def decode_ttl(owner: int) -> int | None:
     """Return the TTL in milliseconds that a znode's owner field encodes; None if it is not a TTL.
 
-    >>> ttl_of(-(1 << 56) | 60_000), ttl_of(CONTAINER), ttl_of(0x1_0000_0000_0000)
+    >>> decode_ttl(-(1 << 56) | 60_000), decode_ttl(CONTAINER), decode_ttl(0x1_0000_0000_0000)
     (60000, None, None)
     """
     bits = owner & 0xFFFF_FFFF_FFFF_FFFF
@@ -46,7 +46,7 @@ def ttl_of(owner: int) -> int | None:
 def owner_for(ttl_ms: int) -> int:
     """Return the owner field that encodes a TTL.
 
-    >>> ttl_of(owner_for(60_000))
+    >>> decode_ttl(owner_for(60_000))
     60000
     """
     return ttl_ms - (1 << 56)
@@ -54,7 +54,7 @@ def owner_for(ttl_ms: int) -> int:
 
 def is_session(owner: int) -> bool:
     """Return whether an owner field is a session id, so that the znode is ephemeral."""
-    return owner not in (0, CONTAINER) and ttl_of(owner) is None
+    return owner not in (0, CONTAINER) and decode_ttl(owner) is None
 
 
 @dataclass(slots=True)

@@ -36,7 +36,7 @@ from coord.cli.common.unfiltered import read_unfiltered
 from coord.platform.unix_tool import SIGNAL_CHECK_INTERVAL
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, SessionState
 from coord_client._connecting import open_client
-from coord_client._operations.policies import crdt_type
+from coord_client._operations.policies import read_crdt_type
 from coord_client._profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
 from coord_client._profiles.values import check_servers, parse_credentials
 from coord_client.renewal import Renewable
@@ -237,7 +237,7 @@ class ClusterOptions:
         elif self.logins and self.cluster_ids and status.cluster_id is not None:
             raise AuthFailed(detail=f"{self.servers} belongs to another cluster, so the SASL login is not used there")
 
-    async def status_of(
+    async def fetch_status(
         self, address: Address, timeout: float = STATUS_TIMEOUT, *, awaits_election: bool = True
     ) -> "ServerStatus":
         """Return the status of one server, with operator rights if ACLs hide a part of it. Raises `CoordError`.
@@ -365,11 +365,11 @@ class ClusterOptions:
         """Return the diagnosis of the cluster; None if no server reports its status."""
         # Commands start 25 ms sooner without these modules.
         from coord.cli.common.diagnosis import diagnose  # noqa: PLC0415
-        from coord.cli.common.survey import ask_cluster, statuses_of  # noqa: PLC0415
+        from coord.cli.common.survey import ask_cluster, collect_statuses  # noqa: PLC0415
 
-        read_status = partial(self.status_of, timeout=min(self.timeout, DIAGNOSIS_TIMEOUT), awaits_election=False)
+        read_status = partial(self.fetch_status, timeout=min(self.timeout, DIAGNOSIS_TIMEOUT), awaits_election=False)
         answers = await ask_cluster(self.addresses, read_status)
-        statuses = statuses_of(answers)
+        statuses = collect_statuses(answers)
         return diagnose(statuses) if statuses else None
 
 
@@ -437,7 +437,7 @@ async def _may_read(client: Client, path: str, timeout: float) -> bool:
         client.session.require_quorum()  # plain reads must not become stale after a reconnection
         return True
     with anyio.move_on_after(timeout):
-        return await crdt_type(client, path) is not None
+        return await read_crdt_type(client, path) is not None
     return False
 
 

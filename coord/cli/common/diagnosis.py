@@ -79,7 +79,7 @@ def diagnose(statuses: Sequence[ServerStatus]) -> Diagnosis:
     return _diagnose_without_leader(cluster)
 
 
-def leader_of(statuses: Collection[ServerStatus]) -> int | None:
+def find_leader(statuses: Collection[ServerStatus]) -> int | None:
     """Return the leader of the newest term; None if no server knows one, or if that member says that it does not lead.
 
     A partitioned member may still report the leader of an older term.
@@ -93,16 +93,16 @@ def leader_of(statuses: Collection[ServerStatus]) -> int | None:
     return newest.leader
 
 
-def leader_status(statuses: Collection[ServerStatus]) -> ServerStatus | None:
+def find_leader_status(statuses: Collection[ServerStatus]) -> ServerStatus | None:
     """Return the leader's own status; None if the cluster has no leader, or if the leader has not answered."""
-    leader = leader_of(statuses)
+    leader = find_leader(statuses)
     for status in statuses:
         if status.member == leader:
             return status
     return None
 
 
-def lag_of(status: ServerStatus, statuses: Iterable[ServerStatus]) -> int:
+def compute_lag(status: ServerStatus, statuses: Iterable[ServerStatus]) -> int:
     """Return the number of entries that any of `statuses` reports as committed, and that `status` has not applied."""
     return max(other.commit_index for other in statuses) - status.applied_index
 
@@ -121,7 +121,7 @@ def max_silence_ms(leader: ServerStatus) -> float:
     return max(MAX_SILENCE_MS, leader.election_timeout_ms)
 
 
-def link_problems(status: ServerStatus) -> dict[int, str]:
+def describe_link_problems(status: ServerStatus) -> dict[int, str]:
     """Return a message for each member that the server of `status` cannot reach, by member id."""
     return {
         number: f"member {status.member} has no link to member {number} at {known.peer}: {known.link_problem}"
@@ -143,7 +143,7 @@ class _Cluster:
     def __init__(self, statuses: Sequence[ServerStatus]) -> None:
         by_member = {status.member: status for status in statuses}
         self.statuses = dict(sorted(by_member.items()))
-        self.leader = leader_of(statuses)
+        self.leader = find_leader(statuses)
         self.newest = max(statuses, key=self._rank_member_list)
         """The status whose list of members is used."""
 
@@ -215,7 +215,7 @@ class _Cluster:
         """Yield a line for each link that fails. A member that does not run gets only one line."""
         reported = set()
         for status in self.statuses.values():
-            for number, line in link_problems(status).items():
+            for number, line in describe_link_problems(status).items():
                 if number in self.running or number not in reported:
                     reported.add(number)
                     yield line
@@ -285,7 +285,7 @@ def _advise_on_election(cluster: _Cluster) -> list[str]:
     """Return what the operator can do so that the cluster elects a leader."""
     statuses = cluster.statuses.values()
     remedies = []
-    if any(link_problems(status).keys() & cluster.running for status in statuses):
+    if any(describe_link_problems(status).keys() & cluster.running for status in statuses):
         remedies.append("repair the links between the running members; each line with 'has no link' has the reason")
 
     stopped = cluster.voters - cluster.running

@@ -32,7 +32,7 @@ class _BoundedMatcher(SequenceMatcher[str]):
         return super().find_longest_match(alo, ahi, blo, bhi)
 
 
-def differences(change: PastChange, max_bytes: int, max_lines: int) -> Iterator[str]:
+def format_diff(change: PastChange, max_bytes: int, max_lines: int) -> Iterator[str]:
     """Yield up to `max_lines` lines of a past change's diff. For a value above `max_bytes`, yield only the sizes."""
     if change.type is EventType.NONE:
         return

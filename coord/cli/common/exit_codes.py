@@ -108,14 +108,14 @@ _REMEDIES: Final[dict[Code, str]] = {
 """Advice for users of the command line, by the error's code."""
 
 
-def exit_code_of(error: CoordError) -> ExitCode:
+def choose_exit_code(error: CoordError) -> ExitCode:
     """Return the exit code with which a command ends after this error.
 
-    >>> exit_code_of(errors.NoNode("/a")), exit_code_of(CoordError("?"))
+    >>> choose_exit_code(errors.NoNode("/a")), choose_exit_code(CoordError("?"))
     (<ExitCode.NO: 1>, <ExitCode.CANNOT: 5>)
-    >>> exit_code_of(errors.WaitTimeout("?")), exit_code_of(errors.OperationTimeout("?"))
+    >>> choose_exit_code(errors.WaitTimeout("?")), choose_exit_code(errors.OperationTimeout("?"))
     (<ExitCode.NO: 1>, <ExitCode.UNREACHABLE: 3>)
-    >>> exit_code_of(errors.ClusterReset("?")), exit_code_of(errors.ProofUnavailable("?"))
+    >>> choose_exit_code(errors.ClusterReset("?")), choose_exit_code(errors.ProofUnavailable("?"))
     (<ExitCode.NO: 1>, <ExitCode.CANNOT: 5>)
     """
     code_and_classes = {error.code, *type(error).__mro__}
@@ -184,7 +184,7 @@ def _describe_expected_error(error: Exception) -> str:
 
 
 def _build_failure(error: CoordError, *, writes: bool) -> Failure:
-    code = exit_code_of(error)
+    code = choose_exit_code(error)
     message = str(error) or type(error).__name__
     if code is ExitCode.UNREACHABLE and writes:
         if error.definite:

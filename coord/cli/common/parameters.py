@@ -28,9 +28,9 @@ class TakesNegativeValue(click.Command):
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        return super().parse_args(ctx, self.reordered(args))
+        return super().parse_args(ctx, self.reorder_arguments(args))
 
-    def reordered(self, args: list[str]) -> list[str]:
+    def reorder_arguments(self, args: list[str]) -> list[str]:
         """Return the arguments with negative numbers moved behind `--`, unless they are the values of options."""
         options_with_value = set()
         for parameter in self.params:

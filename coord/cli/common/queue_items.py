@@ -13,11 +13,12 @@ MAX_HOLDER_CHARACTERS: Final = 80  # the name of a pod has at most 63
 MAX_DATA_CHARACTERS: Final = 60
 
 
-def item_cells(item: ListedItem) -> tuple[str, ...]:
+def format_item_cells(item: ListedItem) -> tuple[str, ...]:
     r"""Return one cell for each of the `ITEM_HEADINGS`. Text that comes from clients is escaped and truncated.
 
     >>> from coord_protocol.queues import ItemInfo
-    >>> item_cells(ListedItem("held", ItemInfo("item-100-0000000007", 2, 90_000, 0, "w1", 75_000, "Oh\n", b"\xff", 1)))
+    >>> info = ItemInfo("item-100-0000000007", 2, 90_000, 0, "w1", 75_000, "Oh\n", b"\xff", 1)
+    >>> format_item_cells(ListedItem("held", info))
     ('item-100-0000000007', 'held for 1m15s', '1m30s', '2', 'w1', 'Oh\\n', '\\xff')
     """
     info = item.info
@@ -48,10 +49,10 @@ def _format_state(item: ListedItem) -> str:
     return item.state
 
 
-def counts_line(listing: QueueListing) -> str:
+def format_item_counts(listing: QueueListing) -> str:
     """Return the numbers of a queue's items in each state.
 
-    >>> counts_line(QueueListing({"held": 2, "dead": 3, "delayed": 0, "due": 1200}, 75_000, []))
+    >>> format_item_counts(QueueListing({"held": 2, "dead": 3, "delayed": 0, "due": 1200}, 75_000, []))
     '2 held, 3 dead, 0 delayed, 1,200 due (the oldest for 1m15s)'
     """
     line = ", ".join(f"{count(number)} {state}" for state, number in listing.counts.items())

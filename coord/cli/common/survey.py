@@ -1,6 +1,6 @@
 """The survey of a cluster: find its members, ask each for its status, and classify the answers.
 
-    answers = await ask_cluster(cluster.addresses, cluster.status_of)
+    answers = await ask_cluster(cluster.addresses, cluster.fetch_status)
 
 `coord status`, `doctor` and `member` survey a cluster once. `coord top` keeps its connections, and repeats the single
 steps. `coord.cli.common.diagnosis` judges the statuses.
@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
-from coord.cli.common.exit_codes import ExitCode, exit_code_of
+from coord.cli.common.exit_codes import ExitCode, choose_exit_code
 from coord.core.status import ServerStatus
 from coord.server.peers.handshake import DIALS_NO_MEMBER
 from coord_client._runtime.concurrency import for_each
@@ -64,10 +64,10 @@ class StatusAnswer:
 async def ask_cluster(addresses: Sequence[Address], read_status: StatusReader) -> list[StatusAnswer]:
     """Ask the servers at `addresses`, and then the other members that they know. Return the answers in that order."""
     first_answers = await _ask_servers(addresses, read_status)
-    cluster_id = main_cluster_id(statuses_of(first_answers))
+    cluster_id = find_main_cluster_id(collect_statuses(first_answers))
     answers = [check_cluster(answer, cluster_id) for answer in first_answers]
 
-    other_addresses = members_to_ask(statuses_of(answers), addresses)
+    other_addresses = find_members_to_ask(collect_statuses(answers), addresses)
     other_answers = await _ask_servers(other_addresses, read_status)
     answers += [check_cluster(answer, cluster_id) for answer in other_answers]
     return _mark_former_members(answers, addresses)
@@ -79,13 +79,13 @@ def _mark_former_members(answers: list[StatusAnswer], named: Collection[Address]
     A silent address may be another name for a silent member, so nothing is marked unless every member has answered or
     is among `named`.
     """
-    statuses = statuses_of(answers)
+    statuses = collect_statuses(answers)
     leaders = [status for status in statuses if status.member == status.leader]
     if not leaders:
         return answers
 
     leader = leaders[0]
-    addresses = member_addresses([leader])
+    addresses = find_member_addresses([leader])
     answered = {status.member for status in statuses}
     if not all(member in answered or addresses.get(member) in named for member in leader.members):
         return answers
@@ -115,10 +115,10 @@ async def ask_server(address: Address, read_status: StatusReader) -> StatusAnswe
     try:
         return StatusAnswer(address, await read_status(address))
     except CoordError as error:
-        return failed_answer(address, error)
+        return build_failed_answer(address, error)
 
 
-def failed_answer(address: Address, error: CoordError) -> StatusAnswer:
+def build_failed_answer(address: Address, error: CoordError) -> StatusAnswer:
     """Return the answer of a server whose status request has raised `error`."""
     match error:
         case AuthFailed():
@@ -131,12 +131,12 @@ def failed_answer(address: Address, error: CoordError) -> StatusAnswer:
     return StatusAnswer(address, None, why_no_status, problem, error)
 
 
-def statuses_of(answers: Iterable[StatusAnswer]) -> list[ServerStatus]:
+def collect_statuses(answers: Iterable[StatusAnswer]) -> list[ServerStatus]:
     """Return the statuses of the servers that have answered."""
     return [answer.status for answer in answers if answer.status is not None]
 
 
-def main_cluster_id(statuses: Sequence[ServerStatus]) -> str | None:
+def find_main_cluster_id(statuses: Sequence[ServerStatus]) -> str | None:
     """Return the cluster id that most servers report, or None if no server reports one.
 
     In a tie, the cluster with more members wins, and then the cluster of the first server.
@@ -173,13 +173,13 @@ def exit_code_without_status(answers: Iterable[StatusAnswer]) -> ExitCode:
     for answer in answers:
         if answer.error is None:
             continue
-        exit_code = exit_code_of(answer.error)
+        exit_code = choose_exit_code(answer.error)
         if exit_code is not ExitCode.UNREACHABLE:
             return exit_code
     return ExitCode.UNREACHABLE
 
 
-def member_addresses(statuses: Iterable[ServerStatus]) -> dict[int, Address]:
+def find_member_addresses(statuses: Iterable[ServerStatus]) -> dict[int, Address]:
     """Return the client addresses of all members by member id.
 
     Members without a usable address are left out. For example, ZooKeeper's `reconfig` accepts the port 0.
@@ -202,22 +202,22 @@ def find_clone_problem(status: ServerStatus) -> str | None:
     return None
 
 
-def members_to_ask(statuses: Collection[ServerStatus], asked: Collection[Address]) -> list[Address]:
+def find_members_to_ask(statuses: Collection[ServerStatus], asked: Collection[Address]) -> list[Address]:
     """Return the addresses of the members that were not asked yet.
 
     A member that has answered is not returned, because it may have been asked under another name: "localhost" may be
     127.0.0.1. The members that a clone lists are not returned, because they belong to the original cluster.
     """
     answered = {status.member for status in statuses}
-    known = member_addresses(status for status in statuses if not find_clone_problem(status))
+    known = find_member_addresses(status for status in statuses if not find_clone_problem(status))
     return [address for member, address in known.items() if member not in answered and address not in asked]
 
 
-def member_ids(statuses: Mapping[str, ServerStatus]) -> dict[str, int]:
+def find_member_ids(statuses: Mapping[str, ServerStatus]) -> dict[str, int]:
     """Return the member id for each client address, including those of silent members.
 
     The keys of `statuses` are the addresses that were asked.
     """
-    advertised = {str(address): member for member, address in member_addresses(statuses.values()).items()}
+    advertised = {str(address): member for member, address in find_member_addresses(statuses.values()).items()}
     asked = {address: status.member for address, status in statuses.items()}
     return advertised | asked

@@ -10,11 +10,11 @@ import click
 from coord.admin import Admin, PastZnode
 from coord.admin.history.pages import CLOCK_TOLERANCE, HistoryReader
 from coord.admin.history.point_in_time import read_znodes
-from coord.admin.history.results import time_of
+from coord.admin.history.results import from_epoch_ms
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
 from coord.cli.common.formatting import duration
 from coord.cli.common.parameters import Parsed, is_zxid, parse_zxid
-from coord.cli.common.znode_documents import local_time, ms_of
+from coord.cli.common.znode_documents import format_local_time, to_epoch_ms
 from coord.server.configuration.durations import parse_duration
 from coord_client import Client
 
@@ -46,7 +46,7 @@ def parse_moment(text: str) -> TypedMoment:
     raise ValueError(f"{text!r}: expected {FORMS}")
 
 
-def time_at(moment: datetime | time | timedelta, now: datetime) -> datetime:
+def resolve_time(moment: datetime | time | timedelta, now: datetime) -> datetime:
     """Return the time that a moment names. A time without a zone is local, and a time of day is the latest such time.
 
     Raises `ValueError` if daylight saving time has skipped or repeated that local time.
@@ -101,9 +101,9 @@ async def _convert_to_zxid_or_time(client: Client, option: str, moment: TypedMom
         return moment
 
     status = await Admin(client).status()
-    now = time_of(status.history.now_ms)
+    now = from_epoch_ms(status.history.now_ms)
     try:
-        found = time_at(moment, now)
+        found = resolve_time(moment, now)
     except (ValueError, OverflowError) as error:
         raise Failure(f"{option}: {error}", ExitCode.USAGE) from None
 
@@ -118,8 +118,8 @@ async def _convert_to_zxid_or_time(client: Client, option: str, moment: TypedMom
 
 
 def format_time(moment: datetime) -> str:
-    """Format a time like `local_time`."""
-    return local_time(ms_of(moment))
+    """Format a time like `format_local_time`."""
+    return format_local_time(to_epoch_ms(moment))
 
 
 async def read_past(

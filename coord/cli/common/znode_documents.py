@@ -8,21 +8,21 @@ from coord_client import Stat
 from coord_protocol.printable import printable_time
 
 
-def iso_time(milliseconds: int) -> str:
+def format_iso_time(milliseconds: int) -> str:
     """Format a time for JSON: as UTC with milliseconds.
 
-    >>> iso_time(1_700_000_000_123)
+    >>> format_iso_time(1_700_000_000_123)
     '2023-11-14T22:13:20.123Z'
     """
     return printable_time(milliseconds).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def local_time(milliseconds: int) -> str:
+def format_local_time(milliseconds: int) -> str:
     """Format a time for people: in the local zone, and with the zone's offset, so that it names one moment anywhere."""
     return printable_time(milliseconds).astimezone().isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def ms_of(time: datetime) -> int:
+def to_epoch_ms(time: datetime) -> int:
     """Return a time in ms since 1970."""
     return round(time.timestamp() * 1000)
 
@@ -40,7 +40,7 @@ def format_id(lease_id: int) -> str:
 
 def stat_document(stat: Stat) -> dict[str, Any]:
     """Return a znode's metadata under ZooKeeper's field names, with ctime and mtime also as text."""
-    return stat._asdict() | {"created": iso_time(stat.ctime), "modified": iso_time(stat.mtime)}
+    return stat._asdict() | {"created": format_iso_time(stat.ctime), "modified": format_iso_time(stat.mtime)}
 
 
 def data_document(data: bytes) -> dict[str, str]:

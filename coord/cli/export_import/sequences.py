@@ -15,7 +15,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.export_import.document import Content
 from coord.cli.export_import.reading import StoredZnode
 from coord_client import OPEN_ACL_UNSAFE, Stat
-from coord_protocol.paths import MAX_SEQUENCE, parent_of, sequence_of
+from coord_protocol.paths import MAX_SEQUENCE, parent_of, parse_sequence
 
 STAT_RANGE: Final = 2**31
 """A `Stat` shows the number of created children modulo this value."""
@@ -87,7 +87,7 @@ def _count_creates(stat: Stat, children: Sequence[str]) -> int:
     creates = (stat.cversion + stat.num_children) // 2 % STAT_RANGE  # `cversion` counts creates and deletes
 
     # The counter may have wrapped around in the `Stat`. The highest number in a child's name restores its full value.
-    highest = max((sequence_of(child) or 0 for child in children), default=0)
+    highest = max((parse_sequence(child) or 0 for child in children), default=0)
     lead = (creates - highest) % STAT_RANGE
     if lead < MAX_LEAD:
         creates = min(highest + lead, MAX_SEQUENCE)
@@ -102,7 +102,7 @@ def _find_numbered(children: Iterable[str], creates: int) -> dict[str, int]:
 
     numbered = {}
     for child in children:
-        number = sequence_of(child)
+        number = parse_sequence(child)
         if number is not None and number < next_number:
             numbered[child] = number
     return numbered

@@ -16,7 +16,7 @@ from coord.cli.common.znode_paths import path_variable
 from coord.cli.locks.command_guard import SLACK
 from coord_client import ACL, Client
 from coord_client._connecting import MAX_SESSION_TIMEOUT
-from coord_client._grants.grant import least_margin, max_margin_share
+from coord_client._grants.grant import max_margin_share, min_margin
 from coord_client._session.options import DEFAULT_DRIFT, default_name
 
 T = TypeVar("T")
@@ -93,7 +93,7 @@ class LockOptions:
             stop_time = min(DEFAULT_KILL_AFTER, granted_timeout * EXPIRY_STOP_SHARE)
         else:
             _check_kill_after(stop_time, granted_timeout)
-        return max(stop_time + SLACK, least_margin(granted_timeout))
+        return max(stop_time + SLACK, min_margin(granted_timeout))
 
     def environment(self, path: str, token: int, znode: str) -> dict[str, str]:
         """Return the environment variables that tell the command its cluster and its lock."""

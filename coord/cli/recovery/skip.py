@@ -15,7 +15,7 @@ from coord.core.state.log.commands import CannotApply, UnreadableLog, describe
 from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.identity import read_identity
 from coord.server.storage.recovery import LogRecovery
-from coord.server.storage.skipped import command_of, read_skipped, write_skipped
+from coord.server.storage.skipped import find_command, read_skipped, write_skipped
 from coord.server.storage.trial import TrialFiles
 
 
@@ -58,7 +58,7 @@ def _open_and_check(directory: Path, index: int, stack: ExitStack) -> RealFiles:
     files.lock()
     stack.callback(files.close)
 
-    command = command_of(LogRecovery(files, identity.member).run().batches, index)
+    command = find_command(LogRecovery(files, identity.member).run().batches, index)
     if command is None:
         raise Failure(f"{directory}: its log has no command at index {index}", ExitCode.NO)
     if index not in read_skipped(files):

@@ -12,8 +12,8 @@ from rich.text import Text
 from coord.admin import Admin
 from coord.admin.four_letter_words import open_socket
 from coord.cli.common.cluster import PATIENCE, ClusterOptions, cluster_options, connection_options, json_option
-from coord.cli.common.diagnosis import describe_avoiding, diagnose, leader_status, link_problems
-from coord.cli.common.exit_codes import ExitCode, Failure, exit_code_of
+from coord.cli.common.diagnosis import describe_avoiding, describe_link_problems, diagnose, find_leader_status
+from coord.cli.common.exit_codes import ExitCode, Failure, choose_exit_code
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.survey import (
@@ -21,10 +21,10 @@ from coord.cli.common.survey import (
     StatusReader,
     ask_cluster,
     ask_server,
+    collect_statuses,
     describe_problems,
     exit_code_without_status,
-    member_addresses,
-    statuses_of,
+    find_member_addresses,
 )
 from coord.cli.common.tables import PlainTable
 from coord.core.raft.membership import MAX_MEMBER_ID
@@ -76,11 +76,11 @@ def member() -> None:
 def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the members with their roles, their addresses, and their lag in log entries."""
     answers = _survey(cluster)
-    statuses = statuses_of(answers)
+    statuses = collect_statuses(answers)
     diagnosis = diagnose(statuses)
     leader = diagnosis.leader
     # Prefer the leader's status: only the leader knows how much of the log each other member has.
-    status = leader_status(statuses) or statuses[0]
+    status = find_leader_status(statuses) or statuses[0]
     if as_json:
         click.echo(encode_json({"leader": leader, "members": status.members, "change": status.change}))
         return
@@ -89,7 +89,7 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
     if leader is None:
         print_lines(diagnosis.lines())
     else:
-        print_lines(link_problems(status).values())
+        print_lines(describe_link_problems(status).values())
     print_lines(describe_avoiding(statuses))
     if status.change.doing:
         print_lines([f"in progress: {status.change.doing}"])
@@ -99,8 +99,8 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
 
 def _survey(cluster: ClusterOptions) -> list[StatusAnswer]:
     """Return the answers of all members. Raises `Failure` if no server reports its status."""
-    answers = trio.run(ask_cluster, cluster.addresses, cluster.status_of)
-    if not statuses_of(answers):
+    answers = trio.run(ask_cluster, cluster.addresses, cluster.fetch_status)
+    if not collect_statuses(answers):
         raise Failure("; ".join(describe_problems(answers)), exit_code_without_status(answers))
     return answers
 
@@ -201,7 +201,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     The request must go to the leader, so operators without a password run this command on the leader's machine.
     """
     answers = _survey(cluster)
-    diagnosis = diagnose(statuses_of(answers))
+    diagnosis = diagnose(collect_statuses(answers))
     leader = diagnosis.leader
     if leader is None:
         raise Failure(f"{diagnosis.summary}; see `coord status`", ExitCode.UNREACHABLE)
@@ -226,7 +226,7 @@ def _find_addresses(number: int, answers: Sequence[StatusAnswer]) -> list[Addres
     first in `answers`.
     """
     addresses = [answer.address for answer in answers if answer.status is not None and answer.status.member == number]
-    advertised = member_addresses(statuses_of(answers)).get(number)
+    advertised = find_member_addresses(collect_statuses(answers)).get(number)
     if advertised is not None:
         addresses.append(advertised)
     return addresses
@@ -293,22 +293,22 @@ def _change(
 
 def _wait_for_copies_before_removal(cluster: ClusterOptions, leaving: Sequence[int], *, no_wait: bool) -> None:
     """Wait until the remaining members have copied the history, or warn that they have not."""
-    answers = trio.run(ask_cluster, cluster.addresses, cluster.status_of)
+    answers = trio.run(ask_cluster, cluster.addresses, cluster.fetch_status)
     # Nothing can be copied from a member that is down, and its replacement is urgent.
-    is_leaving_member_up = any(status.member in leaving for status in statuses_of(answers))
+    is_leaving_member_up = any(status.member in leaving for status in collect_statuses(answers))
     may_wait = is_leaving_member_up and not no_wait
     for answer in answers:
         if answer.status is not None and answer.status.member not in leaving:
-            trio.run(await_history, answer.status.member, answer, cluster.status_of, may_wait)
+            trio.run(await_history, answer.status.member, answer, cluster.fetch_status, may_wait)
 
 
 def _wait_for_copy_of_new_member(cluster: ClusterOptions, number: int, status: ServerStatus) -> None:
     """Wait until a new member has copied the history. `status` is a status from after the change."""
-    address = member_addresses([status]).get(number)
+    address = find_member_addresses([status]).get(number)
     answer = None
     if address is not None:
-        answer = trio.run(ask_server, address, cluster.status_of)
-    trio.run(await_history, number, answer, cluster.status_of)
+        answer = trio.run(ask_server, address, cluster.fetch_status)
+    trio.run(await_history, number, answer, cluster.fetch_status)
 
 
 def _warn_unless_listening(number: int, address: str) -> None:
@@ -363,7 +363,7 @@ async def _wait_for_change(client: Client) -> ServerStatus:
         raise Failure(
             f"{error} (outcome unknown: the change has begun, and continues without this command);"
             " `coord member list` at a remaining member shows the result",
-            exit_code_of(error),
+            choose_exit_code(error),
         ) from None
     if status.change.failure:
         raise Failure(f"the change was aborted: {status.change.failure}", ExitCode.NO)
@@ -381,7 +381,7 @@ async def _show_progress(client: Client) -> ServerStatus:
             if not status.change.doing:
                 return status
 
-            for number, problem in link_problems(status).items():
+            for number, problem in describe_link_problems(status).items():
                 if status.members[number].part is Part.LEARNER and problem not in reported_problems:
                     reported_problems.add(problem)
                     console.print(Text(printable(f"waiting: {problem}")), soft_wrap=True)

@@ -36,7 +36,7 @@ EXPECTED_ERRORS: Final = (ConfigError, CannotListen, StorageError, UnreadableLog
 """Errors that end the server without a traceback, because their messages tell the operator what to do."""
 
 TYPES: Final[Mapping[Any, Any]] = {int: int, float: float, Seconds: Duration(min=0), Bytes: Size(min=0), bool: bool}
-"""Type of a flag by the type of its setting. `settings_of` parses the other settings from text."""
+"""Type of a flag by the type of its setting. `resolve_settings` parses the other settings from text."""
 
 
 def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
@@ -110,7 +110,7 @@ def serve(config: Path | None, *, check: bool, **flags: Any) -> None:
     """
     with reporting_errors(flags["log_format"]), errors_as_exit_codes(*EXPECTED_ERRORS, OSError):
         refuse_zookeeper_variables(os.environ)
-        settings = settings_of(config, flags)
+        settings = resolve_settings(config, flags)
 
     with reporting_errors(settings.log_format), errors_as_exit_codes(*EXPECTED_ERRORS):
         log_to_stderr(settings.id, settings.log_level, settings.log_format)
@@ -136,7 +136,7 @@ def _run_startup_checks(settings: Settings) -> None:
         click.echo(f"not checked: {skipped}")
 
 
-def settings_of(config: Path | None, flags: Mapping[str, Any]) -> Settings:
+def resolve_settings(config: Path | None, flags: Mapping[str, Any]) -> Settings:
     """Return the settings from the flags, the environment and the file, in this order of precedence."""
     overrides = settings_in(os.environ)
     for name, value in flags.items():

@@ -16,7 +16,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Duration
 from coord.cli.common.shortening import CUT
 from coord.cli.common.survey import describe_problems, exit_code_without_status
-from coord.cli.common.znode_documents import format_id, iso_time
+from coord.cli.common.znode_documents import format_id, format_iso_time
 from coord.cli.common.znode_paths import znode_path
 from coord.cli.tui.app import run_top
 from coord.cli.tui.data.rows import Owner, Row
@@ -160,14 +160,15 @@ def _make_document(view: ClusterView, state: UiState) -> dict[str, Any]:
     losses = [event for event in view.events if event.topic is Topic.LOSS and state.page.filter_text in event.text]
     gaps = [event for event in view.events if event.topic is Topic.GAP]
     return {
-        "time": iso_time(view.wall_ms),
+        "time": format_iso_time(view.wall_ms),
         "why_incomplete": view.why_incomplete or None,
         "why_losses_incomplete": view.why_events_missing or None,
         "holdings": [_make_row_document(view, row) for row in list_rows(view, state)],
         "losses": [
-            {"time": iso_time(loss.at_ms), "path": loss.path, "text": loss.text, "why": loss.why} for loss in losses
+            {"time": format_iso_time(loss.at_ms), "path": loss.path, "text": loss.text, "why": loss.why}
+            for loss in losses
         ],
-        "gaps": [{"time": iso_time(gap.at_ms), "why": gap.why} for gap in gaps],
+        "gaps": [{"time": format_iso_time(gap.at_ms), "why": gap.why} for gap in gaps],
     }
 
 
@@ -188,7 +189,7 @@ def _make_holder_document(view: ClusterView, holder: Owner) -> dict[str, Any]:
     hold = view.find_hold(holder)
     if hold is None or not hold.is_exact:
         return {**document, "held_since": None, "held_ms": None}
-    return {**document, "held_since": iso_time(hold.since_ms), "held_ms": max(view.wall_ms - hold.since_ms, 0)}
+    return {**document, "held_since": format_iso_time(hold.since_ms), "held_ms": max(view.wall_ms - hold.since_ms, 0)}
 
 
 def _make_owner_document(owner: Owner) -> dict[str, Any]:
@@ -198,7 +199,7 @@ def _make_owner_document(owner: Owner) -> dict[str, Any]:
         "part": owner.part_name or None,
         "znode": owner.znode or None,
         "token": None if owner.info is None else owner.info.token,
-        "created": None if owner.info is None else iso_time(owner.info.created_ms),
+        "created": None if owner.info is None else format_iso_time(owner.info.created_ms),
         "owner": {"id": format_id(lease.lease_id), "kind": lease.kind, "name": lease.name, "address": lease.address},
         "ttl_ms": lease.ttl_ms,
         "remaining_ms": lease.remaining_ms,

@@ -42,7 +42,7 @@ from coord.cli.setup.folder import (
     rename,
     replace_file,
 )
-from coord.cli.znodes.quota import LIMIT, NO_USAGE, SIZE, limits_text
+from coord.cli.znodes.quota import LIMIT, NO_USAGE, SIZE, format_limits
 from coord.core.state.znodes.applications import NAME_PREFIX, record_of
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord.core.state.znodes.znode import APPS_PATH
@@ -120,7 +120,7 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
     pending = folder / "apps" / f"{name}{PENDING}"
     root = f"/{name}"
     quota = f"{QUOTA_PATH}/{name}"
-    limits = limits_text(max_znodes=max_znodes, max_bytes=max_bytes)
+    limits = format_limits(max_znodes=max_znodes, max_bytes=max_bytes)
     remove_command = _format_command(f"app remove {name}")
     start_anew = f"otherwise choose another name, or end that application first with {remove_command}"
 

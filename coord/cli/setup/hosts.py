@@ -56,8 +56,8 @@ def parse_member(text: str) -> Address:
         return Address(parse_host(text), 0)
 
     has_port = re.search(r":\d+$", text) is not None
-    lowest_port = 1 if has_port else 0  # 0 stands for a missing port, so it cannot be given explicitly
-    host, port = Address.parse(text, default_port=0, lowest_port=lowest_port)
+    min_port = 1 if has_port else 0  # 0 stands for a missing port, so it cannot be given explicitly
+    host, port = Address.parse(text, default_port=0, min_port=min_port)
     if port > MAX_PORT - HTTP_OFFSET:
         raise ValueError(f"{text!r}: the member also uses PORT + {HTTP_OFFSET}; give a lower port")
     return Address(parse_host(host), port)

@@ -81,5 +81,6 @@ class Keys:
 
         This is how a lone Escape becomes the key "esc".
         """
-        rest, self._rest = self._rest, ""
+        rest = self._rest
+        self._rest = ""
         return [NAMES.get(character, character) for character in rest]

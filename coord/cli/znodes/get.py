@@ -11,10 +11,10 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, json_optio
 from coord.cli.common.exit_codes import checking_arguments
 from coord.cli.common.parameters import Duration, Parsed, parse_zxid
 from coord.cli.common.time_options import TypedMoment, at_option, read_past
-from coord.cli.common.znode_documents import data_document, format_id, local_time, stat_document
+from coord.cli.common.znode_documents import data_document, format_id, format_local_time, stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client, Stat, Znode
-from coord_client._operations.policies import crdt_type
+from coord_client._operations.policies import read_crdt_type
 from coord_client.reads import ReadConsistency
 from coord_protocol.errors import NoNode
 from coord_protocol.policies import DataType
@@ -102,7 +102,7 @@ def get(
 
 
 async def _is_counter(client: Client, path: str) -> bool:
-    return await crdt_type(client, path) is DataType.COUNTER
+    return await read_crdt_type(client, path) is DataType.COUNTER
 
 
 def format_for_terminal(data: bytes) -> str:
@@ -160,8 +160,8 @@ def _explain_stat(stat: Stat) -> list[tuple[str, str, str]]:
         ("data_length", str(stat.data_length), "bytes"),
         ("num_children", str(stat.num_children), "children now"),
         ("ephemeral_owner", owner, "session or lease that owns the znode"),
-        ("ctime", local_time(stat.ctime), "created"),
-        ("mtime", local_time(stat.mtime), "data last written"),
+        ("ctime", format_local_time(stat.ctime), "created"),
+        ("mtime", format_local_time(stat.mtime), "data last written"),
         ("czxid", str(stat.czxid), "change that created the znode; the fencing token of a lock"),
         ("mzxid", str(stat.mzxid), "last change of the data"),
         ("pzxid", str(stat.pzxid), "last change of the list of children"),

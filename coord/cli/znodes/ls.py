@@ -14,7 +14,7 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, json_optio
 from coord.cli.common.lines import print_lines
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.time_options import TypedMoment, at_option, read_past, resolve
-from coord.cli.common.znode_documents import format_id, local_time, stat_document
+from coord.cli.common.znode_documents import format_id, format_local_time, stat_document
 from coord.cli.common.znode_paths import znode_path
 from coord_client import Client, Stat
 from coord_client._runtime.concurrency import for_each
@@ -128,7 +128,7 @@ def _build_table(children: list[tuple[str, Stat | None]]) -> PlainTable:
             continue
         owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "-"
         numbers = (str(stat.version), str(stat.data_length), str(stat.num_children))
-        table.add_row(*numbers, owner, local_time(stat.mtime), name)
+        table.add_row(*numbers, owner, format_local_time(stat.mtime), name)
     return table
 
 

@@ -18,7 +18,7 @@ from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import znode_path
 from coord.core.state.znodes.acl import digest_of, fix_up, shown_to
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
-from coord_client._operations.policies import crdt_type
+from coord_client._operations.policies import read_crdt_type
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import parent_of, validate_path
 from coord_protocol.requests import ANY_VERSION
@@ -186,7 +186,7 @@ def put(
             await client.ensure_path(parent_of(path))  # `make_parents` would give `acl` to the parents too
 
     async def write_and_describe(client: Client) -> list[str]:
-        is_crdt = not sequence and await crdt_type(client, path) is not None
+        is_crdt = not sequence and await read_crdt_type(client, path) is not None
         # In a CRDT subtree, the open ACL only accepts the parent's ACL.
         accepts_parent_acl = is_crdt and acl == OPEN_ACL_UNSAFE
         if acl and not creating_option and not accepts_parent_acl:

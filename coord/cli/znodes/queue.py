@@ -29,7 +29,7 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, json_optio
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import AS_SUPERUSER, ExitCode, Failure
 from coord.cli.common.formatting import count
-from coord.cli.common.queue_items import ITEM_HEADINGS, counts_line, item_cells
+from coord.cli.common.queue_items import ITEM_HEADINGS, format_item_cells, format_item_counts
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document
 from coord.cli.common.znode_paths import parse_item_name, path_argument
@@ -89,9 +89,9 @@ def list_items(
         click.echo(json.dumps(_build_listing_document(path, listing, is_truncated=bool(truncated))))
         return
 
-    click.echo(printable(f"{path}: {counts_line(listing)}"))
+    click.echo(printable(f"{path}: {format_item_counts(listing)}"))
     if listing.items:
-        _print_items(list(map(item_cells, listing.items)))
+        _print_items(list(map(format_item_cells, listing.items)))
     if any(item.info.is_hidden for item in listing.items):
         click.echo(f"HIDDEN: ACLs hide values of items; to see all, {AS_SUPERUSER}")
     listed = Counter(item.state for item in listing.items)

@@ -65,7 +65,7 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
     directory = _get_quota_directory(cluster, path)
     if all(limit is None for limit in limits.values()):
         raise click.UsageError("give a limit, such as --max-znodes 1000; `coord quota clear` removes a quota")
-    text = limits_text(**{name: limit for name, limit in limits.items() if limit is not None})
+    text = format_limits(**{name: limit for name, limit in limits.items() if limit is not None})
 
     async def write(client: Client) -> None:
         if await client.exists(path) is None:
@@ -142,7 +142,7 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
     cluster.write(or_as_operator(remove))
 
 
-def limits_text(
+def format_limits(
     *, warn_znodes: int = NO_LIMIT, warn_bytes: int = NO_LIMIT, max_znodes: int = NO_LIMIT, max_bytes: int = NO_LIMIT
 ) -> bytes:
     """Return the data of a limits znode, as zkCli writes it."""

@@ -18,7 +18,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed, parse_zxid
 from coord.cli.common.signals import cancelled_by_signals
-from coord.cli.common.znode_documents import data_document, iso_time, local_time, stat_document
+from coord.cli.common.znode_documents import data_document, format_iso_time, format_local_time, stat_document
 from coord.cli.common.znode_paths import path_argument, path_variable
 from coord.platform import IS_UNIX
 from coord.platform.process import with_descendants
@@ -142,7 +142,7 @@ async def _follow(
             await client.sync(path, at_least=after)
     async with client.watch(path, recursive=recursive, after=after) as changes:
         lineage = client.session.lineage
-        start = changes.zxid if after == "now" else lineage.zxid_of(after)
+        start = changes.zxid if after == "now" else lineage.to_zxid(after)
         click.echo(f"watching {path} after zxid {start}", err=True)
         if initial:
             znode = None
@@ -176,9 +176,9 @@ async def _report_states(client: Client) -> None:
 
 
 async def _print_event(event: _Event, *, as_json: bool) -> None:
-    words = [local_time(event.time_ms), event.type, event.path, str(event.zxid)]
+    words = [format_local_time(event.time_ms), event.type, event.path, str(event.zxid)]
     document: dict[str, object] = {
-        "time": iso_time(event.time_ms),
+        "time": format_iso_time(event.time_ms),
         "type": event.type,
         "path": event.path,
         "zxid": event.zxid,

@@ -88,8 +88,8 @@ def restore_cluster(
     encoded = encode_configuration(configuration)
     seed = msgspec.msgpack.encode((bootstrap_ms, end.index, end.term, log_hash, encoded, machine.cluster.secret))
     machine.cluster = ClusterIdentity(
-        int.from_bytes(_derived("id", seed)[:8], "big") >> 1 | 1,
-        _derived("secret", seed)[: len(machine.cluster.secret)],
+        int.from_bytes(_derive("id", seed)[:8], "big") >> 1 | 1,
+        _derive("secret", seed)[: len(machine.cluster.secret)],
     )
     machine.members = Members()
     machine.origins = {}
@@ -116,7 +116,7 @@ def restore_cluster(
     assert leases.table.keys() == kept, "all other leases of the old cluster have ended"
     assert machine.clock_ms == clock_ms, "a restore shortens no delay and no TTL"
     return RestoredCluster(
-        LogId(last, term), _derived("chain", seed)[: len(log_hash)], machine.cluster, len(ending), near_overflow
+        LogId(last, term), _derive("chain", seed)[: len(log_hash)], machine.cluster, len(ending), near_overflow
     )
 
 
@@ -176,5 +176,5 @@ def _raise_sequences(machine: Machine) -> list[str]:
     return near_overflow
 
 
-def _derived(what: str, seed: bytes) -> bytes:
+def _derive(what: str, seed: bytes) -> bytes:
     return sha256(what.encode() + b"\0" + seed).digest()

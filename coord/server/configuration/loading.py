@@ -115,7 +115,7 @@ EXPECTED_VALUES: dict[Any, str] = {
 def _structure(kind: type[Settings], raw: Mapping[str, Any], prefix: str) -> Settings:
     """Convert raw values to settings, with strict types. Raises `ConfigError` with one line for each invalid key."""
     converter = cattrs.Converter(forbid_extra_keys=True, detailed_validation=True)
-    converter.register_structure_hook(Address, lambda value, _: Address.parse(_text(value), lowest_port=0))
+    converter.register_structure_hook(Address, lambda value, _: Address.parse(_text(value), min_port=0))
     converter.register_structure_hook(int, lambda value, _: _number(value, int))
     converter.register_structure_hook(float, lambda value, _: _number(value, float))
     converter.register_structure_hook_func(

@@ -91,12 +91,12 @@ class UserNames:
     remove_host: bool
     remove_realm: bool
 
-    def user_of(self, principal: str) -> str:
+    def map_to_user(self, principal: str) -> str:
         """Return the user name. A principal for which no rule gives a simple name keeps its full name, so that a user
         of another realm cannot take the name of a local user.
 
         >>> names = UserNames(parse_rules("DEFAULT"), "HERE", remove_host=True, remove_realm=True)
-        >>> names.user_of("kafka/a.example@HERE"), names.user_of("kafka/a.example@THERE")
+        >>> names.map_to_user("kafka/a.example@HERE"), names.map_to_user("kafka/a.example@THERE")
         ('kafka', 'kafka/a.example@THERE')
         """
         found = _PRINCIPAL.fullmatch(principal)

@@ -280,7 +280,7 @@ def verdict_steps() -> Generator[int, bytes, LinkRefused | None]:
     return None if magic == ACCEPTANCE_MAGIC else _RECEIVED_REFUSALS[magic](text)
 
 
-def sender_of(beginning: bytes) -> MemberId | None:
+def parse_sender(beginning: bytes) -> MemberId | None:
     """Return the sender of a hello from its first bytes, or None if more bytes are needed. Proxies between members use
     this function."""
     if len(beginning) < _SENDER_AT + _SENDER.size:

@@ -8,7 +8,7 @@ from coord.server.peers.handshake import HandshakeState, KnownData
 from coord.server.storage.store import Store
 
 
-def handshake_state_of(
+def build_handshake_state(
     replica: Replica, store: Store, stored_incarnations: StoredIncarnations, address: str
 ) -> HandshakeState:
     """Return this member's current state for a handshake. `stored_incarnations` has the incarnations of members that

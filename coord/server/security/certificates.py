@@ -20,7 +20,7 @@ def load_certificates(settings: TlsSettings, peer_tls: PeerTls) -> Certificates:
     """Read the certificates for clients. Raises `ConfigError`, which names the unusable file."""
 
     def read() -> ssl.SSLContext:
-        context = context_of(settings)
+        context = create_context(settings)
         refuse_shared_ca(settings, peer_tls)
         _try_handshake(settings, context)
         return context
@@ -29,7 +29,7 @@ def load_certificates(settings: TlsSettings, peer_tls: PeerTls) -> Certificates:
     return SecretFiles("the certificates for clients", files, read, partial(read_validities, settings, "tls"))
 
 
-def context_of(
+def create_context(
     settings: TlsSettings | PeerTls, table: str = "tls", protocol: int = ssl.PROTOCOL_TLS_SERVER
 ) -> ssl.SSLContext:
     """Create a TLS context from the current files. Raises `ConfigError`, which names the unusable file as a key of

@@ -39,7 +39,7 @@ _SPECIAL: Final = re.compile(r'[,=+<>#;"\\]')
 _BLANKS: Final = " \r"
 
 
-def subject_of(certificate: bytes) -> str:
+def read_subject(certificate: bytes) -> str:
     """Return the subject of a certificate in DER format; "" if the subject is empty. Raises `ValueError` if the
     certificate is not in DER."""
     _serial, _algorithm, _issuer, _validity, subject, *_ = _fields(certificate)
@@ -47,7 +47,7 @@ def subject_of(certificate: bytes) -> str:
 
 
 def read_issuer(certificate: bytes) -> str:
-    """Return the name of the CA that has signed a certificate, in the format of `subject_of`."""
+    """Return the name of the CA that has signed a certificate, in the format of `read_subject`."""
     _serial, _algorithm, issuer, *_ = _fields(certificate)
     return name_of(issuer)
 

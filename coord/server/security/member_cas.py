@@ -11,7 +11,7 @@ to a trusted CA, and in many organizations all chains end at one root. So two fu
 from collections.abc import Sequence
 
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
-from coord.server.security.distinguished_names import read_issuer, read_public_key, subject_of
+from coord.server.security.distinguished_names import read_issuer, read_public_key, read_subject
 from coord.server.security.validity import read_certificates
 
 
@@ -21,15 +21,15 @@ def read_member_cas(peer_tls: PeerTls) -> list[bytes]:
         return []
     listed = read_certificates("peer_tls.ca", peer_tls.ca)
     chain = read_certificates("peer_tls.cert", peer_tls.cert)
-    issuers = [ca for ca in chain[1:] if subject_of(ca) == read_issuer(chain[0]) and chain[0] not in listed]
+    issuers = [ca for ca in chain[1:] if read_subject(ca) == read_issuer(chain[0]) and chain[0] not in listed]
     return listed + issuers
 
 
 def check_member_certificate(member_cas: Sequence[bytes], certificate: bytes) -> None:
     """Raise `ValueError` unless a certificate, whose chain OpenSSL has verified, proves membership."""
     issuer = read_issuer(certificate)
-    if certificate not in member_cas and issuer not in map(subject_of, member_cas):
-        raise ValueError(f"the certificate {subject_of(certificate)!r} is from the intermediate CA {issuer!r}")
+    if certificate not in member_cas and issuer not in map(read_subject, member_cas):
+        raise ValueError(f"the certificate {read_subject(certificate)!r} is from the intermediate CA {issuer!r}")
 
 
 def refuse_shared_ca(tls: TlsSettings, peer_tls: PeerTls) -> None:
@@ -41,6 +41,6 @@ def refuse_shared_ca(tls: TlsSettings, peer_tls: PeerTls) -> None:
         if read_public_key(member_ca) in keys:
             raise ConfigError(
                 f"peer_tls.ca = {str(peer_tls.ca)!r} and tls.ca = {str(tls.ca)!r} both trust the CA"
-                f" {subject_of(member_ca)!r}, so each client could act as a member, and read and change all data;"
+                f" {read_subject(member_ca)!r}, so each client could act as a member, and read and change all data;"
                 " give the members a CA of their own, as `coord init` does"
             )

@@ -4,14 +4,14 @@ import ssl
 from functools import partial
 
 from coord.server.configuration.settings import ConfigError, Settings
-from coord.server.security.certificates import context_of, shake_hands
+from coord.server.security.certificates import create_context, shake_hands
 from coord.server.security.member_cas import check_member_certificate, read_member_cas, refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
 from coord.server.security.tls import StartTls, TlsConnection
 from coord.server.security.validity import read_validities
 
 
-def credentials_of(settings: Settings) -> SecretFiles[StartTls | None]:
+def load_peer_credentials(settings: Settings) -> SecretFiles[StartTls | None]:
     """Read the files of `peer_tls`; the value is None without them. Raises `ConfigError`, which names the unusable
     file."""
     tls = settings.peer_tls
@@ -23,8 +23,8 @@ def credentials_of(settings: Settings) -> SecretFiles[StartTls | None]:
 def _read(settings: Settings) -> StartTls | None:
     if settings.peer_tls.cert is None:
         return None
-    acceptors = context_of(settings.peer_tls, "peer_tls")
-    diallers = context_of(settings.peer_tls, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)
+    acceptors = create_context(settings.peer_tls, "peer_tls")
+    diallers = create_context(settings.peer_tls, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)
     refuse_shared_ca(settings.tls, settings.peer_tls)
     try:
         shake_hands(diallers, acceptors).do_handshake()

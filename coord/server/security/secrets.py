@@ -19,7 +19,7 @@ import trio
 from coord.core.status import CertificateStatus, SecuritySetting, SecurityStatus, SettingWarning
 from coord.server.configuration.settings import ConfigError, Settings, read_super_digest
 from coord.server.security.certificates import load_certificates
-from coord.server.security.peer_credentials import credentials_of
+from coord.server.security.peer_credentials import load_peer_credentials
 from coord.server.security.secret_files import SecretFiles
 from coord.server.security.unsafe_settings import FINGERPRINT_LENGTH, security_status, unsafe_settings
 from coord.server.security.users import read_users
@@ -39,7 +39,7 @@ class Secrets:
         self._users = SecretFiles("the passwords of SASL users", [settings.sasl_users], read)
         self._super_digest = _load_super_digest(settings)
         self.certificates = None if settings.tls.cert is None else load_certificates(settings.tls, settings.peer_tls)
-        self.credentials = credentials_of(settings)
+        self.credentials = load_peer_credentials(settings)
         configured = (self._users, self._super_digest, self.certificates, self.credentials)
         self._all: list[SecretFiles[Any]] = [files for files in configured if files is not None]
         self._remind_at: dict[tuple[CertificateStatus, bool], float] = {}

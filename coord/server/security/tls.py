@@ -26,7 +26,7 @@ from contextlib import suppress
 from typing import Final
 
 from coord.core.status import CertificateStatus
-from coord.server.security.distinguished_names import read_period, subject_of
+from coord.server.security.distinguished_names import read_period, read_subject
 from coord.server.security.validity import CLIENT, describe
 
 FIRST_BYTE: Final = b"\x16"
@@ -141,7 +141,7 @@ class TlsConnection:
                 self._check(certificate)
             start, end = read_period(certificate)
             status = CertificateStatus(
-                setting=CLIENT, subject=subject_of(certificate), not_before_s=start, not_after_s=end
+                setting=CLIENT, subject=read_subject(certificate), not_before_s=start, not_after_s=end
             )
             if end < time.time():  # TLS 1.2 can resume a session without a ticket, and OpenSSL then checks no dates
                 raise ValueError(describe(status, time.time()))

@@ -22,8 +22,8 @@ import tomli
 from coord.core.status import SecuritySetting, SecurityStatus, SettingWarning
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.settings import ConfigError, Settings
-from coord.server.security.certificates import context_of, shake_hands, trusting
-from coord.server.security.distinguished_names import read_issuer, read_public_key, subject_of
+from coord.server.security.certificates import create_context, shake_hands, trusting
+from coord.server.security.distinguished_names import read_issuer, read_public_key, read_subject
 from coord.server.security.member_cas import read_member_cas
 from coord.server.security.validity import read_certificates
 from coord_protocol.address import Address
@@ -135,16 +135,16 @@ def _check_member_cas(settings: Settings) -> Iterator[SettingWarning]:
         return
     risk = "each certificate of that CA gives access to all data"
     with suppress(ConfigError, ssl.SSLError):  # the handshake fails if the CAs are separate
-        shake_hands(trusting("peer_tls.ca", peer_tls.ca), context_of(tls))
+        shake_hands(trusting("peer_tls.ca", peer_tls.ca), create_context(tls))
         issuers = map(read_issuer, read_certificates("tls.cert", tls.cert)[:1])
-        if set(issuers) & set(map(subject_of, read_member_cas(peer_tls))):
+        if set(issuers) & set(map(read_subject, read_member_cas(peer_tls))):
             yield _warning(
                 f"peer_tls.ca trusts the CA that has signed tls.cert: {risk}",
                 f"give the members a CA that signs nothing else; {_USE_INIT}",
             )
     if tls.ca is not None:
         with suppress(ConfigError, ssl.SSLError):
-            shake_hands(trusting("tls.ca", tls.ca), context_of(peer_tls, "peer_tls"))
+            shake_hands(trusting("tls.ca", tls.ca), create_context(peer_tls, "peer_tls"))
             yield _warning(
                 f"a CA in peer_tls.ca is below a CA in tls.ca, so it can sign for clients too: {risk}",
                 "put only the CA that signs the clients' certificates into tls.ca",

@@ -13,7 +13,7 @@ from typing import Final
 
 from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
-from coord.server.security.distinguished_names import read_issuer, read_period, read_public_key, subject_of
+from coord.server.security.distinguished_names import read_issuer, read_period, read_public_key, read_subject
 
 DAY: Final = 86_400
 TIME_TO_RENEW: Final = 14 * DAY  # automatic renewal happens weeks before expiry, so with 14 days left it has failed
@@ -41,7 +41,7 @@ def read_certificates(setting: str, path: Path) -> list[bytes]:
     for block in _PEM_CERTIFICATE.findall(text):
         with suppress(ValueError):  # OpenSSL decides whether the file is usable, and accepts more than DER
             encoded = base64.b64decode(block)
-            for parse in read_period, subject_of, read_issuer, read_public_key:
+            for parse in read_period, read_subject, read_issuer, read_public_key:
                 parse(encoded)
             certificates.append(encoded)
     return certificates
@@ -50,7 +50,7 @@ def read_certificates(setting: str, path: Path) -> list[bytes]:
 def read_validity(setting: str, path: Path) -> CertificateStatus | None:
     """Return the period in which all certificates of a file are valid; None without certificates. Raises
     `ConfigError`."""
-    certificates = [(*read_period(der), subject_of(der)) for der in read_certificates(setting, path)]
+    certificates = [(*read_period(der), read_subject(der)) for der in read_certificates(setting, path)]
     if not certificates:
         return None
     end, subject = min((end, subject) for _, end, subject in certificates)

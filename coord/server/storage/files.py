@@ -28,9 +28,9 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, Protocol
 
 from coord.platform.files import (
-    birth_of,
     ensure_symbolic_link,
     lock_holder,
+    read_birth,
     reserve,
     sync_data,
     sync_directory,
@@ -41,7 +41,7 @@ from coord.server.storage.errors import DirectoryInUse
 LOCK_NAME = "lock"
 
 BIRTHMARK_NAME = ".birthmark"
-"""A symbolic link in a subdirectory, for `RealFiles.birth_of`. `cp` writes into existing files and directories, which
+"""A symbolic link in a subdirectory, for `RealFiles.read_birth`. `cp` writes into existing files and directories, which
 keep their births, but it has to replace a symbolic link."""
 
 VOLUME_ENTRIES = frozenset({
@@ -125,7 +125,7 @@ class Files(ReadableFiles, Protocol):
         """Return the free space of the disk."""
         ...
 
-    def birth_of(self, name: str) -> int:
+    def read_birth(self, name: str) -> int:
         """Return a number that a file or subdirectory keeps for its whole life, also when it is renamed or its metadata
         changes. A copy has another number, and so has a subdirectory over which `cp` has written a copy."""
         ...
@@ -224,7 +224,7 @@ class RealFiles:
         disk = os.statvfs(self.directory)
         return disk.f_bavail * disk.f_frsize
 
-    def birth_of(self, name: str) -> int:
+    def read_birth(self, name: str) -> int:
         path = self._path(name)
         if os.path.isdir(path):
             # The target does not matter. It exists, because some tools delete or refuse broken links.
@@ -313,11 +313,11 @@ def list_directory(path: str) -> list[str]:
 
 
 def birth_of_entry(path: str) -> int:
-    """Return the result of `Files.birth_of` for a real file or directory. Changes nothing."""
+    """Return the result of `Files.read_birth` for a real file or directory. Changes nothing."""
     if not os.path.isdir(path):
-        return birth_of(path)
+        return read_birth(path)
     mark = os.path.join(path, BIRTHMARK_NAME)
-    return birth_of(os.path.realpath(path)) + (birth_of(mark) if os.path.lexists(mark) else 0)
+    return read_birth(os.path.realpath(path)) + (read_birth(mark) if os.path.lexists(mark) else 0)
 
 
 def replace_file(files: Files, name: str, data: bytes) -> None:

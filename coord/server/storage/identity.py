@@ -4,7 +4,7 @@ The file also shows whether the directory is a copy. A copy may be older than th
 an old log can elect a leader that lacks acknowledged writes (`coord.core.raft.recovery`). The other members notice an
 old directory only if they have seen a later start of the member, and the only member that has seen it may be down.
 
-Each version of the file is a new file that records its own birth (`Files.birth_of`). A change of metadata keeps that
+Each version of the file is a new file that records its own birth (`Files.read_birth`). A change of metadata keeps that
 birth. These operations make the record wrong:
 
     a copy, also over the original   The copy is a new file.
@@ -93,7 +93,7 @@ def is_copy(files: Files, identity: Identity) -> bool:
 
 
 def _birth(files: Files, name: str) -> str:
-    births = files.birth_of(name), files.birth_of(SNAPSHOTS_NAME)
+    births = files.read_birth(name), files.read_birth(SNAPSHOTS_NAME)
     return sha256(repr(births).encode()).hexdigest()[:BIRTH_DIGITS]
 
 

@@ -29,7 +29,7 @@ class MemoryFiles:
         self._is_locked = True
         self._files.setdefault(LOCK_NAME, _File(0))
 
-    def birth_of(self, name: str) -> int:
+    def read_birth(self, name: str) -> int:
         return 1  # such a directory cannot be copied
 
     def names(self) -> list[str]:

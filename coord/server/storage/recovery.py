@@ -125,7 +125,7 @@ def recover(files: ReadableFiles, member: MemberId) -> Recovered:
     return found
 
 
-def cut_off(files: Files, torn: TornBatch) -> None:
+def truncate_torn_batch(files: Files, torn: TornBatch) -> None:
     """Overwrite the torn batch with zeros, so that a later recovery does not interpret its bytes. Syncs nothing."""
     if torn.offset == 0:  # the first batch of a new segment
         files.remove(torn.name)

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from coord.core.raft.types import EntryBatch
-from coord.core.state.log.commands import Command, commands_of, without_command
+from coord.core.state.log.commands import Command, decode_commands, without_command
 from coord.server.storage.errors import DamagedFile
 from coord.server.storage.files import Files, ReadableFiles, replace_file
 
@@ -37,10 +37,10 @@ def write_skipped(files: Files, indexes: Collection[int]) -> None:
     replace_file(files, SKIPPED_NAME, json.dumps(sorted(indexes)).encode())
 
 
-def command_of(batches: Sequence[EntryBatch], index: int) -> Command | None:
+def find_command(batches: Sequence[EntryBatch], index: int) -> Command | None:
     """Return the command at this index; None if `batches` lacks the index, or if the entry has no command."""
     for batch in batches:
-        if batch.first <= index <= batch.last and (found := commands_of(batch)):
+        if batch.first <= index <= batch.last and (found := decode_commands(batch)):
             return found[index - batch.first]
     return None
 
@@ -48,5 +48,5 @@ def command_of(batches: Sequence[EntryBatch], index: int) -> Command | None:
 def without_skipped(batches: list[EntryBatch], skipped: Collection[int]) -> list[EntryBatch]:
     """Return the entry batches, with skipped commands replaced by commands without effect."""
     for index in skipped:
-        batches = [without_command(batch, index) if command_of([batch], index) else batch for batch in batches]
+        batches = [without_command(batch, index) if find_command([batch], index) else batch for batch in batches]
     return batches

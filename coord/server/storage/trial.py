@@ -113,7 +113,7 @@ class TrialFiles:
     def free_bytes(self) -> int:
         return 1 << 62  # the changes of a trial take no space
 
-    def birth_of(self, name: str) -> int:
+    def read_birth(self, name: str) -> int:
         file = self._files.get(name)
         return 0 if file is None or file.real_name is None else birth_of_entry(self._path(file.real_name))
 

@@ -95,7 +95,7 @@ from coord.server.storage.records import (
     segment_seed,
     set_value,
 )
-from coord.server.storage.recovery import Recovered, SegmentStart, cut_off
+from coord.server.storage.recovery import Recovered, SegmentStart, truncate_torn_batch
 
 # Size of a segment: several seconds of writes at full speed. Changing to a new segment takes a millisecond.
 SEGMENT_BYTES = 64 * 1024 * 1024
@@ -163,7 +163,7 @@ class Wal:
         """Truncate a torn batch, and make the recovered log durable; see "One batch at a time". Must be called once,
         before all other methods."""
         if self._torn is not None:
-            cut_off(self._files, self._torn)
+            truncate_torn_batch(self._files, self._torn)
         if self._sequence:
             # Write the last batch again: after a failed fdatasync the kernel keeps the page, marks it as clean, and
             # never writes it. So recovery may have read data that is not on disk (fsyncgate).

@@ -24,7 +24,7 @@ from typing import Final
 
 import trio
 
-from coord.server.peers.handshake import TLS_MAGIC, sender_of
+from coord.server.peers.handshake import TLS_MAGIC, parse_sender
 from coord.testing.local.ports import LOOPBACK
 
 PIECE_BYTES: Final = 65536
@@ -95,7 +95,7 @@ class Network:
         """Forward one connection until both ends have closed it or it is broken."""
         with dialler.socket:
             beginning = b""
-            while (sender := sender_of(beginning)) is None:
+            while (sender := parse_sender(beginning)) is None:
                 piece = await _receive(dialler)
                 if not piece:
                     return

@@ -9,7 +9,7 @@ import trio
 
 import coord
 from coord.admin import Admin
-from coord.admin.history.results import time_of
+from coord.admin.history.results import from_epoch_ms
 from coord.core.features.archive.archive import CHECK_INTERVAL
 from coord.core.raft.types import MemberId
 from coord.core.replica import cluster_time
@@ -62,7 +62,7 @@ class Story:
     async def write(self) -> datetime:
         """Write the next number. Return a true time between this write and the next write."""
         self.zxids.append((await self.client.put("/value", b"%d" % len(self.zxids))).mzxid)
-        self.true_times.append(time_of(self._true_ms))
+        self.true_times.append(from_epoch_ms(self._true_ms))
         await trio.sleep(1)
         return self.true_times[-1] + timedelta(seconds=0.5)
 

@@ -7,7 +7,7 @@ import pytest
 
 from coord.backup.errors import BootstrapError
 from coord.backup.zookeeper_import.files import LoadedTree, ServerFiles
-from coord.backup.zookeeper_import.old_tree import CONTAINER, ttl_of
+from coord.backup.zookeeper_import.old_tree import CONTAINER, decode_ttl
 from coord.server.storage.errors import DamagedFile
 from tests.backup.zookeeper_import.damage import damaged, is_refused
 from tests.backup.zookeeper_import.sample_files import (
@@ -94,7 +94,7 @@ def test_all_transaction_types_are_read(tmp_path: Path) -> None:
 
     assert found.tree.znodes.keys() == {"/", "/zookeeper", "/zookeeper/quota", "/c", "/t", "/m"}
     assert found.tree.znodes["/c"].owner == CONTAINER
-    assert ttl_of(found.tree.znodes["/t"].owner) == 5000
+    assert decode_ttl(found.tree.znodes["/t"].owner) == 5000
     assert found.tree.znodes["/zookeeper"].version == -1
     assert found.tree.znodes["/"].cversion == 5
 

@@ -5,7 +5,7 @@ import pytest
 from coord.backup.bootstrap import machine_without_clients
 from coord.backup.validation import validate
 from coord.backup.zookeeper_import.conversion import convert
-from coord.core.frontend.sessions.passwords import zookeeper_password_of
+from coord.core.frontend.sessions.passwords import compute_zookeeper_password
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import HardState, Index, LogId, MemberId, Term
 from coord.core.state.machine import Machine
@@ -49,7 +49,7 @@ def machine_of(world: World) -> Machine:
 
 @each_session
 def test_client_attaches_with_zookeepers_password_and_writes(session: int) -> None:
-    world, password = imported(session, size=3), zookeeper_password_of(session)
+    world, password = imported(session, size=3), compute_zookeeper_password(session)
 
     for member in (1, 2):
         client = world.client(member)
@@ -68,7 +68,7 @@ def test_imported_session_refuses_other_passwords(session: int) -> None:
     cluster = machine_of(world).cluster
     assert cluster is not None
 
-    for password in (bytes(16), zookeeper_password_of(session + 1), cluster.password_of(session)):
+    for password in (bytes(16), compute_zookeeper_password(session + 1), cluster.password_of(session)):
         assert world.client().connect(session, password).session_id == 0
 
 
@@ -77,8 +77,8 @@ def test_zookeepers_password_opens_no_other_session() -> None:
     world = imported()
     new, local = world.client().connect().session_id, SESSION + 1
 
-    assert world.client().connect(new, zookeeper_password_of(new)).session_id == 0
-    assert world.client().connect(local, zookeeper_password_of(local)).session_id == 0
+    assert world.client().connect(new, compute_zookeeper_password(new)).session_id == 0
+    assert world.client().connect(local, compute_zookeeper_password(local)).session_id == 0
 
 
 def test_first_leader_generates_the_secret() -> None:
@@ -100,7 +100,7 @@ def test_session_without_client_ends_after_its_whole_timeout_with_a_leader(sessi
 
     assert "/lock" not in machine.znodes
     assert not machine.leases.imported
-    assert world.client().connect(session, zookeeper_password_of(session)).session_id == 0
+    assert world.client().connect(session, compute_zookeeper_password(session)).session_id == 0
 
 
 @pytest.mark.parametrize(("timeout_ms", "granted_ms"), [(300_000, 300_000), (3000, 3000), (400, 2000)])
@@ -109,13 +109,13 @@ def test_timeout_is_never_shorter_than_in_zookeeper(timeout_ms: int, granted_ms:
     world = imported(timeout_ms=timeout_ms)
     assert granted_ms != TIMEOUT_MS, "the client asks for another timeout"
 
-    assert world.client().connect(SESSION, zookeeper_password_of(SESSION)).timeout_ms == granted_ms
+    assert world.client().connect(SESSION, compute_zookeeper_password(SESSION)).timeout_ms == granted_ms
     assert machine_of(world).leases.table[SESSION].ttl_ms == granted_ms
 
 
 def test_watches_fire_for_changes_that_the_client_missed_in_zookeeper() -> None:
     client = imported().client()
-    client.connect(SESSION, zookeeper_password_of(SESSION), last_zxid=ZXID - 1)
+    client.connect(SESSION, compute_zookeeper_password(SESSION), last_zxid=ZXID - 1)
 
     client.request(OpCode.SET_WATCHES, SetWatches(ZXID - 1, ["/lock", "/changed"], [], []), xid=-8)
     client.world.settle()
@@ -137,7 +137,7 @@ def test_new_session_does_not_get_an_imported_id() -> None:
     assert first.is_closed
     assert not first.frames
     assert world.client().connect().session_id > taken
-    assert world.client().connect(taken, zookeeper_password_of(taken)).session_id == taken
+    assert world.client().connect(taken, compute_zookeeper_password(taken)).session_id == taken
 
 
 def test_snapshot_keeps_imported_sessions_and_restore_ends_them() -> None:

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from coord.admin import Actor, DeletionReason, RecipeKind, Tenure
-from coord.cli.common.znode_documents import ms_of
+from coord.cli.common.znode_documents import to_epoch_ms
 from coord.cli.tui.data.events import make_gap_event, make_tenure_events
 from coord.cli.tui.data.rows import ZnodeInfo
 from coord.cli.tui.data.samples import Samples
@@ -242,7 +242,7 @@ def model(*, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] 
     return replace(
         flag_trouble(seen, TroubleRules(SLOW)),
         events=sorted([*seen.events, *past, make_gap_event(*GAP)]),
-        held_since={each.znode: ms_of(each.since) for each in TENURES if each.since},
+        held_since={each.znode: to_epoch_ms(each.since) for each in TENURES if each.since},
         page=PageData(
             Timeline("/pool/leader", TENURES, GAP, 48_213),
             Directory("/", entry(children=len(ENTRIES)).stat, list(ENTRIES), ENTRIES),

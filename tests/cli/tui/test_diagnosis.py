@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from coord.cli.common.diagnosis import diagnose, leader_of
+from coord.cli.common.diagnosis import diagnose, find_leader
 from coord.core.status import MemberStatus, Part, Role, ServerStatus
 from coord.server.peers.handshake import AuthFailure
 from tests import statuses
@@ -101,5 +101,5 @@ def test_summary_says_that_most_disks_are_full() -> None:
 
 def test_leader_is_that_of_highest_term_unless_it_has_stepped_down() -> None:
     """A member that was cut off may still report the old leader."""
-    assert leader_of([status(1, {}, 1, term=2), status(2, {}, 2, term=3)]) == 2
-    assert leader_of([status(1, {}, None), status(2, {}, 1)]) is None
+    assert find_leader([status(1, {}, 1, term=2), status(2, {}, 2, term=3)]) == 2
+    assert find_leader([status(1, {}, None), status(2, {}, 1)]) is None

@@ -641,7 +641,7 @@ async def test_holder_whose_reply_was_lost_notices_the_deletion_of_its_claim() -
 
     async with client_of(server) as client:
         server.on_request = Once(Action.CUT_AFTER, OpCode.CLAIM)
-        with pytest.raises(LockLost, match="DELETED"):
+        with pytest.raises(LockLost, match="claim was deleted"):
             await hold_until_lost(client, lose)
 
 
@@ -744,7 +744,7 @@ async def test_holder_is_cancelled_when_its_claim_is_deleted() -> None:
         async def lose(item: Item[bytes]) -> None:
             await other.delete(item.fence().path)
 
-        with pytest.raises(LockLost, match="DELETED"):
+        with pytest.raises(LockLost, match="claim was deleted"):
             await hold_until_lost(client, lose)
 
 

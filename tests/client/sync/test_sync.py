@@ -16,7 +16,7 @@ import pytest
 
 from coord_client._session.dialing import ByteStream, dial_tcp
 from coord_client.sync import Client, Held, Set, connect
-from coord_client.sync._portal import the_portal
+from coord_client.sync._portal import get_portal
 from coord_client.sync._scope import Scope
 from coord_protocol.address import Address
 from coord_protocol.errors import (
@@ -390,7 +390,7 @@ class GivenUp:
 
 def test_loss_during_exit_does_not_interrupt_the_exit() -> None:
     """The event loop is kept busy, so that it processes the end of the grant and the exit together, in this order."""
-    portal = the_portal()
+    portal = get_portal()
     grant = GivenUp()
     scope = Scope(portal, grant)
     scope.enter()
@@ -405,7 +405,7 @@ def test_loss_during_exit_does_not_interrupt_the_exit() -> None:
 @pytest.mark.ci
 def test_lock_object_is_made_without_the_event_loop(client: Client) -> None:
     may_continue = threading.Event()
-    the_portal().post(lambda: may_continue.wait(WAIT_TIMEOUT))
+    get_portal().post(lambda: may_continue.wait(WAIT_TIMEOUT))
     started = time.monotonic()
 
     client.lock("/lock")

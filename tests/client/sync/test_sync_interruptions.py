@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from coord_client import LockLost, sync
-from coord_client.sync._portal import the_portal
+from coord_client.sync._portal import get_portal
 from tests.client.inline_server import InlineServer
 from tests.client.opening import open_sync_client
 
@@ -24,7 +24,7 @@ def client() -> Iterator[sync.Client]:
 
 def test_call_works_while_its_thread_is_about_to_wake_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """A signal handler may run at that moment, for example to close the client."""
-    loop, has_run = the_portal().loop, threading.Event()
+    loop, has_run = get_portal().loop, threading.Event()
     outcomes: list[bool] = []
     wake = asyncio.BaseEventLoop.call_soon_threadsafe
 
@@ -34,10 +34,10 @@ def test_call_works_while_its_thread_is_about_to_wake_the_loop(monkeypatch: pyte
         outcomes.append(has_run.wait(WAIT_TIMEOUT))
         return wake(*arguments)
 
-    the_portal().call(int)
+    get_portal().call(int)
     monkeypatch.setattr(asyncio.BaseEventLoop, "call_soon_threadsafe", interrupted_wake)
 
-    the_portal().call(int)
+    get_portal().call(int)
 
     assert outcomes == [True]
 
@@ -49,7 +49,7 @@ def test_generator_that_is_collected_in_the_thread_of_the_loop_releases_its_lock
 
     references: list[Any] = [hold()]
     copy_context().run(next, references[0])
-    the_portal().call(references.clear)
+    get_portal().call(references.clear)
 
     with client.lock("/lock", timeout=WAIT_TIMEOUT):
         pass

@@ -19,7 +19,7 @@ import pytest
 
 from coord import EmbeddedServer
 from coord_client import sync
-from coord_client.sync._portal import the_portal
+from coord_client.sync._portal import get_portal
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
@@ -223,7 +223,7 @@ def test_call_that_succeeds_after_its_thread_has_left_is_undone() -> None:
             await anyio.sleep(0.01)
         return "grant"
 
-    portal = the_portal()
+    portal = get_portal()
     call, undone = portal.new_call(acquire), list[str]()
 
     portal.post(call.begin)

@@ -33,7 +33,7 @@ async def zkcli(script: Path, address: str) -> list[str]:
     It does not echo commands, and an answer can have any number of lines. So each command is followed by a
     `printwatches`, whose answer is known. (For `redo` and `history`, the n-th command of a scenario has the number 2n.)
     """
-    commands = commands_of(script)
+    commands = decode_commands(script)
     input_lines = []
     for command in (*commands, f"create {LAST}", f"stat -w {LAST}", f"delete {LAST}"):
         input_lines += [command, "printwatches"]
@@ -55,7 +55,7 @@ async def zkcli(script: Path, address: str) -> list[str]:
 
 async def c_client(script: Path, address: str) -> list[str]:
     """Run commands with cli_mt, which does not wait for answers, but names the path in each."""
-    input_lines = [*commands_of(script), f"create {LAST}", f"get {LAST}", f"delete {LAST}"]
+    input_lines = [*decode_commands(script), f"create {LAST}", f"get {LAST}", f"delete {LAST}"]
     printed = await run([CLI_MT, "-h", address], input_lines, "Got a new session id", f"for path {LAST}")
     # Drop lines with durations and data lengths.
     printed = [line for line in printed if not line.startswith(("time = ", " value_len = "))]
@@ -82,7 +82,7 @@ async def node(program: Path, modules: Path, address: str) -> list[str]:
     return await run(["node", str(program), address], environment={"NODE_PATH": str(modules)})
 
 
-def commands_of(script: Path) -> list[str]:
+def decode_commands(script: Path) -> list[str]:
     """The lines of a script, without comments."""
     return [line for line in script.read_text().splitlines() if line and not line.startswith("#")]
 

@@ -114,6 +114,6 @@ def test_every_command_of_zkcli_is_in_a_scenario(addresses: tuple[str, str]) -> 
     said = subprocess.run(command, capture_output=True, text=True, check=False, timeout=TEST_TIMEOUT)
     commands = {line.split()[0] for line in said.stderr.splitlines() if line.startswith("\t")}
 
-    tried = {line.split()[0] for path in HERE.glob("zkcli/*.txt") for line in clients.commands_of(path)}
+    tried = {line.split()[0] for path in HERE.glob("zkcli/*.txt") for line in clients.decode_commands(path)}
 
     assert commands - tried == {"quit"}, "which ends each scenario"

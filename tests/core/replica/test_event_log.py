@@ -94,5 +94,5 @@ def test_leadership_transfer_is_reported_with_its_election() -> None:
     new = world.leader
     assert new is not old
     text = f"member {old.member} hands over to member {new.member}"
-    assert reported_by(old, EventKind.HAND_OVER) == [(text, "a planned transfer of the leadership")]
+    assert reported_by(old, EventKind.HAND_OVER) == [(text, "a deliberate leadership transfer")]
     assert reported_by(new, EventKind.ELECTION)[-1][1] == f"member {old.member} handed over"

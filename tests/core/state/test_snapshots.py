@@ -60,7 +60,7 @@ class Twins:
         return heard[0]
 
 
-def commands_of(random: Random, sessions: list[tuple[int, int]]) -> bytes:
+def decode_commands(random: Random, sessions: list[tuple[int, int]]) -> bytes:
     """Return a random command of any kind. It uses few paths, so that commands affect each other."""
     session, epoch = random.choice(sessions[-4:])
     path = random.choice(["/a", "/b", "/a/x", "/b/x", "/a/x/y", "/s-"])
@@ -104,7 +104,7 @@ def test_loaded_state_behaves_like_original(seed: int) -> None:
     def next_batch() -> EntryBatch:
         nonlocal clock_ms, seq
         clock_ms += random.choice([0, 1, 100, 400])
-        batch = [commands_of(random, sessions) for _ in range(random.randrange(1, 6))]
+        batch = [decode_commands(random, sessions) for _ in range(random.randrange(1, 6))]
         run = batch_of(machine.applied_index + 1, len(batch), clock_ms, clock_ms, [commands.block(1, 1, seq, batch)])
         seq += len(batch)
         return run

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.servers.serve import settings_of
+from coord.cli.servers.serve import resolve_settings
 from coord.server.configuration.environment import VARIABLES, settings_in, warn_of_misspelled
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
@@ -27,7 +27,7 @@ def test_precedence_is_flag_variable_file(tmp_path: Path, monkeypatch: pytest.Mo
         monkeypatch.setenv(f"COORD_TIMING_{name}", text)
 
     flags = {"timing__election": 1.0, "timing__tick": None}
-    timing = settings_of(file, flags).timing
+    timing = resolve_settings(file, flags).timing
 
     assert (timing.election, timing.tick, timing.prune) == (1, 2, 3)
 

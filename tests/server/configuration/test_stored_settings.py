@@ -7,7 +7,7 @@ import trio
 
 from coord.backup.bootstrap import NewMember, bootstrap_member
 from coord.backup.zookeeper_import.conversion import convert
-from coord.cli.servers.serve import settings_of
+from coord.cli.servers.serve import resolve_settings
 from coord.core.raft.types import LogId, MemberId
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.stored import check_stored_members
@@ -33,8 +33,8 @@ def bootstrapped(directory: Path, new: NewMember) -> LogId:
 def test_id_comes_from_the_directory_unless_it_is_given(tmp_path: Path) -> None:
     bootstrapped(tmp_path, member_of({2: ""}))
 
-    assert settings_of(None, {"data": str(tmp_path)}).id == 2
-    assert settings_of(None, {"data": str(tmp_path), "id": 1}).id == 1, "the server then refuses the directory"
+    assert resolve_settings(None, {"data": str(tmp_path)}).id == 2
+    assert resolve_settings(None, {"data": str(tmp_path), "id": 1}).id == 1, "the server then refuses the directory"
 
 
 LISTED = {1: Address("a", 2281), 2: Address("b", 2281)}

@@ -14,7 +14,7 @@ from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import Settings
 from coord.server.monitoring.metrics import METRICS, TOPICS, exposition
 from coord.server.server import RunningServer, serve
-from coord.server.statistics_collector import _leading, why_not_ready
+from coord.server.statistics_collector import _collect_leader_statistics, why_not_ready
 from coord.server.storage.memory import MemoryFiles
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import connect
@@ -139,7 +139,11 @@ def test_new_leader_does_not_count_the_dead_leader_as_a_follower() -> None:
     world.cut_off.add(old)
     world.pass_time(3.0, step=0.05)
 
-    (leading,) = [_leading(each) for each in world.replicas.values() if each.raft.is_leader and each.member != old]
+    (leading,) = [
+        _collect_leader_statistics(each)
+        for each in world.replicas.values()
+        if each.raft.is_leader and each.member != old
+    ]
 
     assert leading is not None
     assert (leading.followers, leading.synced_followers) == (1, 1)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from coord.server.configuration.settings import PeerTls
-from coord.server.security.certificates import context_of
+from coord.server.security.certificates import create_context
 from coord.server.security.tls import StartTls, TlsConnection
 from tests.certificates import Authority
 from tests.server.peers.members import Certified, Journal
@@ -34,7 +34,10 @@ def certified(tmp_path_factory: pytest.TempPathFactory) -> Certified:
     def make(issuer: str = "ours", trusted: str = "ours", days: int = 365) -> StartTls | None:
         papers = authorities[issuer].issue("member.example", days=days)
         files = PeerTls(authorities[trusted].pem, papers.cert, papers.key)
-        contexts = {True: context_of(files, "peer_tls"), False: context_of(files, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)}
+        contexts = {
+            True: create_context(files, "peer_tls"),
+            False: create_context(files, "peer_tls", ssl.PROTOCOL_TLS_CLIENT),
+        }
         return lambda is_acceptor: TlsConnection(contexts[is_acceptor], is_server=is_acceptor)
 
     return make

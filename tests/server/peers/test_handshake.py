@@ -23,7 +23,7 @@ from coord.server.peers.handshake import (
     PeerDataLost,
     Versions,
     encode_verdict,
-    sender_of,
+    parse_sender,
     verdict_steps,
 )
 from tests.server.peers.handshakes import (
@@ -346,8 +346,8 @@ def test_any_hello_body_can_be_decoded(body: bytes) -> None:
 def test_proxy_can_read_sender_of_hello(sender: int, cut: int) -> None:
     encoded = replace(hello(ONE, TWO), sender=MemberId(sender)).encode()
 
-    assert sender_of(encoded + b"a frame") == sender
-    assert sender_of(encoded[:cut]) in (None, sender)
+    assert parse_sender(encoded + b"a frame") == sender
+    assert parse_sender(encoded[:cut]) in (None, sender)
 
 
 @pytest.mark.parametrize(("cluster", "index"), [(0, 0), (8, 4)], ids=["founding", "founded"])

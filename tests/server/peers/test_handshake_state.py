@@ -11,7 +11,7 @@ from coord.core.raft import Configuration, Index, MemberInfo, Membership, Stored
 from coord.core.raft.types import HardState, MemberId
 from coord.core.replica.environment import Environment
 from coord.core.replica.integrity.stored_incarnations import StoredIncarnations
-from coord.server.peers.handshake_state import handshake_state_of
+from coord.server.peers.handshake_state import build_handshake_state
 from coord.server.storage.store import Store
 from tests.core.world import World
 
@@ -22,7 +22,7 @@ def test_restarted_member_knows_the_latest_starts_from_its_log() -> None:
     world.pass_time(1.0, step=0.05)
     before = world.replicas[MemberId(3)]
     store = cast("Store", SimpleNamespace(incarnation=9, directory_id=3, cluster_id=1, incarnation_before=3))
-    known = handshake_state_of(before, store, StoredIncarnations([]), "").known_of(MemberId(2)).incarnation
+    known = build_handshake_state(before, store, StoredIncarnations([]), "").known_of(MemberId(2)).incarnation
     assert known > 0
 
     stored = Stored(HardState(before.raft.term, before.raft.voted_for), list(before.raft.log.batches))
@@ -30,7 +30,7 @@ def test_restarted_member_knows_the_latest_starts_from_its_log() -> None:
     after = build_server(before.config, stored, world.now, Environment(lambda: 0.5, bytes)).replica
 
     assert after.machine.applied_index == 0
-    assert handshake_state_of(after, store, starts, "").known_of(MemberId(2)).incarnation == known
+    assert build_handshake_state(after, store, starts, "").known_of(MemberId(2)).incarnation == known
 
 
 @pytest.mark.parametrize(
@@ -44,6 +44,6 @@ def test_wrong_stored_address_stops_no_server_that_has_stayed(own: str, to_verif
     store = cast("Store", SimpleNamespace(incarnation=9, directory_id=3, cluster_id=1, incarnation_before=3))
     moved = Membership(Index(9), Configuration((member,), infos=(MemberInfo(member, "mistyped:2281"),)))
 
-    state = replace(handshake_state_of(replica, store, StoredIncarnations([]), own), membership=moved)
+    state = replace(build_handshake_state(replica, store, StoredIncarnations([]), own), membership=moved)
 
     assert state.address_to_verify == to_verify

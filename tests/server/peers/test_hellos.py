@@ -12,7 +12,7 @@ from coord.server.configuration.settings import PeerTls, Settings
 from coord.server.network.sockets import PeerSocket
 from coord.server.peers.codec import encode_frame
 from coord.server.peers.handshake import MAGIC, REFUSAL_MAGIC, TLS_MAGIC, AuthFailure
-from coord.server.security.peer_credentials import credentials_of
+from coord.server.security.peer_credentials import load_peer_credentials
 from coord.server.security.tls import StartTls
 from tests.certificates import Authority
 from tests.server.peers.handshakes import ONE, TWO
@@ -35,7 +35,7 @@ from tests.waiting import until
 
 def credentials(authority: Authority, name: str, ca: Path) -> StartTls | None:
     papers = authority.issue(name)
-    return credentials_of(Settings(peer_tls=PeerTls(ca, papers.cert, papers.key))).value
+    return load_peer_credentials(Settings(peer_tls=PeerTls(ca, papers.cert, papers.key))).value
 
 
 async def hear(sender: Link, receiver: Link) -> Input:

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
-from coord.server.security.distinguished_names import name_of, subject_of
+from coord.server.security.distinguished_names import name_of, read_subject
 
 CN, O, EMAIL, UID = "550403", "55040a", "2a864886f70d010901", "0992268993f22c640101"  # noqa: E741
 UTF8, NUMBER, PRINTABLE, LATIN, IA5, BMP = 0x0C, 0x02, 0x13, 0x14, 0x16, 0x1E
@@ -105,8 +105,8 @@ def test_subject_is_read_from_a_certificate() -> None:
     alice = x509.Name(
         [x509.NameAttribute(NameOID.ORGANIZATION_NAME, "Example"), x509.NameAttribute(NameOID.COMMON_NAME, "alice")]
     )
-    assert subject_of(certificate_of(alice)) == "CN=alice,O=Example"
-    assert subject_of(certificate_of(x509.Name([]))) == ""
+    assert read_subject(certificate_of(alice)) == "CN=alice,O=Example"
+    assert read_subject(certificate_of(x509.Name([]))) == ""
 
 
 @pytest.mark.ci
@@ -121,7 +121,7 @@ def test_damaged_certificate_raises_only_value_error() -> None:
             if damaged:
                 damaged[rng.randrange(min(120, len(damaged)))] = rng.randrange(256)
         try:
-            subject_of(bytes(damaged))
+            read_subject(bytes(damaged))
         except ValueError:
             refused += 1
     assert refused

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from coord.server.configuration.settings import ConfigError, PeerTls, Settings
-from coord.server.security.peer_credentials import credentials_of
+from coord.server.security.peer_credentials import load_peer_credentials
 from tests.certificates import Authority
 
 
@@ -13,7 +13,7 @@ async def test_certificate_is_replaced_without_a_restart(tmp_path: Path, caplog:
     """An invalid file changes nothing."""
     authority = Authority(tmp_path)
     papers = authority.issue("member.example")
-    credentials = credentials_of(Settings(peer_tls=PeerTls(authority.pem, papers.cert, papers.key)))
+    credentials = load_peer_credentials(Settings(peer_tls=PeerTls(authority.pem, papers.cert, papers.key)))
     old = credentials.value
 
     papers.key.write_text("no key")
@@ -43,4 +43,4 @@ def test_error_names_the_unusable_credential(tmp_path: Path) -> None:
         (Settings(peer_tls=PeerTls(papers.cert, papers.cert, empty)), f"peer_tls.key = '{empty}': expected a private"),
     ]:
         with pytest.raises(ConfigError, match=expected):
-            credentials_of(settings)
+            load_peer_credentials(settings)

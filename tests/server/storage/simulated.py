@@ -34,7 +34,7 @@ class SimulatedFiles:
         assert self._root is self, "only the top directory is locked"
         self._step("lock")
 
-    def birth_of(self, name: str) -> int:
+    def read_birth(self, name: str) -> int:
         return self._image.id
 
     def names(self) -> list[str]:

@@ -127,7 +127,7 @@ def test_durations_of_all_writes_are_measured() -> None:
     p50, p99 = disk.durations.quantiles(0.5, 0.99)
     assert p50 is not None
     assert p99 is not None
-    assert 0.0 < p50 <= p99 == disk.durations.greatest
+    assert 0.0 < p50 <= p99 == disk.durations.max_seconds
 
 
 def test_failed_write_is_never_confirmed() -> None:

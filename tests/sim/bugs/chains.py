@@ -90,13 +90,13 @@ def member_reads_without_a_lease(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CHAIN, STABLE, SHOWN)
 def stable_index_ignores_the_tail(patch: pytest.MonkeyPatch) -> None:
     """A member does not wait for the last holder of a lease."""
-    index_of = ChainMember._index_of
+    index_of = ChainMember._find_stored_index
 
     def without_tail(self: ChainMember, holder: int) -> int:
         is_tail = holder == self._machine.chain.order(self._raft.leader)[-1]
         return self._machine.applied_index if is_tail else index_of(self, holder)
 
-    patch.setattr(ChainMember, "_index_of", without_tail)
+    patch.setattr(ChainMember, "_find_stored_index", without_tail)
 
 
 @bug(scenarios.CHAIN, REPORTED)

@@ -148,4 +148,4 @@ def repeated_write_to_a_crdt_counter_has_no_identity(patch: pytest.MonkeyPatch) 
     def no_identity(self: CrdtBackend, path: str, request: ServerRequest) -> None:
         return None
 
-    patch.setattr(CrdtBackend, "_addition_of", no_identity)
+    patch.setattr(CrdtBackend, "_identify_addition", no_identity)

@@ -34,12 +34,12 @@ def new_cluster_gives_sequence_numbers_again(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LOST_CLUSTER, "all members of a new cluster start with the same state")
 def each_new_member_makes_a_cluster_of_its_own(patch: pytest.MonkeyPatch) -> None:
     """The new members do not accept each other."""
-    derived, made = restore._derived, iter(range(1 << 20))
+    derived, made = restore._derive, iter(range(1 << 20))
 
     def differently(what: str, seed: bytes) -> bytes:
         return derived(what, seed + str(next(made)).encode())
 
-    patch.setattr(restore, "_derived", differently)
+    patch.setattr(restore, "_derive", differently)
 
 
 @bug(scenarios.LOST_CLUSTER, Stop("BootstrapError", "cannot have a log that ends"))

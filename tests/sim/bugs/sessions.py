@@ -133,7 +133,7 @@ def clients_stay_until_their_sessions_expire(patch: pytest.MonkeyPatch) -> None:
     def deadline_of(self: ClientDeadlines, connection: Connection, waiting_since: float) -> float:
         return connection.liveness.covered_at + connection.liveness.timeout_ms / 1000 - self._tick
 
-    patch.setattr(ClientDeadlines, "_deadline_of", deadline_of)
+    patch.setattr(ClientDeadlines, "_compute_deadline", deadline_of)
 
 
 # -- the lease clock

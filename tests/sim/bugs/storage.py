@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from coord.core.raft.types import Index
 from coord.server.storage.errors import DiskFailed
-from coord.server.storage.recovery import cut_off
+from coord.server.storage.recovery import truncate_torn_batch
 from coord.server.storage.store import Store
 from coord.server.storage.wal import Wal
 from coord.testing.sim.profile import Hardware
@@ -49,7 +49,7 @@ def recovery_trusts_the_page_cache(patch: pytest.MonkeyPatch) -> None:
 
     def start(self: Wal) -> None:
         if self._torn is not None:
-            cut_off(self._files, self._torn)
+            truncate_torn_batch(self._files, self._torn)
         self.mark()
 
     patch.setattr(Wal, "start", start)

@@ -11,7 +11,7 @@ from typing import Final
 
 from coord.testing.sim.cluster import SimulatedCluster
 from coord.testing.sim.violation import Violation
-from coord_client._grants.grant import CLEAN_UP_AFTER_LOSS
+from coord_client._grants.grant import CLEANUP_AFTER_LOSS
 from coord_client._session.options import DEFAULT_DRIFT
 from tests.sim.faults.kinds import Fault, SlowDisk
 
@@ -102,7 +102,7 @@ class Liveness:
     def allow_cleanup(self, path: str, margin: float) -> None:
         """Give a lost lock that its holder does not release the documented cleanup time."""
         usage = self.locks[path]
-        usage.used_at = max(usage.used_at, self._timeline.now + max(margin, CLEAN_UP_AFTER_LOSS))
+        usage.used_at = max(usage.used_at, self._timeline.now + max(margin, CLEANUP_AFTER_LOSS))
 
     def on_lost(self, description: str, margin: float, drift: float) -> None:
         """Record a loss. `check_losses` judges it when the length of the outage is known."""

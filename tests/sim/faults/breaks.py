@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from coord.core.raft.types import EntryBatch, MemberId
-from coord.core.state.log.commands import commands_of
+from coord.core.state.log.commands import decode_commands
 from coord.testing.sim.hosts import Host
 from coord_client._session.request import Request
 from coord_client._session.session import Session
@@ -100,7 +100,7 @@ class Breaks:
 
     def on_batch(self, step: Step, batch: EntryBatch) -> None:
         """Take note that the commands of an entry batch have reached a step."""
-        for command in commands_of(batch) if self.plans else ():
+        for command in decode_commands(batch) if self.plans else ():
             if command.numbers is not None:
                 self.on_step(step, command.session, command.numbers[0])
 

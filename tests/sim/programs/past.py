@@ -7,7 +7,7 @@ from typing import Final
 import trio
 
 from coord.admin import Admin, Gap, Moment
-from coord.admin.history.results import MILLISECOND, time_of
+from coord.admin.history.results import MILLISECOND, from_epoch_ms
 from coord.core.state.znodes.znode import Znode
 from coord.testing.sim.violation import Violation
 from coord_protocol.errors import HistoryCompacted, NoAuth
@@ -68,7 +68,7 @@ class PastReader:
         later = next((stamp for stamp in stamps if stamp.ms > ms), None)
         if later is None:
             return  # further changes may get this time
-        gap = await self._world.rng.choice((self._read, self._list))(root, time_of(ms), later.zxid - 1)
+        gap = await self._world.rng.choice((self._read, self._list))(root, from_epoch_ms(ms), later.zxid - 1)
         if later is not stamps[0]:
             self._world.cluster.trace.mark("past read by time")
             if gap:

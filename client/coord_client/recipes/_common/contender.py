@@ -28,7 +28,7 @@ import anyio
 
 from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import NO_SEQUENCE_NUMBER, Delete, Set, not_creatable
+from coord_client._operations.transaction import NO_SEQUENCE_NUMBER, Delete, Set, not_creatable_error
 from coord_client._runtime.event_loop import current_clock
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._session.connection import NO_SESSION
@@ -201,7 +201,7 @@ class OwnContender:
 
                 if status is _Status.HOLDING:
                     # The new holder must see the previous holder's writes in its local caches.
-                    await session.update_copies(self.lock_path)
+                    await session.wait_for_local_caches(self.lock_path)
                     if self.is_intact:
                         return True
             except ClusterReset:
@@ -256,7 +256,7 @@ class OwnContender:
             # If an ancestor is missing, its creation was refused, and the error should say so.
             for ancestor in "/", self.lock_path:
                 if await client.exists(ancestor) is None:
-                    raise not_creatable(ancestor, chroot) from None
+                    raise not_creatable_error(ancestor, chroot) from None
             raise
 
     async def _send(self, opcode: OpCode, record: Record, watch: Watch | None) -> _Status:

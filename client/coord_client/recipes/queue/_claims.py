@@ -28,7 +28,7 @@ from coord_protocol.queues import (
 )
 from coord_protocol.requests import OpCode
 
-SETTLED_AT_ONCE: Final = 100
+SETTLE_BATCH_SIZE: Final = 100
 """Number of free items settled per transaction. If another client takes one of them, the transaction is retried."""
 
 
@@ -47,7 +47,7 @@ class ItemClaim(NamedTuple):
     """Watch of the claim's znode."""
 
 
-def settlement(claim_path: str, verdict: Verdict) -> Extension:
+def build_settlement(claim_path: str, verdict: Verdict) -> Extension:
     """Return the operation that ends the claim at `claim_path`. See `SettleRequest`."""
     # The text of an exception can have lone surrogates, which UTF-8 cannot encode.
     error = verdict.error[:MAX_TEXT_LENGTH].encode(errors="replace").decode()
@@ -71,10 +71,10 @@ class Claims:
     async def settle(self, claim_path: str, verdict: Verdict) -> None:
         """End the claim at `claim_path`. Raises `NoNode` if the claim has already ended."""
         if verdict.is_attempt:
-            operations = [settlement(claim_path, verdict)]
+            operations = [build_settlement(claim_path, verdict)]
         else:
-            undo_claim = settlement(claim_path, Verdict(Settlement.UNDO))
-            move_item = settlement(parent_of(claim_path), verdict)
+            undo_claim = build_settlement(claim_path, Verdict(Settlement.UNDO))
+            move_item = build_settlement(parent_of(claim_path), verdict)
             operations = [undo_claim, move_item]
 
         send = partial(commit, self._client.session, self._client.default_acl, ())
@@ -94,15 +94,15 @@ class Claims:
         item_names = sorted(name for name in candidates if is_item_name(name))
 
         settled = []
-        for start in range(0, len(item_names), SETTLED_AT_ONCE):
-            settled += await self._settle_batch(item_names[start : start + SETTLED_AT_ONCE], how)
+        for start in range(0, len(item_names), SETTLE_BATCH_SIZE):
+            settled += await self._settle_batch(item_names[start : start + SETTLE_BATCH_SIZE], how)
         return settled
 
     async def _settle_batch(self, names: list[str], how: Settlement) -> list[str]:
         """Settle items in one transaction, retrying without each item that is refused. Return the settled names."""
         remaining = names.copy()
         while remaining:
-            operations = [settlement(join(self.directory, name), Verdict(how)) for name in remaining]
+            operations = [build_settlement(join(self.directory, name), Verdict(how)) for name in remaining]
             try:
                 await commit(self._client.session, self._client.default_acl, operations)
             except (NoNode, NotEmpty, NodeExists) as error:
@@ -117,7 +117,7 @@ class Claims:
 
         Each missing item costs a retry, so a long list of names is first checked against the directory.
         """
-        if names is not None and len(names) <= SETTLED_AT_ONCE:
+        if names is not None and len(names) <= SETTLE_BATCH_SIZE:
             return names
 
         await self._client.sync(self.directory)

@@ -6,20 +6,21 @@ from functools import cached_property, partial
 from typing import Final, Generic, TypeVar
 
 from coord_client._checks import Check, Fence
-from coord_client._grants.grant import Grant, least_margin
+from coord_client._grants.grant import Grant, min_margin
 from coord_client._grants.life_cycle import Phase
 from coord_client._grants.registry import SESSION_EXPIRED
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Op, commit, fencing
+from coord_client._operations.transaction import Op, build_fence_checks, commit
 from coord_client._runtime.callbacks import call_application
 from coord_client._session.watches import WatchEvent
 from coord_client.recipes._codec import Codec
-from coord_client.recipes.queue._claims import ItemClaim, settlement
+from coord_client.recipes.queue._claims import ItemClaim, build_settlement
 from coord_client.recipes.queue._producer import to_milliseconds
 from coord_client.recipes.queue._retries import Verdict
 from coord_protocol.errors import CoordError, LockLost, NoNode, SessionExpired
 from coord_protocol.paths import parent_of, split
 from coord_protocol.queues import Settlement
+from coord_protocol.records import EventType
 
 V = TypeVar("V")
 
@@ -73,7 +74,7 @@ class Item(Grant, Generic[V]):
             claim.token,
             Fence(claim.path),
             deadline=session.deadline,
-            margin=least_margin(session.timeout),
+            margin=min_margin(session.timeout),
             grace_period=grace_period,
         )
         self.path: str = path
@@ -132,7 +133,7 @@ class Item(Grant, Generic[V]):
           client still holds the item.
         - `RuntimeError`: the item was already consumed, requeued or released.
         """
-        await self._settle(Settlement.CONSUME, [*operations, *fencing(fence)])
+        await self._settle(Settlement.CONSUME, [*operations, *build_fence_checks(fence)])
 
     async def requeue(self) -> None:
         """Move the item to the end of its queue, and reset its attempts. Leave the block afterwards.
@@ -188,7 +189,7 @@ class Item(Grant, Generic[V]):
         self._state = ItemState.SETTLING
         try:
             # The settlement comes first, so that it frees space for the other operations if the quota is full.
-            end_claim = settlement(self._claim.path, Verdict(how))
+            end_claim = build_settlement(self._claim.path, Verdict(how))
             await commit(self._client.session, self._client.default_acl, operations, first=[end_claim])
         except CoordError as error:
             if error.definite and self._state is ItemState.SETTLING:
@@ -221,7 +222,8 @@ class Item(Grant, Generic[V]):
 
     def _on_claim_changed(self, event: WatchEvent) -> None:
         if self._state in (ItemState.TAKEN, ItemState.HELD):
-            self._lose(f"another client changed its znode: {event.type.name}")
+            change = "deleted" if event.type is EventType.DELETED else "changed"
+            self._lose(f"the item's claim was {change}")
         elif self._state is ItemState.IN_DOUBT:
             self._lose(_CLAIM_DELETED)
 

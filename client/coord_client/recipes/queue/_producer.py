@@ -6,7 +6,7 @@ from math import ceil
 from typing import Final, Generic, TypeVar
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.parents import Parent, ensuring
+from coord_client._operations.parents import Parent, build_parent_operations
 from coord_client._operations.transaction import Create, Extension, Op
 from coord_client.recipes._codec import Codec
 from coord_protocol.arguments import require_seconds, require_type
@@ -45,7 +45,7 @@ class Producer(Generic[V]):
             return []
 
         parent = Parent(self.directory, mode=CreateMode.PERSISTENT)
-        return [*ensuring(self.client, parent), *creates]
+        return [*build_parent_operations(self.client, parent), *creates]
 
     def _build_create(self, prefix: str, data: bytes, delay_ms: int) -> Op | Extension:
         if not delay_ms:

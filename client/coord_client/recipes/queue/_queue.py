@@ -12,11 +12,11 @@ import anyio
 import anyio.lowlevel
 
 from coord_client._checks import Check
-from coord_client._grants.blocks import block_of, current_blocks, ended_block
+from coord_client._grants.blocks import current_blocks, find_ended_block, grant_block
 from coord_client._grants.grant import require_grace_period
 from coord_client._grants.runner import Runner, is_own_cancellation, require_async, takes_work
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import commit, fencing
+from coord_client._operations.transaction import build_fence_checks, commit
 from coord_client._runtime.event_loop import is_cancelled_by_asyncio
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import made_by, scope_function
@@ -157,7 +157,9 @@ class Queue(Generic[V]):
             return []
 
         await self._claims.require_coord()
-        committed = await commit(self._client.session, self._client.default_acl, [*operations, *fencing(fence)])
+        committed = await commit(
+            self._client.session, self._client.default_acl, [*operations, *build_fence_checks(fence)]
+        )
         item_paths = [result for result in committed.results if isinstance(result, str)]
         return [split(path)[1] for path in item_paths]
 
@@ -283,7 +285,7 @@ class Queue(Generic[V]):
         failure: Exception | None = None
         try:
             await anyio.lowlevel.checkpoint_if_cancelled()  # a cancellation before the block costs no attempt
-            async with block_of(item):
+            async with grant_block(item):
                 item._state = ItemState.HELD
                 try:
                     yield item
@@ -337,7 +339,7 @@ class Queue(Generic[V]):
                     raise
                 if await runner.pause_after_loss(error):
                     continue
-                if self._client.session.is_closed or ended_block() is not None:
+                if self._client.session.is_closed or find_ended_block() is not None:
                     raise
 
                 if current_item is not None:
@@ -387,7 +389,7 @@ class Queue(Generic[V]):
     async def _wait_for_local_caches(self, claim: ItemClaim) -> None:
         """Wait until the client's local caches have caught up with a claim. After an exception, the claim is undone."""
         try:
-            await retry_forever(partial(self._client.session.update_copies, parent_of(claim.path)))
+            await retry_forever(partial(self._client.session.wait_for_local_caches, parent_of(claim.path)))
         except BaseException:
             claim.watch.cancel()
             await self._give_back(claim, Verdict(Settlement.UNDO))

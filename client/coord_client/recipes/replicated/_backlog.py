@@ -16,7 +16,7 @@ from math import inf
 from random import Random
 from typing import Final
 
-from coord_client._grants.blocks import ended_among, refusal_by
+from coord_client._grants.blocks import build_write_refusal, find_ended_grant
 from coord_client.recipes.replicated._batch import Batch, Update
 from coord_client.recipes.replicated._draft import Attempt, View
 from coord_client.recipes.replicated._moment import Moment
@@ -65,8 +65,8 @@ class Backlog:
         attempt = update.attempt_in(batch.view)
         if not update.needs_commit(attempt):
             batch.readers.append(update)
-        elif lost_grant := ended_among(update.blocks):
-            self.fail([update], refusal_by(lost_grant))
+        elif lost_grant := find_ended_grant(update.blocks):
+            self.fail([update], build_write_refusal(lost_grant))
         else:
             batch.add_writer(update, attempt)
 

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from coord_client._checks import Check
 from coord_client._grants.grant import Grant
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.parents import Parent, ensuring
+from coord_client._operations.parents import Parent, build_parent_operations
 from coord_client._operations.transaction import Create, Delete, Extension, Op, Set
 from coord_client._runtime.event_loop import Event
 from coord_client.recipes.replicated._draft import Attempt, View
@@ -167,7 +167,7 @@ class Batch:
             return []
 
         parent = Parent(self._path, mode=CreateMode.PERSISTENT)
-        return [_Step(operation, creators) for operation in ensuring(self._client, parent)]
+        return [_Step(operation, creators) for operation in build_parent_operations(self._client, parent)]
 
     def mark(self, *, is_sent: bool) -> None:
         for update in self.writers:

@@ -78,14 +78,14 @@ class Committer:
             self._backlog.updates.pop(update, None)
 
     def is_behind(self, zxid: int) -> bool:
-        """Implement `Copy`. A replica whose reads the servers refuse is not live, and must not delay a grant."""
+        """Implement `LocalCache`. A replica whose reads the servers refuse is not live, and must not delay a grant."""
         is_refused = self.failure is not None and not isinstance(self.failure, TEMPORARY)
         if is_refused or self._has_ended:
             return False
         return not self.replica.shows(zxid)
 
     async def catch_up(self, zxid: int) -> None:
-        """Implement `Copy`: wait until the replica is no longer behind `zxid`."""
+        """Implement `LocalCache`: wait until the replica is no longer behind `zxid`."""
         while self.is_behind(zxid):
             stepped = self._stepped
             await self._session.wait_connected()

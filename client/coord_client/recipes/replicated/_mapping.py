@@ -13,7 +13,7 @@ import anyio
 from coord_client._checks import Check
 from coord_client._grants.blocks import current_blocks, is_in_cancelled_block, on_behalf_of
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import fencing
+from coord_client._operations.transaction import build_fence_checks
 from coord_client._runtime.callbacks import call_application
 from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.misuse import made_by, scope_function
@@ -21,7 +21,7 @@ from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, RequireAnswer, request_deadline, within
 from coord_client._session.session_state import SessionState
-from coord_client.recipes._codec import codec_for
+from coord_client.recipes._codec import build_codec
 from coord_client.recipes._common.background import running
 from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.replicated._batch import Update
@@ -140,7 +140,7 @@ class Replicated(Generic[V]):
 
         Arguments:
 
-        - `timeout`: seconds to wait. With None, the default, only the client's `retry_timeout` applies.
+        - `timeout`: seconds to wait. By default, only the client's `retry_timeout` applies.
 
         Raises:
 
@@ -208,10 +208,11 @@ class Replicated(Generic[V]):
                     print({key: replica.get(key) for key in keys})
 
         The stream first yields the set of all keys. Each later step waits for a change, and yields the keys that were
-        written or deleted since the previous step. A slow reader may skip intermediate states, but never misses a key.
+        written or deleted since the previous step. A slow reader may skip intermediate states, but never misses
+        a key.
         """
         stream = _KeyChanges(set(self._records()), self._client.session.require_answer)
-        with stream.subscribed(self._streams, is_closed=self._client.session.is_closed):
+        with stream.subscribe(self._streams, is_closed=self._client.session.is_closed):
             yield stream
 
     # Writes.
@@ -237,7 +238,7 @@ class Replicated(Generic[V]):
 
         - `function`: a plain function that takes a `Draft`. It runs in the client's event loop, and must not block.
         - `fence`: with `fence=held.fence()`, the update is committed only if that lock is still held.
-        - `timeout`: seconds to wait for the result. With None, the default, only the client's `retry_timeout` applies.
+        - `timeout`: seconds to wait for the result. By default, only the client's `retry_timeout` applies.
 
         Returns the function's result.
 
@@ -254,7 +255,7 @@ class Replicated(Generic[V]):
             raise wrong_type("function", function, "a function that takes a draft")
 
         run_function = partial(self._run, copy_context(), function)
-        update = Update(run_function, fencing(fence), current_blocks(), new_event())
+        update = Update(run_function, build_fence_checks(fence), current_blocks(), new_event())
         with within(timeout) as scope:
             with suppress(ClusterReset):  # the function has not run yet
                 await self._client.session.wait_connected()
@@ -279,7 +280,7 @@ class Replicated(Generic[V]):
         - `key`: the record's key, which may be any string.
         - `value`: the new record.
         - `fence`: with `fence=held.fence()`, the record is written only if that lock is still held.
-        - `timeout`: seconds to wait for the result. With None, the default, only the client's `retry_timeout` applies.
+        - `timeout`: seconds to wait for the result. By default, only the client's `retry_timeout` applies.
         """
         await self.update(lambda draft: draft.update({key: value}), fence=fence, timeout=timeout)
 
@@ -290,7 +291,7 @@ class Replicated(Generic[V]):
 
         - `key`: the record's key.
         - `fence`: with `fence=held.fence()`, the record is deleted only if that lock is still held.
-        - `timeout`: seconds to wait for the result. With None, the default, only the client's `retry_timeout` applies.
+        - `timeout`: seconds to wait for the result. By default, only the client's `retry_timeout` applies.
 
         Returns whether the record existed.
         """
@@ -339,7 +340,9 @@ class Replicated(Generic[V]):
         if key in registered:
             raise ValueError(f"{self.path}: this replica has registered {key!r} already; change the record with `set`")
 
-        registration = Registration(self._client, self.path, key, self._type.encode(key, value), fencing(fence))
+        registration = Registration(
+            self._client, self.path, key, self._type.encode(key, value), build_fence_checks(fence)
+        )
         registered[key] = registration
         try:
             await registration.begin()
@@ -416,13 +419,13 @@ async def replicated(
     client: BaseClient, path: str, kind: object, converter: Converter | None
 ) -> AsyncIterator[Replicated[Any]]:
     """Open a replica: see `Client.replicated`."""
-    record_type = RecordType(path, codec_for(path, kind, converter))
+    record_type = RecordType(path, build_codec(path, kind, converter))
     mapping = Replicated(client=client, record_type=record_type)
     replica = mapping._committer.replica
     try:
         await replica.catch_up()
         async with running(client, mapping._follow):
-            with client.session.copies.including(mapping._committer, path):
+            with client.session.local_caches.register(mapping._committer, path):
                 yield mapping
     finally:
         mapping._is_open = False

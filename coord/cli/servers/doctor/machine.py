@@ -10,7 +10,7 @@ from typing import Final
 from coord.cli.servers.doctor.findings import Finding, bad, ok, unknown, warn
 from coord.platform.cores import usable_cores
 from coord.platform.descriptors import max_file_descriptors
-from coord.platform.files import file_system_of, reserve, sync_data
+from coord.platform.files import find_file_system, reserve, sync_data
 
 # Each client connection takes one descriptor, so the usual limit of 1024 is reached early.
 FEW_DESCRIPTORS: Final = 4096
@@ -81,7 +81,7 @@ def check_data(directory: Path) -> Iterator[Finding]:
 
 
 def _check_filesystem(directory: Path) -> Finding:
-    kind = file_system_of(directory)
+    kind = find_file_system(directory)
     if kind is None:
         return unknown("file system", "unknown on this system")
     if kind in VOLATILE_FILE_SYSTEMS:

@@ -11,7 +11,7 @@ import trio
 
 from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions
-from coord.cli.common.diagnosis import MAX_LAG, diagnose, lag_of, leader_status, max_silence_ms
+from coord.cli.common.diagnosis import MAX_LAG, compute_lag, diagnose, find_leader_status, max_silence_ms
 from coord.cli.common.exit_codes import AUTH_PLACES
 from coord.cli.common.survey import (
     LOGIN_NEEDED,
@@ -22,8 +22,8 @@ from coord.cli.common.survey import (
     OTHER_CLUSTER_REMEDY,
     StatusAnswer,
     ask_cluster,
-    main_cluster_id,
-    member_addresses,
+    find_main_cluster_id,
+    find_member_addresses,
 )
 from coord.cli.servers.doctor.certificates import check_served_certificates
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown, warn
@@ -83,7 +83,7 @@ class Probe:
 
 async def probe_cluster(cluster: ClusterOptions) -> list[Probe]:
     """Survey the cluster. Then measure each server that has answered, and find out why the others have not."""
-    answers = await ask_cluster(cluster.addresses, cluster.status_of)
+    answers = await ask_cluster(cluster.addresses, cluster.fetch_status)
     probes = {answer.address: Probe(answer.address, status=answer.status) for answer in answers}
     connect_timeout = _choose_connect_timeout(answers)
 
@@ -138,10 +138,10 @@ async def _find_direct_address(cluster: ClusterOptions, probe: Probe) -> Address
     if status is None:
         return probe.address
 
-    advertised = member_addresses([status]).get(status.member, probe.address)
+    advertised = find_member_addresses([status]).get(status.member, probe.address)
     if advertised != probe.address:
         with suppress(CoordError):
-            status_there = await cluster.status_of(advertised, awaits_election=False)
+            status_there = await cluster.fetch_status(advertised, awaits_election=False)
             if status_there.cluster_id == status.cluster_id and status_there.member == status.member:
                 return advertised
     return probe.address
@@ -210,7 +210,7 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
     statuses = [probe.status for probe in probes if probe.status is not None]
     if statuses:
         yield from _check_quorum(statuses)
-        cluster_id = main_cluster_id(statuses)
+        cluster_id = find_main_cluster_id(statuses)
         if cluster_id is not None:
             yield ok("cluster", cluster_id)
 
@@ -309,7 +309,7 @@ def _check_quorum(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     voters = [info for info in newest.members.values() if info.part is Part.VOTER]
     yield _check_voters(len(voters))
 
-    leader = leader_status(statuses)
+    leader = find_leader_status(statuses)
     if leader is not None:
         yield from _check_silent_members(leader, statuses)
         yield from _check_round_trips(leader)
@@ -390,7 +390,7 @@ def _check_round_trips(leader: ServerStatus) -> Iterator[Finding]:
 
 
 def _check_lag(statuses: Sequence[ServerStatus]) -> Finding:
-    lags = {status.member: lag_of(status, statuses) for status in statuses}
+    lags = {status.member: compute_lag(status, statuses) for status in statuses}
     slowest = max(lags, key=lambda member: lags[member])
     max_lag = lags[slowest]
     if max_lag > MAX_LAG:

@@ -13,7 +13,7 @@ from coord.admin import DeletionReason, RecipeKind, Tenure
 from coord.admin.recognition import Recipe, describe_part
 from coord.cli.common.client_names import format_client
 from coord.cli.common.formatting import duration
-from coord.cli.common.znode_documents import ms_of
+from coord.cli.common.znode_documents import to_epoch_ms
 from coord.cli.tui.data.view import NOT_LOADED, ClusterEvent, Topic
 from coord.core.status import EventKind, ServerEvent
 
@@ -90,11 +90,13 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
         order = 2 * tenure.token
         if tenure.since is not None and tenure.kind is not RecipeKind.QUEUE:
             verb = _VERBS.get(tenure.kind, "acquired")
-            yield ClusterEvent(ms_of(tenure.since), order, Topic.HAND_OVER, f"{name} {verb} {what}", "", tenure.path)
+            yield ClusterEvent(
+                to_epoch_ms(tenure.since), order, Topic.HAND_OVER, f"{name} {verb} {what}", "", tenure.path
+            )
         if tenure.until is None:
             continue
 
-        until_ms = ms_of(tenure.until)
+        until_ms = to_epoch_ms(tenure.until)
         why = describe_end(tenure)
         if tenure.is_loss:
             loss = ClusterEvent(until_ms, 0, Topic.LOSS, f"{name} lost", why, tenure.path, is_trouble=True)

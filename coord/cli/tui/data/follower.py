@@ -20,7 +20,7 @@ from coord.admin.history.holders import EphemeralZnode, PastHolder
 from coord.admin.history.pages import Bound, HistoryReader, Selection
 from coord.admin.history.tenures import EphemeralZnodes, make_tenure
 from coord.admin.recognition import KINDS_WITH_CONTENDERS, Recipe
-from coord.cli.common.znode_documents import ms_of
+from coord.cli.common.znode_documents import to_epoch_ms
 from coord.cli.tui.data.events import MAX_EVENTS, HolderEvents, make_gap_event, make_tenure_events
 from coord.cli.tui.data.page_readers import read_holders
 from coord.cli.tui.data.rows import Row
@@ -181,7 +181,7 @@ class HistoryFollower:
             return
         self.is_filtered |= coverage.is_filtered
         if coverage.gap is not None:
-            self._events.add(make_gap_event(ms_of(coverage.gap.time), NO_HISTORY))
+            self._events.add(make_gap_event(to_epoch_ms(coverage.gap.time), NO_HISTORY))
             self._unread.clear()
 
     def _note_change(self, znode: EphemeralZnode, unread: _UnreadRange) -> None:
@@ -192,7 +192,7 @@ class HistoryFollower:
         change = znode.deletion or znode.creation
         if change is None or part.is_bookkeeping:
             return
-        unread.until_ms = min(unread.until_ms, ms_of(change.time))
+        unread.until_ms = min(unread.until_ms, to_epoch_ms(change.time))
 
         tenure = make_tenure(PastHolder(znode, part, znode.creation))
         is_frequent = recipe.kind in (RecipeKind.QUEUE, RecipeKind.ZNODE)
@@ -262,7 +262,7 @@ class HistoryFollower:
 
         self.is_filtered |= holders.is_filtered
         if holders.gap is not None:
-            self._events.add(make_gap_event(ms_of(holders.gap.time), NO_HISTORY))
+            self._events.add(make_gap_event(to_epoch_ms(holders.gap.time), NO_HISTORY))
         if holders.is_filtered:  # a hidden contender may have held the lock longer than the history shows
             self._add_tenures(tenure._replace(since=None) for tenure in holders.items)
             return False
@@ -272,7 +272,7 @@ class HistoryFollower:
     def _add_tenures(self, tenures: Iterable[Tenure]) -> None:
         for tenure in tenures:
             self._blocked.discard(tenure.znode)
-            self._held_since[tenure.znode] = None if tenure.since is None else ms_of(tenure.since)
+            self._held_since[tenure.znode] = None if tenure.since is None else to_epoch_ms(tenure.since)
             if tenure.is_loss:
                 self._losses[identify_tenure(tenure)] = tenure
             else:
@@ -285,4 +285,4 @@ class HistoryFollower:
 
 
 def _end_ms(tenure: Tenure) -> int:
-    return 0 if tenure.until is None else ms_of(tenure.until)
+    return 0 if tenure.until is None else to_epoch_ms(tenure.until)

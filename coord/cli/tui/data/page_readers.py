@@ -13,9 +13,9 @@ from coord.admin.queues import SECTIONS, read_queue
 from coord.admin.recognition import INNER_NAMES, Recipe, recognize_persistent
 from coord.admin.requests import child_pages
 from coord.cli.common.client_names import format_client
-from coord.cli.common.diffs import differences
+from coord.cli.common.diffs import format_diff
 from coord.cli.common.formatting import count
-from coord.cli.common.znode_documents import ms_of
+from coord.cli.common.znode_documents import to_epoch_ms
 from coord.cli.tui.data.summaries import read_summary
 from coord.cli.tui.data.view import (
     NO_HISTORY,
@@ -85,15 +85,15 @@ async def read_timeline(client: Client, known: Timeline, kind: RecipeKind) -> Ti
     gap = known.gap
     if len(tenures) > MAX_LOCK_CHANGES:
         dropped = tenures[MAX_LOCK_CHANGES]
-        gap = Gap(ms_of(dropped.until or dropped.joined), NOT_LOADED)
+        gap = Gap(to_epoch_ms(dropped.until or dropped.joined), NOT_LOADED)
     return Timeline(path, tenures[:MAX_LOCK_CHANGES], gap, changes.zxid, known.is_filtered or found.is_filtered)
 
 
 def _find_gap(changes: History[PastChange], limit: int) -> Gap | None:
     if len(changes.items) == limit:
-        return Gap(ms_of(changes.items[0].time), NOT_LOADED)
+        return Gap(to_epoch_ms(changes.items[0].time), NOT_LOADED)
     if changes.gap is not None:
-        return Gap(ms_of(changes.gap.time), NO_HISTORY)
+        return Gap(to_epoch_ms(changes.gap.time), NO_HISTORY)
     return None
 
 
@@ -207,5 +207,5 @@ def _format_change(change: PastChange) -> Iterator[ZnodeLine]:
     else:
         what = change.type.name.lower()
     by = "" if change.author is None else f" by {format_client(change.author)}"
-    yield ZnodeLine(f"{what}{by}, zxid {change.zxid}", ms_of(change.time))
-    yield from map(ZnodeLine, differences(change, MAX_SHOWN_BYTES, MAX_LINES))
+    yield ZnodeLine(f"{what}{by}, zxid {change.zxid}", to_epoch_ms(change.time))
+    yield from map(ZnodeLine, format_diff(change, MAX_SHOWN_BYTES, MAX_LINES))

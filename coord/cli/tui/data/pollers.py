@@ -26,11 +26,11 @@ from coord.cli.common.survey import (
     OTHER_CLUSTER,
     StatusAnswer,
     ask_server,
+    build_failed_answer,
     check_cluster,
-    failed_answer,
-    main_cluster_id,
-    members_to_ask,
-    statuses_of,
+    collect_statuses,
+    find_main_cluster_id,
+    find_members_to_ask,
 )
 from coord.cli.tui.data.view import LATE, OWN_NAME, Sample, ServerAnswer
 from coord.cli.tui.data.znode_cache import ZnodeCache
@@ -140,7 +140,7 @@ class ServerPoller:
             try:
                 status = await Admin(session.client).status()
             except ExtensionUnavailable as error:
-                self._record(failed_answer(self.address, error))
+                self._record(build_failed_answer(self.address, error))
             except CoordError:
                 if session.is_operator:
                     raise
@@ -160,7 +160,7 @@ class ServerPoller:
 
     async def _query_without_session(self) -> bool:
         """Query the server on a status-only connection. Return whether the server may accept a session."""
-        read_status = partial(self._servers.status_of, timeout=STATUS_TIMEOUT, awaits_election=False)
+        read_status = partial(self._servers.fetch_status, timeout=STATUS_TIMEOUT, awaits_election=False)
         answer = await ask_server(self.address, read_status)
         self._record(answer)
         if answer.status is None:
@@ -270,9 +270,9 @@ class ClusterPoller:
     def answers(self) -> list[StatusAnswer]:
         """The latest answer of each poller. The servers that the user has named decide which cluster is shown."""
         named = [poller for poller in self.pollers if poller.address in self._servers.addresses]
-        current = statuses_of(poller.answer for poller in named)
+        current = collect_statuses(poller.answer for poller in named)
         last_known = [poller.last_status for poller in named if poller.last_status]
-        cluster_id = main_cluster_id(current or last_known)
+        cluster_id = find_main_cluster_id(current or last_known)
         return [check_cluster(poller.answer, cluster_id) for poller in self.pollers]
 
     async def _read_listing(self, urgent_znodes: Collection[str]) -> "_Listing":
@@ -300,7 +300,7 @@ class ClusterPoller:
 
     def _add_new_members(self) -> bool:
         """Add a poller for each unknown member that a server reports. Return whether there was any such member."""
-        addresses = members_to_ask(statuses_of(self.answers), [poller.address for poller in self.pollers])
+        addresses = find_members_to_ask(collect_statuses(self.answers), [poller.address for poller in self.pollers])
         for address in addresses:
             self._add(address)
         return bool(addresses)

@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from coord.cli.common.diagnosis import diagnose, lag_of, leader_status
-from coord.cli.common.survey import NO_ANSWER, member_ids
+from coord.cli.common.diagnosis import compute_lag, diagnose, find_leader_status
+from coord.cli.common.survey import NO_ANSWER, find_member_ids
 from coord.cli.tui.data.events import MemberEvents
 from coord.cli.tui.data.rows import Row, build_rows
 from coord.cli.tui.data.view import HIDDEN, LATE, ClusterView, MemberView, Sample, ServerAnswer
@@ -126,9 +126,9 @@ class Samples:
         """Add a sample and return the new view. Samples must be in chronological order."""
         statuses = _current_statuses(sample.answers)
         if statuses:  # the times of znodes and of the history are the cluster's time, whatever a member's clock says
-            self._wall_ms = (leader_status(statuses) or statuses[0]).history.now_ms
+            self._wall_ms = (find_leader_status(statuses) or statuses[0]).history.now_ms
         self._add_rates(sample.answers)
-        self._lock_rates.add(leader_status(statuses))
+        self._lock_rates.add(find_leader_status(statuses))
         for status in statuses:
             self._events.add(status.events)
         if sample.leases is not None:
@@ -194,7 +194,7 @@ class Samples:
         """Return one entry for each member, by number. If a member has several addresses, use the one that answers."""
         answers = sample.answers
         statuses = {answer.address: answer.status for answer in answers if answer.status is not None}
-        numbers = member_ids(statuses)
+        numbers = find_member_ids(statuses)
         round_trips = _round_trips(answers)
         members: dict[int | str, MemberView] = {}
         for answer in sorted(answers, key=lambda answer: bool(answer.why_silent)):
@@ -220,7 +220,7 @@ class Samples:
             number,
             answer.address,
             status=status,
-            lag=lag_of(status, statuses.values()),
+            lag=compute_lag(status, statuses.values()),
             round_trip_ms=round_trips.get(status.member),
             requests=tuple(self._rates[answer.address].requests),
         )
@@ -264,7 +264,7 @@ def _unseen_members(answers: Sequence[ServerAnswer]) -> set[int]:
 
 def _round_trips(answers: Sequence[ServerAnswer]) -> dict[int, float | None]:
     """Return the round-trip times to the other members, as measured by the newest leader."""
-    newest = leader_status(_current_statuses(answers))
+    newest = find_leader_status(_current_statuses(answers))
     if newest is None:
         return {}
     return {member: known.round_trip_ms for member, known in newest.members.items() if member != newest.member}

@@ -10,8 +10,8 @@ from coord.admin import RecipeKind
 from coord.admin.queues import ListedItem, QueueListing
 from coord.admin.recognition import KINDS_WITH_CONTENDERS
 from coord.cli.common.formatting import count, duration
-from coord.cli.common.queue_items import ITEM_HEADINGS, counts_line, item_cells
-from coord.cli.common.znode_documents import ms_of
+from coord.cli.common.queue_items import ITEM_HEADINGS, format_item_cells, format_item_counts
+from coord.cli.common.znode_documents import to_epoch_ms
 from coord.cli.tui.data.rows import Owner, Row
 from coord.cli.tui.data.trouble import is_running_low
 from coord.cli.tui.data.view import HIDDEN, ClusterView, identify_tenure
@@ -185,7 +185,7 @@ def _render_items(queue: QueueListing, selected_id: str | None) -> RenderableTyp
     """Return the items with the cells of `coord queue list`."""
 
     def cell(heading: str) -> Callable[[ListedItem], str]:
-        return lambda item: item_cells(item)[ITEM_HEADINGS.index(heading)]
+        return lambda item: format_item_cells(item)[ITEM_HEADINGS.index(heading)]
 
     columns: list[Column[ListedItem]] = [
         Column("name", cell("name"), width=19),
@@ -201,7 +201,7 @@ def _render_items(queue: QueueListing, selected_id: str | None) -> RenderableTyp
         columns, queue.items, selected, row_style=lambda item: TROUBLE if item.state == "dead" else ""
     )
 
-    facts = [counts_line(queue)]
+    facts = [format_item_counts(queue)]
     if len(queue.items) < sum(queue.counts.values()):
         facts.append("`coord queue list` has more")
     full_texts = []
@@ -226,7 +226,7 @@ def _render_history(view: ClusterView, state: UiState, selected_id: str | None) 
     notes = []
     losses = [tenure for tenure in tenures if tenure.is_loss]
     if losses and losses[0].until is not None:
-        time = format_clock(ms_of(losses[0].until), view.wall_ms, state.zone)
+        time = format_clock(to_epoch_ms(losses[0].until), view.wall_ms, state.zone)
         notes.append(
             f"{FAILURE_MARK} {count(len(losses))} lost (n selects the next): {name_holder(losses[0])} at {time}"
         )

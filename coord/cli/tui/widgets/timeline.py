@@ -18,7 +18,7 @@ from rich.table import Table
 from coord.admin import Tenure
 from coord.cli.common.client_names import format_client
 from coord.cli.common.formatting import duration
-from coord.cli.common.znode_documents import ms_of
+from coord.cli.common.znode_documents import to_epoch_ms
 from coord.cli.tui.data.events import describe_end
 from coord.cli.tui.data.view import Gap
 from coord.cli.tui.widgets.names import Name
@@ -64,10 +64,10 @@ class Lane:
             cells[:unknown] = UNKNOWN * unknown
 
         for tenure in sorted(self.tenures, key=lambda tenure: tenure.is_loss):  # no other tenure may cover a loss
-            begin = 0 if tenure.since is None else self.period.find_cell(ms_of(tenure.since), width)
+            begin = 0 if tenure.since is None else self.period.find_cell(to_epoch_ms(tenure.since), width)
             end = width
-            if tenure.until is not None and ms_of(tenure.until) < self.period.last_ms:
-                end = max(self.period.find_cell(ms_of(tenure.until), width), begin + 1)
+            if tenure.until is not None and to_epoch_ms(tenure.until) < self.period.last_ms:
+                end = max(self.period.find_cell(to_epoch_ms(tenure.until), width), begin + 1)
             cells[begin:end] = HELD * (end - begin)
             if tenure.since is None:
                 cells[0] = UNKNOWN
@@ -119,19 +119,19 @@ class TenureTimeline:
         ]
 
     def _format_time(self, time: datetime | None, default: str) -> str:
-        return default if time is None else format_clock(ms_of(time), self.now_ms, self.zone)
+        return default if time is None else format_clock(to_epoch_ms(time), self.now_ms, self.zone)
 
     def _format_hold(self, tenure: Tenure) -> str:
         if tenure.since is None:
             return UNKNOWN
-        return duration(max(self._end_ms(tenure) - ms_of(tenure.since), 0) / 1000)
+        return duration(max(self._end_ms(tenure) - to_epoch_ms(tenure.since), 0) / 1000)
 
     def _end_ms(self, tenure: Tenure) -> int:
-        return self.now_ms if tenure.until is None else ms_of(tenure.until)
+        return self.now_ms if tenure.until is None else to_epoch_ms(tenure.until)
 
     def _find_period(self, tenures: Sequence[Tenure]) -> Period:
         times = [self._end_ms(tenure) for tenure in tenures]
-        times += [ms_of(tenure.since) for tenure in tenures if tenure.since is not None]
+        times += [to_epoch_ms(tenure.since) for tenure in tenures if tenure.since is not None]
         first_ms = min(times)
         last_ms = max(times)
         if any(tenure.since is None for tenure in tenures):  # leave room for a tenure that is older than the history

@@ -8,7 +8,7 @@ from coord.admin import Actor, PastChange, PastZnode, Tenure
 from coord.admin.history.items import ItemEvent, ItemEventKind
 from coord.admin.recognition import Recipe
 from coord.cli.common.client_names import format_client
-from coord.cli.common.znode_documents import data_document, format_id, iso_time, ms_of, stat_document
+from coord.cli.common.znode_documents import data_document, format_id, format_iso_time, stat_document, to_epoch_ms
 from coord.cli.znodes.history.changes import Removal
 from coord.cli.znodes.history.reading import MAX_DATA_BYTES, Query, Report, describe_reason
 from coord.cli.znodes.history.summary import Hold, LockUsage
@@ -39,7 +39,7 @@ def report_document(query: Query, report: Report) -> dict[str, Any]:
 
 
 def _format_moment(moment: int | datetime | None) -> int | str | None:
-    return iso_time(ms_of(moment)) if isinstance(moment, datetime) else moment
+    return format_iso_time(to_epoch_ms(moment)) if isinstance(moment, datetime) else moment
 
 
 def _holder_document(holder: Tenure, report: Report) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from coord.admin import Admin, DeletionReason, PastChange, RecipeKind, Tenure
 from coord.admin.history.items import ItemEvent, find_item_events
 from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
-from coord.admin.history.results import time_of
+from coord.admin.history.results import from_epoch_ms
 from coord.admin.history.tenures import BusyPeriodReader
 from coord.admin.recognition import INNER_NAMES, ItemId, Recipe, split_item
 from coord.cli.znodes.history.changes import Removal, is_cleanup, is_empty_creation
@@ -177,16 +177,16 @@ async def _read_end_time(reader: HistoryReader, selection: Selection, until: Bou
     """Return the cluster's time at the end of the period. For a zxid, this is the time of the last change up to it."""
     now = await reader.bound(selection.path, "until", timedelta(0))
     if until is None:
-        return time_of(now.ms)
+        return from_epoch_ms(now.ms)
     if until.ms:
-        return time_of(min(until.ms, now.ms))
+        return from_epoch_ms(min(until.ms, now.ms))
 
     last: list[PastChange] = []
     try:  # a stuck subtree has no later change, so the whole tree tells the time
         await reader.read(selection._replace(path="/"), last.append, newest=until.zxid, since=None, limit=1)
     except NoAuth:
         await reader.read(selection, last.append, newest=until.zxid, since=None, limit=1)
-    return last[0].time if last else time_of(now.ms)
+    return last[0].time if last else from_epoch_ms(now.ms)
 
 
 async def _read_znode(client: Client, query: Query) -> Report:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from coord.admin import DeletionReason, PastChange, RecipeKind, Tenure
 from coord.admin.history.items import ItemEvent, ItemEventKind, find_item_events
-from coord.admin.history.results import time_of
+from coord.admin.history.results import from_epoch_ms
 from coord.admin.history.tenures import BusyPeriod, make_tenure
 from coord.admin.recognition import LOCK_KINDS, Recipe, is_entry, recognize_ephemeral, recognize_persistent
 from coord.cli.znodes.history.changes import ChangeTree, RemovalFinder, is_cleanup, is_empty_creation
@@ -150,7 +150,7 @@ class HistorySummary:
             else:
                 usage.gave_up += 1
                 left = waiter.deletion.time
-            usage.add_wait(_seconds_between(time_of(waiter.created_ms), left))
+            usage.add_wait(_seconds_between(from_epoch_ms(waiter.created_ms), left))
 
     def _add_tenure(self, tenure: Tenure) -> None:
         hold = Hold(tenure, _seconds_between(tenure.since or tenure.joined, tenure.until or self._end))

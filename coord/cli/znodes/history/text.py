@@ -9,7 +9,7 @@ from coord.admin import Actor, DeletionReason, PastChange, Tenure
 from coord.admin.history.items import ItemEvent, ItemEventKind
 from coord.admin.recognition import Recipe, describe_part
 from coord.cli.common.client_names import format_client
-from coord.cli.common.diffs import differences
+from coord.cli.common.diffs import format_diff
 from coord.cli.common.exit_codes import AS_SUPERUSER
 from coord.cli.common.formatting import count, duration
 from coord.cli.common.shortening import truncate
@@ -208,7 +208,7 @@ def _format_change(change: PastChange) -> Iterator[str]:
         words.append("by the cluster, as an empty container or after its TTL")
     yield "  ".join(words)
 
-    for line in differences(change, MAX_DATA_BYTES, MAX_DIFF_LINES):
+    for line in format_diff(change, MAX_DATA_BYTES, MAX_DIFF_LINES):
         yield f"  {line}"
 
 

@@ -32,7 +32,7 @@ from coord.core.replica.subsystem import Subsystem
 from coord.core.state.history.change_history import MAX_ATTEMPTS, FileRead
 from coord.core.state.history.changes import Segment
 from coord.core.state.history.files import FileHead, encode_body, encode_segment
-from coord.core.state.history.path_filter import SECRET_BYTES, filter_of
+from coord.core.state.history.path_filter import SECRET_BYTES, build_filter
 from coord.core.status import HistoryStatus, ServerStatus
 
 FILE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 1024 * 1024
@@ -224,7 +224,7 @@ class Archive(Subsystem):
         cluster_id = 0 if cluster is None else cluster.id
         limits = first.start, first.start_ms, last.end, last.end_ms
         secret = self._context.environment.entropy(SECRET_BYTES)
-        paths = filter_of(chain.from_iterable(segment.paths for segment in segments), secret)
+        paths = build_filter(chain.from_iterable(segment.paths for segment in segments), secret)
         head = FileHead(cluster_id, *limits, len(body), file.large_bytes, last_acls, paths)
         return HistoryFile(head, body)
 

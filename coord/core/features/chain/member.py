@@ -112,7 +112,7 @@ class ChainMember(Subsystem):
             self._deadline = inf
             return
         if backend.stable_index < machine.chain_index:  # otherwise no output waits
-            backend.mark_stable(min([machine.applied_index, *map(self._index_of, machine.chain.leases)]))
+            backend.mark_stable(min([machine.applied_index, *map(self._find_stored_index, machine.chain.leases)]))
         deadline = min(self._next_request_at(), self._relay.next_deadline())
         self._deadline = -inf if self._is_report_due() else deadline
 
@@ -133,7 +133,7 @@ class ChainMember(Subsystem):
         """Return the index up to which this member has applied and stored the log."""
         return min(self._machine.applied_index, self._raft.log.durable_index)
 
-    def _index_of(self, holder: int) -> int:
+    def _find_stored_index(self, holder: int) -> int:
         """Return the index up to which a holder is known to have applied and stored the log."""
         if holder == self._raft.member:
             return self._own_index()

@@ -156,7 +156,7 @@ class Relay:
             return False
         is_useful = bool(self._in_flight)
         for batch in batches:
-            for body in map(commands.body_of, commands.commands_of(batch)):
+            for body in map(commands.body_of, commands.decode_commands(batch)):
                 if not isinstance(body, _HEARTBEATS):
                     if not policies.is_in_chain(commands.path_of(body)):
                         return False

@@ -41,7 +41,7 @@ from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import ChildrenPage, CrdtRequest, CrdtResponse
 from coord_protocol.paths import is_valid_path, parent_of
-from coord_protocol.policies import DataType, type_mismatch
+from coord_protocol.policies import DataType, describe_type_mismatch
 from coord_protocol.requests import ANY_VERSION, CreateRequest, OpCode, SetDataRequest
 
 _CREATES: Final[dict[int, EncodeOutcome]] = {
@@ -248,13 +248,13 @@ class CrdtBackend(Backend, Subsystem):
             return None
         if self._type(path) is DataType.REGISTER:
             raise RequestRefused(Code.REQUEST_TIMEOUT)
-        addition = self._addition_of(path, request)
+        addition = self._identify_addition(path, request)
         return self._store.view.find(path) if addition is not None and self._store.is_repeated(addition) else None
 
     def _accept_plain(self, path: str, data: bytes, request: Request) -> Znode:
-        return self._accept(path, data, addition=self._addition_of(path, request))
+        return self._accept(path, data, addition=self._identify_addition(path, request))
 
-    def _addition_of(self, path: str, request: Request) -> AdditionId | None:
+    def _identify_addition(self, path: str, request: Request) -> AdditionId | None:
         """Return the identity of a numbered create or setData of a counter; None for other requests."""
         if request.number is None or self._type(path) is not DataType.COUNTER:
             return None
@@ -354,7 +354,7 @@ class CrdtBackend(Backend, Subsystem):
 
     def _type(self, path: str, expected: DataType | None = None) -> DataType:
         type_ = self._store.view.type_of(path)
-        if reason := type_mismatch(expected, type_):
+        if reason := describe_type_mismatch(expected, type_):
             raise Unsupported(reason)
         assert type_ is not None, "a znode without a type matches no request"
         return type_

@@ -87,7 +87,7 @@ class ClientDeadlines:
 
     def on_attached(self, connection: Connection) -> None:
         """Begin to check a connection whose handshake has succeeded."""
-        self._check_sessions_at = min(self._check_sessions_at, self._deadline_of(connection, self._clock.now))
+        self._check_sessions_at = min(self._check_sessions_at, self._compute_deadline(connection, self._clock.now))
 
     def next_deadline(self) -> float:
         """Return the time at which `close_overdue` may have work."""
@@ -149,7 +149,7 @@ class ClientDeadlines:
         ending = [connection for connection in self._gates.closed if Pause.ENDING in connection.pauses]
         for connection in dict.fromkeys([*connections.by_session.values(), *ending]):
             waiting_since = min(_waiting_since(connection), self._blocked_since)
-            deadline = self._deadline_of(connection, min(waiting_since, now))
+            deadline = self._compute_deadline(connection, min(waiting_since, now))
             if deadline <= now and (waiting_since <= now or not connections.has_leader):
                 overdue.append(connection)
             else:
@@ -157,7 +157,7 @@ class ClientDeadlines:
         self._check_sessions_at = max(earliest, now + self._tick)  # at most one scan of all connections per tick
         return overdue
 
-    def _deadline_of(self, connection: Connection, waiting_since: float) -> float:
+    def _compute_deadline(self, connection: Connection, waiting_since: float) -> float:
         """Return the time at which a client with a session is disconnected, unless the log confirms a message."""
         liveness = connection.liveness
         covered_at = liveness.covered_at

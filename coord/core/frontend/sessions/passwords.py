@@ -34,12 +34,12 @@ def is_password_of(password: bytes | None, cluster: ClusterIdentity, lease: int)
 def password_of_session(machine: Machine, session: int) -> bytes:
     """Return the only password with which a client can attach to the session. The cluster must be initialized."""
     if session in machine.leases.imported:
-        return zookeeper_password_of(session)
+        return compute_zookeeper_password(session)
     assert machine.cluster is not None, "the first leader puts the cluster's secret into the log before anything else"
     return machine.cluster.password_of(session)
 
 
-def zookeeper_password_of(session: int) -> bytes:
+def compute_zookeeper_password(session: int) -> bytes:
     """Return the password that each ZooKeeper gives to the session with this id."""
     state = (session ^ _ZOOKEEPER_SECRET ^ _MULTIPLIER) & _MASK
     password = b""

@@ -93,7 +93,7 @@ class EventLog:
                 self._add(at_ms, EventKind.QUORUM_LOST, text, "no quorum answered for an election timeout")
             case TransferStarted(_, target):
                 text = f"member {self._member} hands over to member {target}"
-                self._add(at_ms, EventKind.HAND_OVER, text, "a planned transfer of the leadership")
+                self._add(at_ms, EventKind.HAND_OVER, text, "a deliberate leadership transfer")
             case TransferAborted(_, target):
                 text = f"member {self._member} is still the leader"
                 self._add(at_ms, EventKind.HAND_OVER, text, f"member {target} did not take over")

@@ -269,7 +269,7 @@ def thinned(heads: Sequence[FileHead], bodies: Iterable[bytes]) -> tuple[FileHea
     body = encode_body(segments)
     last_acls = [*chain.from_iterable(head.last_acls for head in heads)]
     limits = first.start, first.start_ms, heads[-1].end, heads[-1].end_ms
-    joined_paths = path_filter.filter_of(paths, secret=first.paths[: path_filter.SECRET_BYTES])
+    joined_paths = path_filter.build_filter(paths, secret=first.paths[: path_filter.SECRET_BYTES])
     return FileHead(first.cluster, *limits, len(body), 0, last_acls, joined_paths), body
 
 

@@ -30,7 +30,7 @@ MAX_KEYS: Final = 16_384
 _ALL: Final = b"\xff"
 
 
-def filter_of(paths: Iterable[str], secret: bytes) -> bytes:
+def build_filter(paths: Iterable[str], secret: bytes) -> bytes:
     """Return the filter for changes at `paths`.
 
     `secret` has `SECRET_BYTES` random bytes. It differs between files, which often have the same paths, and would
@@ -53,7 +53,7 @@ def filter_of(paths: Iterable[str], secret: bytes) -> bytes:
 def may_have(path_filter: bytes, root: str) -> bool:
     """Return False only if the filter's changes include none at `root` or below it.
 
-    >>> path_filter = filter_of(["/locks/invoices/lock-0000000001"], bytes(SECRET_BYTES))
+    >>> path_filter = build_filter(["/locks/invoices/lock-0000000001"], bytes(SECRET_BYTES))
     >>> [may_have(path_filter, root) for root in ("/", "/locks/invoices", "/locks/mail")]
     [True, True, False]
     """

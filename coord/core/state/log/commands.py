@@ -272,7 +272,7 @@ def decode_blocks(batch: EntryBatch) -> list[Block]:
     return decode_batch(batch).blocks if batch.data and not batch.is_configuration else []
 
 
-def commands_of(batch: EntryBatch) -> list[Command]:
+def decode_commands(batch: EntryBatch) -> list[Command]:
     """Return the commands of any entry batch, in the order of their indexes. Raises `UnreadableLog`."""
     return [command for block in decode_blocks(batch) for command in block.commands]
 
@@ -286,7 +286,7 @@ def body_of(command: Command) -> Body | None:
         return None
 
 
-def operations_of(body: Body | None, decoders: BodyDecoders = _ALL) -> Iterator[Body | None]:
+def decode_operations(body: Body | None, decoders: BodyDecoders = _ALL) -> Iterator[Body | None]:
     """Yield the operations of a multi, with None for an operation that cannot be decoded. Yield any other body
     itself."""
     if type(body) is not bodies.Multi:
@@ -301,7 +301,7 @@ def operations_of(body: Body | None, decoders: BodyDecoders = _ALL) -> Iterator[
 
 def path_of(body: Body | None) -> str:
     """Return the path of a body, or of a multi's first operation; "" if it names no znode."""
-    first = next(operations_of(body), None)
+    first = next(decode_operations(body), None)
     return first.path if isinstance(first, bodies.OnPath) else ""
 
 
@@ -368,7 +368,7 @@ def without_growth(data: bytes) -> bytes:
     def refuse_growth(command: Command) -> Command:
         if not command.session:
             return command
-        operations = operations_of(body_of(command))
+        operations = decode_operations(body_of(command))
         if any(isinstance(operation, _GROWING) for operation in operations):
             return replace(command, body=_encode(bodies.NoSpace()))
         return command

@@ -5,7 +5,7 @@ from typing import Final
 
 from coord.core.state.cluster.members import ClusterIdentity
 from coord.core.state.log.command_bodies import Body
-from coord.core.state.log.commands import BodyDecoders, operations_of, path_of
+from coord.core.state.log.commands import BodyDecoders, decode_operations, path_of
 from coord.core.state.outcomes import Claimed, Created, MultiDone, MultiFailed, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.znode import Znode
@@ -22,7 +22,7 @@ _FIXED_BYTES: Final = 100
 def body_fits(command: Body, max_bytes: int, decoders: BodyDecoders) -> bool:
     """Return whether each outcome of a command has a `body_of` of at most `max_bytes` bytes."""
     size = len(END)
-    for operation in operations_of(command, decoders):
+    for operation in decode_operations(command, decoders):
         size += _FIXED_BYTES + len(path_of(operation).encode())
         if size > max_bytes:
             break

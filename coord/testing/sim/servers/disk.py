@@ -73,7 +73,7 @@ class DiskImage:
     def __init__(self, rng: Random) -> None:
         self.rng = rng
         self.id = 1
-        """Result of `Files.birth_of` for all files. A copy of the directory needs a different number."""
+        """Result of `Files.read_birth` for all files. A copy of the directory needs a different number."""
         self.names: dict[str, Inode] = {}
         """Directory entries as the running machine sees them."""
         self.is_locked = False
@@ -246,7 +246,7 @@ class VirtualFiles:
             self._buffer(self._image.create, LOCK_NAME, 0)
             self._contents[LOCK_NAME] = bytearray()
 
-    def birth_of(self, name: str) -> int:
+    def read_birth(self, name: str) -> int:
         return self._image.id
 
     def names(self) -> list[str]:

@@ -22,7 +22,7 @@ from coord.core.replica.reporting.events import ClusterKnown, Event, MembersKnow
 from coord.server.driver import drive
 from coord.server.peers.codec import decode_frame, encode_frame
 from coord.server.peers.handshake import HandshakeState
-from coord.server.peers.handshake_state import handshake_state_of
+from coord.server.peers.handshake_state import build_handshake_state
 from coord.server.storage.errors import DiskFailed
 from coord.server.storage.store import Store
 from coord.testing.sim.environment import SimulatedEnvironment
@@ -189,7 +189,7 @@ class Process:
     @property
     def handshake_state(self) -> HandshakeState:
         address = self.replica.config.peer_address
-        return handshake_state_of(self.replica, self.disk.store, self._stored_incarnations, address)
+        return build_handshake_state(self.replica, self.disk.store, self._stored_incarnations, address)
 
     def on_linked(self, member: MemberId) -> None:
         if self._observer is not None:

@@ -57,7 +57,7 @@ class Server:
         if store is None:
             return
         if store.torn is not None:
-            self.environment.trace.mark("torn write cut off")
+            self.environment.trace.mark("torn write truncated")
         if store.damage:
             self.environment.trace.mark("directory repaired")
         self.environment.log(f"server {self.member} starts, incarnation {store.incarnation}")

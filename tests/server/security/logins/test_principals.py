@@ -16,7 +16,7 @@ from coord_client import connect
     [(False, False, "a/h@HERE"), (True, False, "a@HERE"), (False, True, "a/h"), (True, True, "a")],
 )
 def test_host_and_realm_are_removed_on_request(remove_host: bool, remove_realm: bool, expected: str) -> None:
-    assert UserNames(parse_rules("DEFAULT"), "HERE", remove_host, remove_realm).user_of("a/h@HERE") == expected
+    assert UserNames(parse_rules("DEFAULT"), "HERE", remove_host, remove_realm).map_to_user("a/h@HERE") == expected
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_host_and_realm_are_removed_on_request(remove_host: bool, remove_realm: 
     ],
 )
 def test_first_rule_that_applies_gives_the_name(rules: str, principal: str, expected: str) -> None:
-    assert UserNames(parse_rules(rules), "HERE", remove_host=True, remove_realm=True).user_of(principal) == expected
+    assert UserNames(parse_rules(rules), "HERE", remove_host=True, remove_realm=True).map_to_user(principal) == expected
 
 
 async def test_missing_package_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
