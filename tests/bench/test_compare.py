@@ -43,7 +43,7 @@ def test_table_has_all_rows() -> None:
 
     lines = list(markdown(Report("compare", ["Here."], NAMES, results.rows(RESOURCES, NAMES))))
 
-    assert lines[0] == "| what | coord | ZooKeeper 3.8 | etcd 3.4 | ratio to ZooKeeper 3.8 |"
+    assert lines[0] == "| measurement | coord | ZooKeeper 3.8 | etcd 3.4 | ratio to ZooKeeper 3.8 |"
     assert lines[2] == "| writes/s, 1000 × 1 | 1.50 | 1.00 | – | 1.50 |"
     assert lines[5] == "| reads after sync/s, 64 × 1 | 1.50 | 1.00 | – | 1.50 |"
     assert lines[7] == "| gap in writes after kill -9 of the leader | 1.50 ms | 1.00 ms | – | 1.50 |"
@@ -62,7 +62,7 @@ def test_table_shows_the_floor() -> None:
 
     lines = list(markdown(Report("", [], NAMES[:2], [row])))
 
-    assert lines[0] == "| what | coord | ZooKeeper 3.8 | at the floor | ratio to ZooKeeper 3.8 |"
+    assert lines[0] == "| measurement | coord | ZooKeeper 3.8 | at the floor | ratio to ZooKeeper 3.8 |"
     assert lines[2] == "| p50 | 4.00 ms | 8.00 ms | 3.00 ms | 0.50 |"
 
 

@@ -62,7 +62,7 @@ async def start_waiting(nursery: trio.Nursery, scope: AbstractAsyncContextManage
     return has_entered
 
 
-async def test_free_lock(world: SimulatedWorld) -> None:
+async def test_uncontended_lock(world: SimulatedWorld) -> None:
     client = await connect(world)
     await client.create("/lock")
     lock = client.lock("/lock")

@@ -9,7 +9,7 @@ from typing import Final
 
 import click
 
-from tests.bench import free_locks
+from tests.bench import uncontended_locks
 from tests.bench.compare import tell
 from tests.bench.figures import CONSENSUS
 from tests.bench.growth import figures
@@ -60,13 +60,14 @@ def _places() -> Iterator[str]:
 def _summary() -> Iterator[str]:
     """Yield the lines of the README's table."""
     coord, zookeeper, *_ = recorded("consensus-loopback").names
-    yield f"| place | added round trip | added to fsync | what | {coord} | {zookeeper} |\n|---|--:|--:|---|--:|--:|"
+    yield f"| place | added round trip | added to fsync | measurement | {coord} | {zookeeper} |"
+    yield "|---|--:|--:|---|--:|--:|"
     for name, place in PLACES.items():
         delays = f"{place.added.round_trip_ms:g} ms | {place.added.fsync_ms:g} ms"
         rows = [(consensus(name)[key], coord, zookeeper) for key in ("follower", "lock")]
-        if place is free_locks.PLACE:
-            rate = dict(zip(free_locks.FIGURES, recorded("free_locks").rows, strict=True))["rate"]
-            rows.append((rate, free_locks.COORD, f"kazoo on {zookeeper}"))
+        if place is uncontended_locks.PLACE:
+            rate = dict(zip(uncontended_locks.FIGURES, recorded("uncontended_locks").rows, strict=True))["rate"]
+            rows.append((rate, uncontended_locks.COORD, f"kazoo on {zookeeper}"))
         for row, *columns in rows:
             values = " | ".join(row.figure.shown(row.medians[each]) for each in columns)
             yield f"| {name} | {delays} | {row.figure.title} | {values} |"

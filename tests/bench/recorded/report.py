@@ -72,7 +72,7 @@ def markdown(report: Report) -> Iterator[str]:
     columns = [*report.names, *([FLOOR] if has_floor else [])]
     has_ratio = len(report.names) > 1
     titles = [*columns, *([f"ratio to {report.names[1]}"] if has_ratio else [])]
-    yield f"| what | {' | '.join(titles)} |"
+    yield f"| measurement | {' | '.join(titles)} |"
     yield "|---|" + "--:|" * len(titles)
     for row in report.rows:
         figure = row.figure

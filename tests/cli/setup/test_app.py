@@ -18,7 +18,7 @@ from coord.core.state.znodes.quotas import NEARLY_FULL
 from coord_client import ACL, AuthFailed, NoAuth, QuotaExceeded
 from coord_client._profiles.file import read_profile
 from coord_client.sync import connect
-from tests.bench import free_locks
+from tests.bench import uncontended_locks
 from tests.bench.recorded.__main__ import recorded
 from tests.cli.commands import Ended, Shell
 from tests.cli.setup.clusters import contents, coord, local_hosts, serving
@@ -69,8 +69,8 @@ def test_quota_applies_and_the_application_cannot_remove_it(folder: Path) -> Non
 
 
 def test_default_quota_fits_ten_seconds_of_released_locks() -> None:
-    rows = dict(zip(free_locks.FIGURES, recorded("free_locks").rows, strict=True))
-    locks_per_second = rows["rate"].medians[free_locks.COORD]
+    rows = dict(zip(uncontended_locks.FIGURES, recorded("uncontended_locks").rows, strict=True))
+    locks_per_second = rows["rate"].medians[uncontended_locks.COORD]
 
     assert 10 * locks_per_second < NEARLY_FULL * DEFAULT_MAX_ZNODES
 

@@ -1,10 +1,10 @@
-"""The benchmark of free locks, on real servers."""
+"""The benchmark of uncontended locks, on real servers."""
 
 import pytest
 
 from tests.bench.ensembles import Ensemble
-from tests.bench.free_locks import CANDIDATES, PLACE, compare
 from tests.bench.kinds import Coord
+from tests.bench.uncontended_locks import CANDIDATES, PLACE, compare
 
 pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.needs("gcc")]
 

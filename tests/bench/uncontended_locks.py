@@ -1,4 +1,4 @@
-"""`python -m tests.bench.free_locks`: measure the locks of a web process, in zones.
+"""`python -m tests.bench.uncontended_locks`: measure the locks of a web process, in zones.
 
 The threads of one process share one client of a follower. Each thread locks a new name, and releases it at once. The
 floor of a durable lock is two plain writes: one to acquire, and one to release. The candidates alternate.
@@ -32,8 +32,8 @@ ROOT: Final = "/bench-locks"
 _NUMBERS: Final = itertools.count()
 
 FIGURES: Final = {
-    "alone": Figure("p50 of a free lock, 1 thread", "ms"),
-    "rate": Figure(f"free locks/s, {THREADS} threads with one client"),
+    "alone": Figure("p50 of an uncontended lock, 1 thread", "ms"),
+    "rate": Figure(f"uncontended locks/s, {THREADS} threads with one client"),
     "cpu": Figure(f"CPU of the client for a lock, {THREADS} threads", "µs"),
 }
 
@@ -68,7 +68,7 @@ CANDIDATES: Final = {
     "--data", type=click.Path(dir_okay=False, path_type=Path), help="Also write the results to this file, as JSON."
 )
 def main(*, rounds: int, duration: float, data: Path | None) -> None:
-    """Compare free locks with two plain writes, and with kazoo's locks on ZooKeeper.
+    """Compare uncontended locks with two plain writes, and with kazoo's locks on ZooKeeper.
 
     Needs kazoo, and Debian's packages `zookeeper`, `gcc` and a Java runtime. Takes about 90 seconds. The machine should
     have nothing else to do.
@@ -83,7 +83,7 @@ def main(*, rounds: int, duration: float, data: Path | None) -> None:
     except LoadError as error:
         raise click.ClickException(str(error)) from None
     names = list(CANDIDATES)
-    command = f"python -m tests.bench.free_locks --rounds {rounds} --duration {duration:g}"
+    command = f"python -m tests.bench.uncontended_locks --rounds {rounds} --duration {duration:g}"
     conditions = [f"Medians of {rounds} rounds, candidates interleaved.", f"{machine()}."]
     publish(Report(command, conditions, names, results.rows(FIGURES, names)), data)
 
