@@ -21,7 +21,8 @@ def test_declared_names_exist_at_run_time() -> None:
         assert getattr(coord_client.sync, name) is not None
     for function in ("get", "create", "watch", "lock", "close"):
         assert callable(getattr(Client, function))
-    assert Client.get.__doc__ == coord_client.Client.get.__doc__
+    assert coord_client.Client.get.__doc__
+    assert Client.get.__doc__ == coord_client.Client.get.__doc__.replace("await ", "")
     assert Client.watch.__doc__
     assert "async with" not in Client.watch.__doc__
 
