@@ -54,24 +54,26 @@ class Draft:
         self._path = path
         make_directory(str(path.parent.absolute()))
         descriptor, name = tempfile.mkstemp(prefix=".coord-backup-", suffix=".part", dir=path.parent)
-        self._hidden = Path(name)
+        self._hidden_path = Path(name)
         self._file = os.fdopen(descriptor, "wb")
 
     def write(self, offset: int, data: bytes) -> None:
         """Replace everything from `offset` on with `data`."""
-        with self._naming_errors():
+        with self._wrap_os_errors():
             if offset != self._file.tell():
                 self._file.truncate(self._file.seek(offset))
             self._file.write(data)
 
     def finish(self) -> Backup:
         """Check the file, make it durable, and give it the backup's name. Raises `NewerFormat`."""
-        with self._naming_errors():
+        with self._wrap_os_errors():
             self._file.flush()
             sync_data(self._file.fileno())
-        self._file.close()  # Windows renames no open file
+        self._file.close()  # Windows cannot rename an open file
+
+        # Reading all pieces verifies the checksums.
         try:
-            for _ in Backup(self._hidden).pieces():
+            for _ in Backup(self._hidden_path).pieces():
                 pass
         except DamagedFile as error:
             raise BackupError(
@@ -79,7 +81,7 @@ class Draft:
                 " try again, or name another server"
             ) from error
         try:
-            rename_to_new(self._hidden, self._path)
+            rename_to_new(self._hidden_path, self._path)
         except FileExistsError:
             raise BackupExists(self._path) from None
         sync_directory(str(self._path.parent))
@@ -89,10 +91,10 @@ class Draft:
         """Delete the hidden file, unless it has become the backup."""
         with suppress(OSError):  # on a full disk, the buffered bytes of an unfinished file cannot be written
             self._file.close()
-        self._hidden.unlink(missing_ok=True)
+        self._hidden_path.unlink(missing_ok=True)
 
     @contextmanager
-    def _naming_errors(self) -> Iterator[None]:
+    def _wrap_os_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:

@@ -83,20 +83,22 @@ def load(saved: SavedState) -> Machine:
     loaded."""
     machine = machine_without_clients()
     loader = Loader()
-    has_state = False
+    has_snapshot = False
     try:
         for piece in saved.pieces():
             loader.add(piece)
-            has_state = True
-        if has_state:
+            has_snapshot = True
+        if has_snapshot:
             machine.adopt(loader.finish())
             check_possible(machine)  # applying the log relies on the state
+
         for batch in saved.batches():
             if batch.first != machine.applied_index + 1:
-                break
+                break  # a gap, which the check below reports
             machine.apply(batch, _NO_ORIGIN, ignore_outcome)
     except (DamagedState, UnreadableLog, msgspec.MsgspecError) as error:
         raise BootstrapError(f"{error}; the release that saved it can load it") from error
+
     if machine.applied_index != saved.end.index or saved.end.term >= MAX_NUMBER // 2:
         raise BootstrapError(
             f"the data is damaged: a state at zxid {machine.applied_index} cannot have a log that ends with zxid"
@@ -105,7 +107,7 @@ def load(saved: SavedState) -> Machine:
     return machine
 
 
-def _refuse_any(dropped: Sequence[DroppedItem]) -> None:
+def _refuse_if_dropped(dropped: Sequence[DroppedItem]) -> None:
     if dropped:
         raise BootstrapError(f"a server would refuse {dropped[0]}")
 
@@ -117,7 +119,7 @@ def bootstrap_member(
     files: Files,
     segment_bytes: int = SEGMENT_BYTES,
     *,
-    confirm: Callable[[Sequence[DroppedItem]], None] = _refuse_any,
+    confirm: Callable[[Sequence[DroppedItem]], None] = _refuse_if_dropped,
 ) -> RestoredCluster:
     """Validate the state, and write the new member's directory. Raises `StorageError`, and `BootstrapError` if there is
     no cluster state to continue.
@@ -133,11 +135,11 @@ def bootstrap_member(
     except NoCluster as error:
         raise BootstrapError(f"{error}: there is no state to restore; start new members on empty directories") from None
     identity = Identity(new.member, restored.cluster.id, incarnation=0, directory=new.directory)
-    bootstrap_directory(files, identity, restored.log_id, restored.log_hash, _pieces(machine), segment_bytes)
+    bootstrap_directory(files, identity, restored.log_id, restored.log_hash, _encode_pieces(machine), segment_bytes)
     return restored
 
 
-def _pieces(machine: Machine) -> Iterator[bytes]:
+def _encode_pieces(machine: Machine) -> Iterator[bytes]:
     frozen = freeze(machine)
     while (piece := frozen.next_piece(PIECE_ZNODES, PIECE_BYTES)) is not None:
         yield piece

@@ -2,7 +2,7 @@
 
 Their directories are read and not changed. The most up-to-date directory contains all acknowledged writes that any of
 them has. "Most up-to-date" is defined as in Raft's elections: the higher term of the last entry, then the higher index
-(Raft paper, section 5.4.1). All its entries are kept, also uncommitted entries: they cannot be told apart from
+(Raft paper, section 5.4.1). All its entries are kept, including uncommitted ones: they cannot be told apart from
 committed entries, and keeping them does no harm.
 
 If a majority of the last configuration is present, no acknowledged write is missing. Otherwise the missing members may
@@ -35,6 +35,7 @@ class Survivor:
         self.directory = directory = files.directory
         self._files = files
         self.is_final = False
+
         self._files.lock()
         try:
             identity = read_identity(self._files)
@@ -44,14 +45,17 @@ class Survivor:
                 raise BootstrapError(f"{directory} is not a member's data directory: it has no identity.json")
             self.identity: Identity = identity
             self.cluster = identity.cluster
-            found = recover(self._files, identity.member)
-            if not found.sequence:
+
+            recovered = recover(self._files, identity.member)
+            if not recovered.sequence:
                 raise DamagedDirectory(directory, f"{directory} has lost its log")
-            self.values = found.values
+            self.values = recovered.values
             """Local values of this member, such as unmerged writes to CRDT subtrees. The new cluster does not get
             them."""
             self._snapshots = files.subdirectory(SNAPSHOTS_NAME)
-            self._head, self._batches, self.end, self.log_hash = _snapshot_and_log(found, self._snapshots, directory)
+            self._head, self._batches, self.end, self.log_hash = _find_snapshot_and_log(
+                recovered, self._snapshots, directory
+            )
         except BaseException:
             self._files.close()
             raise
@@ -114,7 +118,8 @@ def most_up_to_date(survivors: Sequence[Survivor]) -> Survivor:
     if len(clusters) > 1:
         listed = ", ".join(f"{survivor.directory} of {survivor.cluster:016x}" for survivor in survivors)
         raise BootstrapError(f"the directories belong to different clusters: {listed}")
-    # A damaged directory may no longer know its member.
+
+    # Only intact directories are compared, because a damaged directory may have lost its member id.
     intact = [survivor for survivor in survivors if survivor.identity.integrity == Integrity.INTACT]
     members = [survivor.member for survivor in intact]
     for survivor in intact:
@@ -138,33 +143,37 @@ def losses(survivors: Sequence[Survivor], machine: Machine) -> Losses:
     return Losses(members, tuple([member for member in members if member not in present]), is_complete)
 
 
-def _snapshot_and_log(
-    found: Recovered, snapshots: ReadableFiles, directory: str
+def _find_snapshot_and_log(
+    recovered: Recovered, snapshots: ReadableFiles, directory: str
 ) -> tuple[Head | None, list[EntryBatch], LogId, bytes]:
     """Return the head of the newest usable snapshot, the entry batches after that snapshot, the log's last position and
     the log hash there. A server applies the same rules when it starts (`coord.server.storage.store`)."""
     names = sorted((name for name in snapshots.names() if SNAPSHOT_NAME.fullmatch(name)), reverse=True)
     damaged: list[str] = []
-    start = found.hashes.start
-    hashes = found.hashes
+    start = recovered.hashes.start
+    hashes = recovered.hashes
+
     for name in names:
         head = intact_head(snapshots, name)
         if head is None:
             damaged.append(name)
             continue
         if head.log_id.index < start.index:
-            break
+            break  # the log no longer reaches back to this snapshot, or to older ones
+
         log_hash = hashes.hash_at(head.log_id)
         if log_hash is None:  # the snapshot is ahead of the log, and a crash came before the log was restarted
             return head, [], head.log_id, head.summary.log_hash
         if log_hash != head.summary.log_hash:
             raise CorruptLog(directory, f"{SNAPSHOTS_NAME}/{name}", 0, head.log_id.index, "it belongs to another log")
-        batches = [batch for batch in found.batches if batch.first > head.log_id.index]
-        return head, batches, _end(found), hashes.log_hash
+        batches = [batch for batch in recovered.batches if batch.first > head.log_id.index]
+        return head, batches, _last_log_id(recovered), hashes.log_hash
+
+    # Without a usable snapshot, the log must begin with the first entry.
     if start.index:
         raise CorruptSnapshot(directory, start.index, damaged, None)
-    return None, found.batches, _end(found), hashes.log_hash
+    return None, recovered.batches, _last_log_id(recovered), hashes.log_hash
 
 
-def _end(found: Recovered) -> LogId:
-    return LogId(Index(found.hashes.next_index - 1), found.hashes.term)
+def _last_log_id(recovered: Recovered) -> LogId:
+    return LogId(Index(recovered.hashes.next_index - 1), recovered.hashes.term)

@@ -12,7 +12,7 @@ server's own functions. A state that this release has built passes unchanged.
 
 Without its policy, a CRDT subtree consists of ordinary znodes with the same data.
 
-All members must compute the same state. So no decision depends on a setting, or on the order of a dictionary.
+All members must compute the same state, so no decision depends on a setting, or on the order of a dictionary.
 """
 
 from collections.abc import Iterator
@@ -68,7 +68,7 @@ class DroppedItem(NamedTuple):
         return not system.is_system_path(self.path)
 
     def __str__(self) -> str:
-        return f"{_shown(self.path)}: {self.what}, because {printable(self.reason)}; {self.remedy}"
+        return f"{_format_path(self.path)}: {self.what}, because {printable(self.reason)}; {self.remedy}"
 
 
 def validate(machine: Machine) -> list[DroppedItem]:
@@ -76,8 +76,8 @@ def validate(machine: Machine) -> list[DroppedItem]:
     `BootstrapError` if the state is impossible."""
     check_possible(machine)
     validation = _Validation(machine)
-    validation.check_znodes()
-    validation.check_system_znodes()
+    validation.repair_znodes()
+    validation.repair_system_znodes()
     tree = machine.tree
     tree.indexes.finish_loading()
     if tree.indexes.quotas is not None:  # ZooKeeper does not log the usage, and also counts it again when it starts
@@ -88,8 +88,9 @@ def validate(machine: Machine) -> list[DroppedItem]:
 
 def check_possible(machine: Machine) -> None:
     """Raise `BootstrapError` if the state has a value that neither coord nor ZooKeeper can have written."""
+    # `min` reports the same problem on every member, whatever the order of the znodes.
     problem = min(
-        chain(_impossible_znodes(machine), _impossible_leases(machine), _impossible_rest(machine)), default=""
+        chain(_impossible_znodes(machine), _impossible_leases(machine), _impossible_other_values(machine)), default=""
     )
     if problem:
         raise BootstrapError(
@@ -107,15 +108,15 @@ def _impossible_znodes(machine: Machine) -> Iterator[str]:
         # ZooKeeper takes this mzxid from the name of its dynamic file. The new cluster replaces it.
         mzxid = 0 if path == CONFIG_PATH else znode.mzxid
         if not (0 <= znode.czxid <= last and 0 <= mzxid <= last and 0 <= znode.pzxid <= last):
-            yield f"{_shown(path)} has a zxid that is negative, or after the last transaction ({last})"
+            yield f"{_format_path(path)} has a zxid that is negative, or after the last transaction ({last})"
         if not (0 <= znode.ctime_ms < _MAX_WALL_MS and 0 <= znode.mtime_ms < _MAX_WALL_MS):
-            yield f"{_shown(path)} has a time before 1970, or centuries in the future"
+            yield f"{_format_path(path)} has a time before 1970, or centuries in the future"
         if znode.renewed_ms > machine.clock_ms:
-            yield f"the TTL of {_shown(path)} begins in the future"
+            yield f"the TTL of {_format_path(path)} begins in the future"
         if znode.creates >= _MAX_COUNT:
-            yield f"{_shown(path)} has had {znode.creates:,} children"
+            yield f"{_format_path(path)} has had {znode.creates:,} children"
         if znode.owner and (znode.child_count or znode.expiry):
-            yield f"the ephemeral znode {_shown(path)} has children or a TTL, or is a container"
+            yield f"the ephemeral znode {_format_path(path)} has children or a TTL, or is a container"
 
 
 def _impossible_leases(machine: Machine) -> Iterator[str]:
@@ -124,7 +125,7 @@ def _impossible_leases(machine: Machine) -> Iterator[str]:
     owned = {(path, lease.id) for lease in leases.table.values() for path in lease.znodes}
     ephemerals = {(path, znode.owner) for path, znode in machine.znodes.items() if znode.owner}
     for path, _ in owned ^ ephemerals:
-        yield f"the ephemeral znode {_shown(path)} has not exactly one owner"
+        yield f"the ephemeral znode {_format_path(path)} has not exactly one owner"
     for lease in leases.table.values():
         if lease.ttl_ms > MAX_LEASE_TTL_MS or lease.deadline_ms > machine.clock_ms + lease.span_ms:
             yield f"the {lease.kind} {lease.id:#x} lasts longer than its timeout can"
@@ -133,7 +134,7 @@ def _impossible_leases(machine: Machine) -> Iterator[str]:
             yield f"the imported session {session:#x} does not exist"
 
 
-def _impossible_rest(machine: Machine) -> Iterator[str]:
+def _impossible_other_values(machine: Machine) -> Iterator[str]:
     """Yield a description of each impossible value outside the znodes and leases."""
     if machine.applied_index + INDEX_JUMP >= MAX_NUMBER // 2:
         yield f"no zxids are left after {machine.applied_index}"
@@ -156,8 +157,8 @@ class _Validation:
         self._accepted = Tree()
         """The system znodes that were accepted so far, as if an operator had created them in a new cluster."""
 
-    def check_znodes(self) -> None:
-        """Check the path, the ACL and the size of each znode."""
+    def repair_znodes(self) -> None:
+        """Drop the znodes with invalid paths, the invalid ACL entries, and the data that is too long."""
         paths = [ROOT]
         while paths:
             path = paths.pop()
@@ -175,6 +176,7 @@ class _Validation:
                 self._drop_data(path, reason, "divide the data among several znodes")
 
     def _restrict_acl(self, path: str) -> None:
+        """Drop the invalid and surplus entries of a znode's ACL. If none is left, only operators have access."""
         acl = self._znodes[path].acl
         kept = tuple(entry for entry in acl if is_storable((entry,)))[:MAX_ACL_ENTRIES]
         self._replace(path, acl=shared(kept or CLOSED))
@@ -182,19 +184,20 @@ class _Validation:
         reason = f"an ACL has 1 to {MAX_ACL_ENTRIES} entries with valid ids of world, ip, digest, sasl, x509 or app"
         self.dropped.append(DroppedItem(path, what, reason, "as an operator, set a valid ACL with `coord acl set`"))
 
-    def check_system_znodes(self) -> None:
-        """Check the znodes below /zookeeper: parents before their children, and the oldest siblings first."""
+    def repair_system_znodes(self) -> None:
+        """Repair or drop the znodes below /zookeeper: parents before their children, and the oldest siblings first."""
         for path in sorted(SYSTEM_PATHS):
-            self._check_permanent(path)
+            self._repair_permanent(path)
         paths = [SYSTEM_ROOT]
         while paths:
             path = paths.pop()
-            if path in SYSTEM_PATHS or self._check_created(path):
+            if path in SYSTEM_PATHS or self._repair_created(path):
                 children = self._znodes[path].children or ()
                 paths += sorted(children, key=lambda child: (self._znodes[child].czxid, child), reverse=True)
 
-    def _check_permanent(self, path: str) -> None:
-        """Check a znode that every cluster has. In ZooKeeper, a client may have created or written it."""
+    def _repair_permanent(self, path: str) -> None:
+        """Reset the owner, the expiry and the data of a znode that every cluster has. In ZooKeeper, a client may have
+        created or written it. The root keeps its data."""
         znode = self._znodes[path]
         fresh = self._accepted.znodes[path]
 
@@ -202,8 +205,9 @@ class _Validation:
             self._machine.leases.remove_znode(self._machine.leases.table[znode.owner], path)
         self._tree.indexes.expirable.pop(path, None)
         self._replace(path, owner=0, expiry=NO_EXPIRY, renewed_ms=0)
+
         data = znode.data or b""
-        # The new cluster replaces this data.
+        # ZooKeeper's list of servers is not reported as dropped, because the new cluster replaces it anyway.
         is_configuration = path == CONFIG_PATH and data.startswith((b"server.", b"version="))
         if path != ROOT and data != fresh.data and not is_configuration:
             # An ACL that a client chose for its own /zookeeper/ext must not hide the server's document.
@@ -212,20 +216,24 @@ class _Validation:
                 DroppedItem(path, _describe_data_size(znode), "this znode belongs to the server", _COPY_ELSEWHERE)
             )
 
-    def _check_created(self, path: str) -> bool:
-        """Check a system znode that a client has created. Return whether the znode stays."""
+    def _repair_created(self, path: str) -> bool:
+        """Drop a client's system znode, or only its data, if a server would refuse it. Return whether the znode
+        stays."""
         znode = self._znodes[path]
         remedy = _COPY_ELSEWHERE if system.parse_subtree(path) is None else _SET_AGAIN
         if znode.owner or znode.expiry not in (NO_EXPIRY, AUTOMATIC_EXPIRY):
-            code: Code | None = Code.BAD_ARGUMENTS
+            refusal: Code | None = Code.BAD_ARGUMENTS
         else:
-            code = self._refusal(path, znode.data)
-            if code and (znode.child_count or path.endswith(STATS)) and not self._refusal(path, None):
-                self._drop_data(path, explain_refusal(code, path), remedy)
-                code = None
-        if code:
-            self._drop_subtree(path, explain_refusal(code, path), remedy)
+            refusal = self._refusal(path, znode.data)
+            is_useful_without_data = znode.child_count > 0 or path.endswith(STATS)
+            if refusal and is_useful_without_data and not self._refusal(path, None):
+                self._drop_data(path, explain_refusal(refusal, path), remedy)
+                refusal = None
+        if refusal:
+            self._drop_subtree(path, explain_refusal(refusal, path), remedy)
             return False
+
+        # The remaining system znodes are checked against this one.
         parent_path = parent_of(path)
         childless = replace(self._znodes[path], children=None, child_count=0)
         self._accepted.add(path, childless, parent_path, self._accepted.znodes[parent_path], 0)
@@ -284,7 +292,7 @@ class _Validation:
             paths += self._znodes[path].children or ()
 
 
-def _shown(path: str) -> str:
+def _format_path(path: str) -> str:
     return printable(path if len(path) <= _SHOWN_CHARACTERS else f"{path[:_SHOWN_CHARACTERS]}…")
 
 

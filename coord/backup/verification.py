@@ -22,18 +22,18 @@ def verify(path: Path) -> str:
     Raises `StorageError` or `BackupError`, which name the first damaged file and offset.
     """
     if not path.is_dir():
-        return _describe(Backup(path))
+        return _load_and_describe(Backup(path))
     files = StoppedFiles(str(path))
     if IDENTITY_NAME not in files.names():
         raise NoBackup(f"{path} is neither a backup nor a member's data directory: a backup is one file")
     with closing(Survivor(files)) as survivor:
         if survivor.identity.integrity == Integrity.LOST:
             raise DamagedDirectory(files.directory, "the server has lost data, and has not restored that data yet")
-        _check_rest(files, survivor)
-        return _describe(survivor)
+        _check_remaining_files(files, survivor)
+        return _load_and_describe(survivor)
 
 
-def _describe(saved: SavedState) -> str:
+def _load_and_describe(saved: SavedState) -> str:
     machine = load(saved)
     description = f"cluster {saved.cluster:016x} up to zxid {saved.end.index}, {len(machine.znodes):,} znodes"
     if dropped := validate(machine):
@@ -41,7 +41,7 @@ def _describe(saved: SavedState) -> str:
     return description
 
 
-def _check_rest(files: ReadableFiles, survivor: Survivor) -> None:
+def _check_remaining_files(files: ReadableFiles, survivor: Survivor) -> None:
     """Check the files of a member that are not needed to load its state."""
     snapshots = files.subdirectory(SNAPSHOTS_NAME)
     for name in snapshots.names():

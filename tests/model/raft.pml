@@ -22,7 +22,7 @@
 mtype = {
     one_vote_per_term,                /* `server.Raft._on_request_vote` */
     candidate_is_up_to_date,          /* `log.Log.is_up_to_date` */
-    old_terms_are_ignored,            /* `server.Raft._settle_term` */
+    old_terms_are_ignored,            /* `server.Raft._handle_other_term` */
     reply_reports_the_disk,           /* `follower.Follower.finish_turn` */
     leader_counts_its_disk,           /* `leader.Leader._advance_commit` */
     leader_commits_its_term,          /* `leader.Leader._advance_commit` */
@@ -221,7 +221,7 @@ inline on_request_vote() {  /* `server.Raft._on_request_vote`, `follower.Followe
     END
 }
 
-inline on_vote_reply() {  /* `candidate.Candidate._count`, `quorum.is_quorum` */
+inline on_vote_reply() {  /* `candidate.Candidate._count_vote`, `quorum.is_quorum` */
     my.votes = my.votes | 1 << message.sender;
     WHEN(message.incarnation && RULE(vote_counts_if_intact)) my.lost_votes = my.lost_votes | 1 << message.sender END;
     WHEN(SIZE(my.votes ^ my.lost_votes) >= 2
@@ -329,7 +329,7 @@ inline end_recovery(number) {
     message.incarnation = my.peers[number].incarnation
 }
 
-inline answer_read() {  /* `leader.Leader._answer` */
+inline answer_read() {  /* `leader.Leader._answer_reads` */
     WITNESS(read_covers_a_commit_unknown_to_the_leader, committed_before_read > my.commit_index);
     WITNESS(read_needs_no_round, read_state == Waiting);
     WITNESS(lost_member_reads, members[read_asker].is_lost);

@@ -51,16 +51,21 @@ def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Virt
         raise BootstrapError(f"zxid {zxid:#x} has an impossibly high epoch: are these ZooKeeper's files?")
     if ROOT not in tree.znodes:
         raise BootstrapError("a transaction deletes the root, which ZooKeeper refuses: are these ZooKeeper's files?")
+
     # The state has the first feature level, so that all releases compute the same state. The first leader raises it.
     state = ReplicatedState(applied_index=zxid, cluster=ClusterIdentity(1, secret=b""))
-    own = state.tree.znodes
-    state.tree.replace_znodes({path: old.converted or _znode(path, old) for path, old in tree.znodes.items()})
+    system_znodes = state.tree.znodes
+    state.tree.replace_znodes({path: old.converted or _convert_znode(path, old) for path, old in tree.znodes.items()})
     for path, znode in state.tree.znodes.items():
         state.tree.indexes.track(path, znode)
-    _add_own(state.tree, {path: own[path] for path in sorted(SYSTEM_PATHS) if path not in tree.znodes})
+    _add_system_znodes(
+        state.tree, {path: system_znodes[path] for path in sorted(SYSTEM_PATHS) if path not in tree.znodes}
+    )
     znodes = state.tree.znodes
     child_count = sum(znode.child_count for znode in znodes.values())
     assert child_count == len(znodes) - 1, "each znode except the root has a parent"
+
+    # Import the sessions, with their ephemeral znodes in the order of creation.
     # An owner without a session belongs to a session that ended while the snapshot was written. It is not marked as
     # imported, and so ends with the first entry of the new cluster.
     state.leases.imported = {session for session, timeout_ms in tree.sessions.items() if session and timeout_ms > 0}
@@ -69,6 +74,7 @@ def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Virt
         state.leases.restore(lease, deadline_ms=0)
         for path in sorted(tree.ephemerals.get(session, {}), key=lambda path: (tree.znodes[path].czxid, path)):
             state.leases.add_znode(lease, path)
+
     state.tree.indexes.sizes = Sizes.of(znodes)
     machine = machine_without_clients()
     machine.adopt(state)
@@ -80,16 +86,20 @@ def cache_results(tree: OldTree) -> None:
     tree.digest()
     for path, old in tree.znodes.items():
         if old.acl is not None:
-            _znode(path, old)
+            _convert_znode(path, old)
 
 
-def _znode(path: str, old: OldZnode) -> Znode:
+def _convert_znode(path: str, old: OldZnode) -> Znode:
+    """Return a znode in coord's form, and cache it in `old.converted` if it has no children. Raises `BootstrapError` if
+    its ACL is missing."""
     if old.acl is None:
         raise BootstrapError(
             f"the ACL of {path} is neither in the snapshot nor in a log: logs are missing, or ZooKeeper has lost it "
             "(ZOOKEEPER-4846). Use the data of another server of the ensemble. If an older snapshot and all later "
             "logs exist, you can also use a copy of this directory without the newest snapshot"
         )
+
+    # ZooKeeper's owner field also marks containers and encodes TTLs.
     owner = 0
     expiry = NO_EXPIRY
     if old.owner == CONTAINER:
@@ -98,6 +108,7 @@ def _znode(path: str, old: OldZnode) -> Znode:
         owner = old.owner
     elif old.owner:
         expiry = Expiry(decode_ttl(old.owner) or NO_EXPIRY)
+
     znode = Znode(
         data=old.data,
         acl=old.acl,
@@ -114,12 +125,12 @@ def _znode(path: str, old: OldZnode) -> Znode:
         children=dict.fromkeys(sorted(old.children)) if old.children else None,
         child_count=len(old.children),
     )
-    if not old.children:  # a machine changes the children of a znode in place
+    if not old.children:  # a parent cannot be reused, because a machine changes its `children` in place
         old.converted = znode
     return znode
 
 
-def _add_own(tree: Tree, fresh: dict[str, Znode]) -> None:
+def _add_system_znodes(tree: Tree, fresh: dict[str, Znode]) -> None:
     """Add the znodes that a new coord tree has and ZooKeeper's tree lacks, without counting them as creates."""
     for path, znode in fresh.items():
         tree.znodes[path] = znode

@@ -25,7 +25,7 @@ class Peer(NamedTuple):
 
     id: int
     election: Address
-    """Address at which the server listens as long as it runs, also without a quorum."""
+    """Address at which the server listens as long as it runs, even without a quorum."""
     has_vote: bool
 
 
@@ -55,16 +55,19 @@ class Ensemble:
     def read(self) -> None:
         """Read what is new in the directories. Raises `DamagedFile`, `BootstrapError` and `OSError`; the next call then
         starts from the snapshots."""
-        earlier = [server.found for server in self.servers]
+        earlier_trees = [server.found for server in self.servers]
         self.servers = []
-        listed = [ServerFiles(data, logs) for data, logs in self._directories]
-        alone = [files for files in listed if files.epoch is None]
-        if len(listed) > 1 and alone:
+
+        server_files = [ServerFiles(data, logs) for data, logs in self._directories]
+        standalone = [files for files in server_files if files.is_standalone]
+        if len(server_files) > 1 and standalone:
             raise BootstrapError(
-                f"{alone[0].directory} has no file currentEpoch, so it is not from an ensemble: name only one directory"
-                " for a standalone server, or copy the whole dataDir"
+                f"{standalone[0].directory} has no file currentEpoch, so it is not from an ensemble: name only one"
+                " directory for a standalone server, or copy the whole dataDir"
             )
-        self.servers = [EnsembleServer(files, files.read(earlier.pop(0) if earlier else None)) for files in listed]
+        self.servers = [
+            EnsembleServer(files, files.read(earlier_trees.pop(0) if earlier_trees else None)) for files in server_files
+        ]
 
     @property
     def newest(self) -> EnsembleServer:
@@ -76,20 +79,27 @@ class Ensemble:
     @property
     def peers(self) -> list[Peer]:
         """The servers of the ensemble; empty for a standalone server, and if no snapshot lists them."""
-        configurations = [server.configuration for server in (self.newest, *self.servers)]
-        return [] if self.newest.files.epoch is None else peers_in(next(filter(None, configurations), ""))
+        if self.newest.files.is_standalone:
+            return []
+        for server in (self.newest, *self.servers):
+            if server.configuration:
+                return peers_in(server.configuration)
+        return []
 
     def missing_majority(self) -> str:
-        """Return why the directories may lack acknowledged writes, or "" if they are those of a majority."""
-        if self.newest.files.epoch is None:
+        """Return why the directories may lack acknowledged writes, or "" if they come from a majority."""
+        if self.newest.files.is_standalone:
             return ""
         present = {server.files.server_id for server in self.servers} - {None}
         voters = {peer.id for peer in self.peers if peer.has_vote}
         remedy = "name the dataDir of each server, with its file myid"
         if not voters:  # the size of the ensemble is unknown, and it is at least three
             return "" if len(present) > 1 else f"one server of an ensemble may lack acknowledged writes: {remedy}"
-        has_groups = re.search(r"^group\.", self.newest.configuration, re.MULTILINE)  # a quorum may be a minority
-        if present >= voters or (2 * len(present & voters) > len(voters) and not has_groups):
+
+        # With hierarchical groups a quorum may be a minority, so only all voters together are sure to have every write.
+        has_groups = re.search(r"^group\.", self.newest.configuration, re.MULTILINE)
+        has_majority = 2 * len(present & voters) > len(voters)
+        if present >= voters or (has_majority and not has_groups):
             return ""
         missing = ", ".join(map(str, sorted(voters - present)))
         return f"acknowledged writes may be only on ZooKeeper's other servers ({missing}): {remedy}"

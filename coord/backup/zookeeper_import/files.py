@@ -82,18 +82,20 @@ class ServerFiles:
 
     def __init__(self, data: Path, logs: Path | None) -> None:
         """List the files in the server's dataDir, and in its dataLogDir if it has one. Raises `BootstrapError`."""
-        self.directory = _directory(data)
-        self.log_directory = self.directory if logs is None else _directory(logs)
-        self.epoch = _number_in(self.directory / "currentEpoch")
+        self.directory = _find_version_directory(data)
+        self.log_directory = self.directory if logs is None else _find_version_directory(logs)
+        self.epoch = _read_number(self.directory / "currentEpoch")
         """Epoch of the last leader whose log the server has adopted; None for a standalone server."""
-        self.server_id = None if self.epoch is None else _number_in(self.directory.resolve().parent / "myid")
+        self.server_id = None if self.epoch is None else _read_number(self.directory.resolve().parent / "myid")
         """Id of the server in its ensemble; None without the file `myid`. A standalone server of ZooKeeper 3.4 ignores
         that file, and Debian's package fills it with a sentence."""
-        names = _names(self.directory)
+
+        names = _list_names(self.directory)
         self._snapshots = sorted(
             [(int(match[1], 16), match[0]) for name in names if (match := _SNAPSHOT.fullmatch(name))], reverse=True
         )
-        self._logs = _logs_in(self.log_directory)
+        self._logs = _list_logs(self.log_directory)
+
         if not self._snapshots and not self._has_first_log():
             raise BootstrapError(
                 f"{self.directory} has no snapshot, and no log with the first transaction: name the dataDir from"
@@ -105,46 +107,58 @@ class ServerFiles:
                 f"snapshot, give --log-dir {self.directory}"
             )
 
+    @property
+    def is_standalone(self) -> bool:
+        """Whether the server runs without an ensemble. Such a server has no file `currentEpoch`."""
+        return self.epoch is None
+
     def _has_first_log(self) -> bool:
-        """Return whether the logs begin with the first transaction. Before a later epoch, logs may be missing. The
-        epoch 1 needs the file `currentEpoch`, or a dataLogDir of an ensemble would pass for a standalone server."""
+        """Return whether the logs begin with the first transaction: zxid 1, or in an ensemble the first zxid of epoch
+        1.
+
+        The start of a later epoch does not count, because earlier logs may be missing. Epoch 1 counts only with the
+        file `currentEpoch`, or an ensemble's dataLogDir would pass for a standalone server.
+        """
         first = self._logs[0][0] if self._logs else None
-        return first == 1 or (first == (1 << EPOCH_BITS) + 1 and self.epoch is not None)
+        return first == 1 or (first == (1 << EPOCH_BITS) + 1 and not self.is_standalone)
 
     def current_log(self) -> Path | None:
         """Return the log that is the newest now, or None if there is no log."""
-        logs = _logs_in(self.log_directory)
+        logs = _list_logs(self.log_directory)
         return self.log_directory / logs[-1][1] if logs else None
 
     def read(self, earlier: LoadedTree | None = None) -> LoadedTree:
         """Load the tree. Raises `DamagedFile`, and `BootstrapError` if a file is missing.
 
         `earlier` is an earlier result for the same server. If possible, it is continued and returned, and only the rest
-        of the log is read. The caller must not use it otherwise, also not after an error.
+        of the log is read. The caller must not use it otherwise, not even after an error.
         """
-        if earlier is not None and self._continue(earlier):
+        if earlier is not None and self._catch_up(earlier):
             return earlier
-        found, unfinished = self._read_snapshot()
-        self._read_logs(found)
-        reached = max(unfinished, found.fuzzy_end.zxid if found.fuzzy_end is not None else 0)
-        if found.zxid < reached:
-            raise BootstrapError(
-                f"{self.log_directory}: the logs end with zxid {found.zxid:#x}, and a snapshot has data from"
-                f" {reached:#x}: logs are missing (does the server have a dataLogDir? Name it with --log-dir)"
-            )
-        return found
 
-    def _continue(self, found: LoadedTree) -> bool:
+        loaded, unfinished_zxid = self._read_newest_snapshot()
+        self._read_logs(loaded)
+
+        # Any snapshot, even an unfinished one, proves that the server got this far.
+        required_zxid = max(unfinished_zxid, loaded.fuzzy_end.zxid if loaded.fuzzy_end is not None else 0)
+        if loaded.zxid < required_zxid:
+            raise BootstrapError(
+                f"{self.log_directory}: the logs end with zxid {loaded.zxid:#x}, and a snapshot has data from"
+                f" {required_zxid:#x}: logs are missing (does the server have a dataLogDir? Name it with --log-dir)"
+            )
+        return loaded
+
+    def _catch_up(self, loaded: LoadedTree) -> bool:
         """Apply the transactions that were logged since the tree was read. Return False if the files do not continue
         that tree."""
-        if found.epoch != self.epoch:
+        if loaded.epoch != self.epoch:
             return False
-        with suppress(DamagedFile, MalformedFile, OSError):  # a real damage is reported when all files are read again
-            if found.bookmark is not None and not self._is_unchanged(found.bookmark, found.log_times):
+        with suppress(DamagedFile, MalformedFile, OSError):  # real damage is reported when all files are read again
+            if loaded.bookmark is not None and not self._is_unchanged(loaded.bookmark, loaded.log_times):
                 return False
-            found.warnings.clear()
-            self._read_logs(found)
-            return all(found.zxid >= zxid for zxid, _ in self._snapshots)
+            loaded.warnings.clear()
+            self._read_logs(loaded)
+            return all(loaded.zxid >= zxid for zxid, _ in self._snapshots)
         return False
 
     def _is_unchanged(self, bookmark: _Bookmark, log_times: dict[str, int]) -> bool:
@@ -158,27 +172,27 @@ class ServerFiles:
     def _read_mtime_ns(self, log: str) -> int:
         return (self.log_directory / log).stat().st_mtime_ns
 
-    def _read_snapshot(self) -> tuple[LoadedTree, int]:
+    def _read_newest_snapshot(self) -> tuple[LoadedTree, int]:
         """Load the newest complete snapshot, or else an empty tree. Returns the tree, and the highest zxid of a newer,
         incomplete snapshot (0 if there is no such snapshot)."""
         unfinished: list[int] = []
         warnings: list[str] = []
         for zxid, name in self._snapshots:
             try:
-                found = self._read_one(zxid, name)
+                loaded = self._read_snapshot_file(zxid, name)
             except IncompleteSnapshot:
                 warnings.append(f"{self.directory / name} was not finished and is skipped, as ZooKeeper does")
                 unfinished.append(zxid)
                 continue
             except MalformedFile as error:
                 raise DamagedFile(str(self.directory), name, error.offset, f"{error.what}: {REMEDY}") from None
-            found.warnings += warnings
-            return found, max(unfinished, default=0)
+            loaded.warnings += warnings
+            return loaded, max(unfinished, default=0)
         if not self._has_first_log():
             raise BootstrapError(f"{self.directory}: no snapshot was ever finished; {REMEDY}")
         return LoadedTree(OldTree.empty(), 0, None, self.epoch, None, warnings=warnings), max(unfinished, default=0)
 
-    def _read_one(self, zxid: int, name: str) -> LoadedTree:
+    def _read_snapshot_file(self, zxid: int, name: str) -> LoadedTree:
         path = self.directory / name
         if name.endswith(".snappy"):
             raise BootstrapError(
@@ -191,50 +205,52 @@ class ServerFiles:
         digest = None if fuzzy_end is None else fuzzy_end.digest
         return LoadedTree(tree, zxid, path, self.epoch, fuzzy_end, recorded_digest=digest)
 
-    def _read_logs(self, found: LoadedTree) -> None:
-        """Apply the transactions after `found.zxid`."""
-        found.log_times = {name: self._read_mtime_ns(name) for _, name in self._logs}
-        needed = self._find_needed_logs(found)
+    def _read_logs(self, loaded: LoadedTree) -> None:
+        """Apply the transactions after `loaded.zxid`."""
+        loaded.log_times = {name: self._read_mtime_ns(name) for _, name in self._logs}
+        needed = self._find_needed_logs(loaded)
         if not needed:
-            found.warnings.append(f"{self.log_directory} has no log: writes after the snapshot are not imported")
+            loaded.warnings.append(f"{self.log_directory} has no log: writes after the snapshot are not imported")
         for name, start in needed:
             log = TransactionLogFile.read(self.log_directory / name, start)
             try:
-                _apply_log(found, name, log)
+                _apply_log(loaded, name, log)
             except MalformedFile as error:
                 what = f"{error.what}: {REMEDY}"
                 raise DamagedFile(str(self.log_directory), name, start + error.offset, what) from None
             if log.torn_at is not None:
-                found.warnings.append(
+                loaded.warnings.append(
                     f"{self.log_directory / name}: the last transaction, at offset {log.torn_at}, was not finished and"
                     " is left out, as ZooKeeper does; it was never acknowledged to a client"
                 )
 
-    def _find_needed_logs(self, found: LoadedTree) -> list[tuple[str, int]]:
-        """Return the names of the logs that may have transactions after `found.zxid`, each with the offset at which to
+    def _find_needed_logs(self, loaded: LoadedTree) -> list[tuple[str, int]]:
+        """Return the names of the logs that may have transactions after `loaded.zxid`, each with the offset at which to
         begin."""
-        first = max([zxid for zxid, _ in self._logs if zxid <= found.zxid], default=0)
-        starts = {} if found.bookmark is None else {found.bookmark.name: found.bookmark.offset}
+        first = max([zxid for zxid, _ in self._logs if zxid <= loaded.zxid], default=0)
+        starts = {} if loaded.bookmark is None else {loaded.bookmark.name: loaded.bookmark.offset}
         return [(name, starts.get(name, 0)) for zxid, name in self._logs if zxid >= first]
 
 
-def _apply_log(found: LoadedTree, name: str, log: TransactionLogFile) -> None:
-    """Apply the transactions of one log that come after `found.zxid`. Raises `MalformedFile`."""
-    snapshot_end = found.fuzzy_end.zxid if found.fuzzy_end is not None else 0
+def _apply_log(loaded: LoadedTree, name: str, log: TransactionLogFile) -> None:
+    """Apply the transactions of one log that come after `loaded.zxid`. Raises `MalformedFile`."""
+    snapshot_end = loaded.fuzzy_end.zxid if loaded.fuzzy_end is not None else 0
     for offset, transaction in log.transactions():
         zxid = transaction.zxid
-        found.bookmark = _Bookmark(name, offset, zxid)
-        if zxid <= found.zxid:
+        loaded.bookmark = _Bookmark(name, offset, zxid)
+        if zxid <= loaded.zxid:
             continue
-        if not _follows(zxid, found.zxid):
-            what = f"zxid {zxid:#x} after {found.zxid:#x}: the transactions between them are missing"
+        if not _follows(zxid, loaded.zxid):
+            what = f"zxid {zxid:#x} after {loaded.zxid:#x}: the transactions between them are missing"
             raise MalformedFile(offset - log.start, what)
-        digest = transaction.apply_to(found.tree)
+
+        digest = transaction.apply_to(loaded.tree)
         # An error changes nothing. The snapshot's digest covers the transactions up to the snapshot's end.
-        if transaction.type != Type.ERROR and (zxid > snapshot_end or (zxid == snapshot_end and digest is not None)):
-            found.recorded_digest = digest
-        found.zxid = zxid
-        found.transactions += 1
+        supersedes_digest = zxid > snapshot_end or (zxid == snapshot_end and digest is not None)
+        if supersedes_digest and transaction.type != Type.ERROR:
+            loaded.recorded_digest = digest
+        loaded.zxid = zxid
+        loaded.transactions += 1
 
 
 def _follows(zxid: int, last: int) -> bool:
@@ -244,14 +260,16 @@ def _follows(zxid: int, last: int) -> bool:
     >>> _follows(0x1_0000_0008, 0x1_0000_0007), _follows(0x5_0000_0001, 0x1_0000_0007), _follows(9, 7)
     (True, True, False)
     """
-    return zxid == last + 1 or (zxid >> EPOCH_BITS > last >> EPOCH_BITS and zxid & ((1 << EPOCH_BITS) - 1) == 1)
+    is_later_epoch = zxid >> EPOCH_BITS > last >> EPOCH_BITS
+    counter = zxid & ((1 << EPOCH_BITS) - 1)
+    return zxid == last + 1 or (is_later_epoch and counter == 1)
 
 
-def _directory(given: Path) -> Path:
+def _find_version_directory(given: Path) -> Path:
     return given / VERSION_DIRECTORY if (given / VERSION_DIRECTORY).is_dir() else given
 
 
-def _number_in(path: Path) -> int | None:
+def _read_number(path: Path) -> int | None:
     """Return the number that a text file contains, or None if the file does not exist."""
     try:
         return int(path.read_bytes())
@@ -261,10 +279,10 @@ def _number_in(path: Path) -> int | None:
         raise BootstrapError(f"{path} does not contain a number: {REMEDY}") from None
 
 
-def _logs_in(directory: Path) -> list[tuple[int, str]]:
+def _list_logs(directory: Path) -> list[tuple[int, str]]:
     """Return the first zxid and the name of each log, the oldest first."""
-    return sorted((int(match[1], 16), match[0]) for name in _names(directory) if (match := _LOG.fullmatch(name)))
+    return sorted((int(match[1], 16), match[0]) for name in _list_names(directory) if (match := _LOG.fullmatch(name)))
 
 
-def _names(directory: Path) -> list[str]:
+def _list_names(directory: Path) -> list[str]:
     return sorted(path.name for path in directory.iterdir()) if directory.is_dir() else []

@@ -35,7 +35,7 @@ class Fields:
         self.end = len(content) if end is None else end
 
     @property
-    def left(self) -> int:
+    def remaining_bytes(self) -> int:
         """Number of bytes that are not read yet."""
         return self.end - self.offset
 

@@ -26,10 +26,10 @@ FILE_HEADER: Final = Struct(">4siq")
 ENTRY_HEAD: Final = Struct(">qi")
 END: Final = b"B"
 
-_SMALLEST: Final = ENTRY_HEAD.size + 32 + len(END)
+_MIN_ENTRY_BYTES: Final = ENTRY_HEAD.size + 32 + len(END)
 """Size of an entry with only a header."""
 
-_CHUNK: Final = bytes(256 * 1024)
+_ZERO_CHUNK: Final = bytes(256 * 1024)
 """Zeros with which a file is compared, piece by piece. `rstrip` would take 0.1 s for the usual padding."""
 
 
@@ -50,27 +50,31 @@ class TransactionLogFile:
         chunks = []
         with path.open("rb") as file:
             file.seek(start)
-            while chunk := file.read(len(_CHUNK)):
-                chunks.append(_CHUNK if chunk == _CHUNK else chunk)
-        while len(chunks) > 1 and _CHUNK.startswith(chunks[-1]) and _CHUNK.startswith(chunks[-2]):
+            while chunk := file.read(len(_ZERO_CHUNK)):
+                chunks.append(_ZERO_CHUNK if chunk == _ZERO_CHUNK else chunk)  # the padding shares one object
+
+        # Drop the padding, except for one chunk of zeros.
+        while len(chunks) > 1 and _ZERO_CHUNK.startswith(chunks[-1]) and _ZERO_CHUNK.startswith(chunks[-2]):
             chunks.pop()
         return cls(b"".join(chunks), start)
 
     def transactions(self) -> Iterator[tuple[int, LoggedTransaction]]:
         """Yield each transaction with its offset in the file. Raises `MalformedFile`, with an offset in `content`."""
         content = self.content
-        written = len(content.rstrip(b"\0"))
-        if not written:
+        padding_start = len(content.rstrip(b"\0"))
+        if not padding_start:
             self.torn_at = self.start  # the server crashed before it wrote the file header
             return
+
         offset = 0
         if not self.start:
             _check_header(content)
             offset = FILE_HEADER.size
-        while offset < written:
-            end = _find_entry_end(content, offset, written)
+
+        while offset < padding_start:
+            end = _find_entry_end(content, offset, padding_start)
             if end is None:
-                if _hides_an_entry(content[:written], offset):
+                if _has_complete_entry(content[:padding_start], offset):
                     raise MalformedFile(offset, "a transaction has a wrong length")
                 self.torn_at = self.start + offset
                 return
@@ -82,7 +86,7 @@ def zxid_at(path: Path, offset: int) -> int:
     """Return the zxid of the entry at `offset`, without checking the entry. Raises `OSError` and `MalformedFile`."""
     with path.open("rb") as file:
         file.seek(offset)
-        return read_transaction(Fields(file.read(_SMALLEST), ENTRY_HEAD.size)).zxid
+        return read_transaction(Fields(file.read(_MIN_ENTRY_BYTES), ENTRY_HEAD.size)).zxid
 
 
 def _check_header(content: bytes) -> None:
@@ -95,19 +99,22 @@ def _check_header(content: bytes) -> None:
         raise MalformedFile(4, f"a transaction log of version {version}; ZooKeeper 3.4 to 3.9 have {VERSION}")
 
 
-def _find_entry_end(content: bytes, offset: int, written: int) -> int | None:
-    """Return the end of the entry at `offset`, or None if the entry is unfinished. After `written` there are only
+def _find_entry_end(content: bytes, offset: int, padding_start: int) -> int | None:
+    """Return the end of the entry at `offset`, or None if the entry is unfinished. After `padding_start` there are only
     zeros. Raises `MalformedFile`."""
     begin = offset + ENTRY_HEAD.size
     if begin > len(content):
         return None
     checksum, length = ENTRY_HEAD.unpack_from(content, offset)
     end: int = begin + length + len(END)
-    if length <= 0 and (length < 0 or begin < written):
+
+    is_followed_by_data = begin < padding_start
+    if length < 0 or (length == 0 and is_followed_by_data):
         what = "data follows the padding of zeros" if not checksum and not length else f"a length of {length}"
         raise MalformedFile(offset, what)
-    if end > written:
+    if end > padding_start:
         return None
+
     mark = content[end - len(END) : end]
     if mark != END:
         raise MalformedFile(offset, f"a transaction that ends with {mark!r}, not with {END!r}")
@@ -116,25 +123,28 @@ def _find_entry_end(content: bytes, offset: int, written: int) -> int | None:
     return end
 
 
-def _hides_an_entry(content: bytes, offset: int) -> bool:
+def _has_complete_entry(content: bytes, offset: int) -> bool:
     """Whether there is a complete entry at `offset` with a wrong length, or a complete entry after it."""
     view = memoryview(content)
     begin = offset + ENTRY_HEAD.size
     checksum, _ = ENTRY_HEAD.unpack_from(content.ljust(begin, b"\0"), offset)
-    done = begin
-    so_far = 1
-    while (mark := content.find(END, done)) >= 0:
-        so_far = adler32(view[done:mark], so_far)
-        if so_far == checksum and mark > begin:
+
+    # Try each "B" as the entry's real end. If the checksum matches there, only the length is damaged.
+    checked_until = begin
+    running_checksum = 1  # the initial value of Adler-32
+    while (end_mark := content.find(END, checked_until)) >= 0:
+        running_checksum = adler32(view[checked_until:end_mark], running_checksum)
+        if running_checksum == checksum and end_mark > begin:
             return True
-        done = mark + 1
-        so_far = adler32(END, so_far)
-    # The upper half of each checksum is zero.
-    place = offset
-    while (place := content.find(b"\0\0\0\0", place + 1)) >= 0 and place + _SMALLEST <= len(content):
-        checksum, length = ENTRY_HEAD.unpack_from(content, place)
-        end = place + ENTRY_HEAD.size + length
-        is_one = checksum and length > 0 and content[end : end + 1] == END
-        if is_one and adler32(view[place + ENTRY_HEAD.size : end]) == checksum:
+        checked_until = end_mark + 1
+        running_checksum = adler32(END, running_checksum)
+
+    # Look for a later entry. Each entry begins with four zero bytes: the upper half of its checksum field.
+    candidate = offset
+    while (candidate := content.find(b"\0\0\0\0", candidate + 1)) >= 0 and candidate + _MIN_ENTRY_BYTES <= len(content):
+        checksum, length = ENTRY_HEAD.unpack_from(content, candidate)
+        end = candidate + ENTRY_HEAD.size + length
+        looks_like_entry = checksum and length > 0 and content[end : end + 1] == END
+        if looks_like_entry and adler32(view[candidate + ENTRY_HEAD.size : end]) == checksum:
             return True
     return False

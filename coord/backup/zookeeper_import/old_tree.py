@@ -1,8 +1,8 @@
 """ZooKeeper's tree, and the effect of its transactions.
 
 ZooKeeper's snapshots are fuzzy: the tree changes while a snapshot is written, so some znodes already have later changes
-and others do not. All these changes are in the logs as well, and are applied again. So it is no error if a change is
-already present, and version numbers never decrease, as in ZooKeeper's `DataTree`.
+and others do not. All these changes are in the logs as well, and are applied again. So it is not an error if a change
+is already present, and version numbers never decrease, as in ZooKeeper's `DataTree`.
 
 One rule differs from ZooKeeper: a create replaces an existing znode, and a delete also removes everything below it. The
 znodes that the snapshot has at such a path are from later transactions, which the log applies again. ZooKeeper keeps
@@ -122,7 +122,8 @@ class OldTree:
     def create(
         self, path: str, data: bytes | None, acl: Acl, owner: int, parent_cversion: int, zxid: int, time_ms: int
     ) -> None:
-        parent = self._to_change(parent_of(path))
+        """Apply a create. It replaces an existing znode and its descendants: see the module's docstring."""
+        parent = self._prepare_change(parent_of(path))
         if parent is None:
             return  # the parent was deleted before the snapshot reached it
         if parent_cversion > parent.cversion:
@@ -146,7 +147,7 @@ class OldTree:
         self._index_ephemeral(path, owner)
 
     def delete(self, path: str, zxid: int) -> None:
-        parent = self._to_change(parent_of(path))
+        parent = self._prepare_change(parent_of(path))
         if parent is None:
             return
         self._remove(path)
@@ -154,7 +155,7 @@ class OldTree:
         parent.pzxid = max(parent.pzxid, zxid)
 
     def set_data(self, path: str, data: bytes | None, version: int, zxid: int, time_ms: int) -> None:
-        znode = self._to_change(path)
+        znode = self._prepare_change(path)
         if znode is not None:
             znode.data = data
             znode.version = version
@@ -162,7 +163,7 @@ class OldTree:
             znode.mtime = time_ms
 
     def set_acl(self, path: str, acl: Acl, version: int) -> None:
-        znode = self._to_change(path)
+        znode = self._prepare_change(path)
         if znode is not None:
             znode.acl = acl
             znode.aversion = version
@@ -180,6 +181,7 @@ class OldTree:
         return sum(self._digests()) & 0xFFFF_FFFF_FFFF_FFFF
 
     def _digests(self) -> Iterator[int]:
+        """Yield each znode's part of the digest, and cache it in the znode."""
         for path, znode in self.znodes.items():
             if znode.digest is None and not path.startswith(_SYSTEM):
                 start = crc32(znode.data or b"", crc32(b"" if path == "/" else path.encode()))
@@ -188,7 +190,7 @@ class OldTree:
                 znode.digest = crc32(_DIGESTED.pack(*numbers, *versions, znode.owner), start)
             yield znode.digest or 0
 
-    def _to_change(self, path: str) -> OldZnode | None:
+    def _prepare_change(self, path: str) -> OldZnode | None:
         """Return the znode that the caller will change, without its cached results; None if it does not exist."""
         znode = self.znodes.get(path)
         if znode is not None:

@@ -3,9 +3,9 @@
 ZooKeeper does not lock its directories, and a server opens its log only for its first write. So there are three signs,
 each for servers that the other signs miss:
 
-    an open log        any process of this kernel, also in another container, if the importing user owns the log
+    an open log        any process of this kernel, even in another container, if the importing user owns the log
     a command line     any visible process, also an idle server or a server of another user
-    an election port   any server of an ensemble, also on another machine, or if the files are a copy
+    an election port   any server of an ensemble, even on another machine, or if the files are a copy
 
 An idle standalone server in another container shows no sign, and neither does a standalone server on another machine.
 """
@@ -26,25 +26,25 @@ from coord_protocol.address import Address
 from coord_protocol.dns import SHORT_LOOKUP_TIMEOUT, connect_blocking, in_daemon_thread
 
 PROBE_SECONDS: Final = 0.25
-"""Time for connecting to an election port. It adds to the pause if a host does not answer at all. So does a slow
-look-up, but without its answer the import would overlook a server that runs."""
+"""Timeout for connecting to an election port. It adds to the migration's pause if a host does not answer at all. A slow
+DNS lookup adds to the pause too, but without its answer the import would overlook a running server."""
 
 _MAIN_CLASSES: Final = (".QuorumPeerMain", ".ZooKeeperServerMain")
 
 
-def signs_of_life(ensemble: Ensemble, own_ports: Collection[int]) -> Iterator[str]:
+def find_running_signs(ensemble: Ensemble, own_ports: Collection[int]) -> Iterator[str]:
     """Yield a description of each sign that a server of the ensemble runs.
 
     `own_ports` are the peer ports of the new cluster. They are not probed, because other members may have started.
     """
     for server in ensemble.servers:
-        yield from _local_signs(server.files)
+        yield from _find_local_signs(server.files)
     addresses = [peer.election for peer in ensemble.peers if peer.election.port not in own_ports]
     for address in _find_listening(addresses):
         yield f"its election port {address} accepts connections"
 
 
-def _local_signs(files: ServerFiles) -> Iterator[str]:
+def _find_local_signs(files: ServerFiles) -> Iterator[str]:
     log = files.current_log()
     if log is not None and has_writer(log):
         yield f"a process has {log} open for writing"
@@ -57,6 +57,7 @@ def _local_signs(files: ServerFiles) -> Iterator[str]:
 
 def _find_data_directory(program: Program) -> Path | None:
     """Return the dataDir of a ZooKeeper server, or None for another program. Raises `OSError`."""
+    # The main class is followed either by the path of zoo.cfg, or by a port and the dataDir.
     match list(dropwhile(lambda argument: not argument.endswith(_MAIN_CLASSES), program.arguments)):
         case [_, configuration] if program.file(configuration).is_file():
             name = _data_directory_in(program.file(configuration).read_text(errors="replace"))

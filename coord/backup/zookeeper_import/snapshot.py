@@ -76,27 +76,48 @@ def read_snapshot(content: bytes, tree: OldTree) -> FuzzyEnd | None:
     magic, version, _ = FILE_HEADER.unpack_from(content, fields.take(FILE_HEADER.size))
     if magic != MAGIC or version != VERSION:
         raise MalformedFile(0, f"not a snapshot: it begins with {magic!r} and version {version}")
-    for _ in range(fields.int32()):
+
+    session_count = fields.int32()
+    for _ in range(session_count):
         session = fields.int64()
         tree.sessions[session] = fields.int32()
+
     acls: dict[int, Acl] = {OPEN_ACL: OPEN}
-    for _ in range(fields.int32()):
+    acl_count = fields.int32()
+    for _ in range(acl_count):
         number = fields.int64()
         acls[number] = shared(fields.acl())
+
     _read_znodes(fields, acls, tree)
-    if not fields.left:
-        raise IncompleteSnapshot  # the end marker of the znodes looks like the end of a seal
+    if not fields.remaining_bytes:
+        # The file ends before its seal. `unpack` cannot tell, because the znodes and a seal both end with "/".
+        raise IncompleteSnapshot
     _check_seal(fields)
+
+    return _read_trailer(fields)
+
+
+def _read_trailer(fields: Fields) -> FuzzyEnd | None:
+    """Read the two optional sections after the znodes: the digest and the last zxid. Return None if neither records
+    the snapshot's end.
+
+    The sections have no tags, so only the remaining length shows which of them are present.
+    """
     fuzzy_end = None
-    if fields.left not in (0, _ZXID_BYTES + _SEAL_BYTES):
+    has_only_zxid = fields.remaining_bytes == _ZXID_BYTES + _SEAL_BYTES
+    has_digest = fields.remaining_bytes > 0 and not has_only_zxid
+    if has_digest:
         fuzzy_end = _read_digest(fields)
         _check_seal(fields)
-    if fields.left:
-        last = fields.int64()
+
+    has_zxid = fields.remaining_bytes > 0
+    if has_zxid:
+        last_zxid = fields.int64()
         _check_seal(fields)
-        fuzzy_end = fuzzy_end or FuzzyEnd(last, None)
-    if fields.left:
-        raise MalformedFile(fields.offset, f"{fields.left} bytes are left over")
+        fuzzy_end = fuzzy_end or FuzzyEnd(last_zxid, None)
+
+    if fields.remaining_bytes:
+        raise MalformedFile(fields.offset, f"{fields.remaining_bytes} bytes are left over")
     return fuzzy_end
 
 
@@ -126,6 +147,7 @@ def _read_znodes(fields: Fields, acls: dict[int, Acl], tree: OldTree) -> None:
 
 
 def _check_seal(fields: Fields) -> None:
+    """Read a seal, and verify its checksum of all preceding bytes. Raises `MalformedFile`."""
     begin = fields.offset
     checksum = fields.int64()
     if checksum != adler32(memoryview(fields.content)[:begin]):
@@ -136,6 +158,7 @@ def _check_seal(fields: Fields) -> None:
 
 
 def _read_digest(fields: Fields) -> FuzzyEnd | None:
+    """Read the digest section. Return None if its zxid is 0, which means that no digest was recorded."""
     zxid = fields.int64()
     version = fields.int32()
 

@@ -57,18 +57,20 @@ class LoggedTransaction:
         """Apply the transaction. Returns the digest of the tree afterwards, if recorded. Raises
         `MalformedFile`."""
         self._apply(tree, self.type, self.body)
-        left = self.body.left
-        if left not in (0, _DIGEST.size):
-            raise MalformedFile(self.body.offset, f"{left} bytes are left over")
-        if not left:
+
+        # Only a digest may follow the body.
+        remaining_bytes = self.body.remaining_bytes
+        if remaining_bytes == 0:
             return None
+        if remaining_bytes != _DIGEST.size:
+            raise MalformedFile(self.body.offset, f"{remaining_bytes} bytes are left over")
         version, digest = self.body.struct(_DIGEST)
         return digest & 0xFFFF_FFFF_FFFF_FFFF if version == DIGEST_VERSION else None
 
     def _apply(self, tree: OldTree, type_: int, body: Fields) -> None:
         match type_:
             case Type.CREATE | Type.CREATE2 | Type.CREATE_CONTAINER | Type.CREATE_TTL:
-                self._create(tree, type_, body)
+                self._apply_create(tree, type_, body)
             case Type.DELETE | Type.DELETE_CONTAINER:
                 tree.delete(body.text(), self.zxid)
             case Type.SET_DATA | Type.RECONFIG:
@@ -82,7 +84,8 @@ class LoggedTransaction:
                 version = body.int32()
                 tree.set_acl(path, acl, version)
             case Type.CHECK:
-                body.text(), body.int32()
+                body.text()  # skip the path
+                body.int32()  # skip the version
             case Type.ERROR:
                 body.int32()
             case Type.CREATE_SESSION:
@@ -91,17 +94,20 @@ class LoggedTransaction:
                 # If the server was configured not to record the paths, only a digest remains, which begins with its
                 # version, 2. That cannot be a list of two paths, because two paths would need more than the eight bytes
                 # that follow.
-                has_paths = body.left and not (body.left == _DIGEST.size and _version_at(body) == DIGEST_VERSION)
+                has_only_digest = body.remaining_bytes == _DIGEST.size and _peek_int32(body) == DIGEST_VERSION
+                has_paths = body.remaining_bytes > 0 and not has_only_digest
                 tree.close_session(self.session, body.texts() if has_paths else [], self.zxid)
             case Type.MULTI:
-                self._multi(tree, body)
+                self._apply_multi(tree, body)
             case _:
                 raise MalformedFile(body.offset, f"a transaction of type {type_}, unknown in ZooKeeper 3.9")
 
-    def _create(self, tree: OldTree, type_: int, body: Fields) -> None:
+    def _apply_create(self, tree: OldTree, type_: int, body: Fields) -> None:
         path = body.text()
         data = body.buffer()
         acl = body.acl()
+
+        # ZooKeeper's owner field also marks containers and encodes TTLs.
         owner = 0
         if type_ in (Type.CREATE, Type.CREATE2):
             owner = self.session if body.boolean() else 0
@@ -114,7 +120,8 @@ class LoggedTransaction:
             owner = owner_for(ttl_ms)
         tree.create(path, data, acl, owner, parent_cversion, self.zxid, self.time_ms)
 
-    def _multi(self, tree: OldTree, body: Fields) -> None:
+    def _apply_multi(self, tree: OldTree, body: Fields) -> None:
+        """Apply the operations of a multi, or none of them if one is an error."""
         parts = []
         for _ in range(max(0, body.int32())):
             type_ = body.int32()
@@ -123,12 +130,13 @@ class LoggedTransaction:
             parts.append((type_, Fields(body.content, begin, body.offset)))
         if any(type_ == Type.ERROR for type_, _ in parts):
             return
+
         for type_, part in parts:
             if type_ == Type.MULTI:
                 raise MalformedFile(part.offset, "a multi within a multi")
             self._apply(tree, type_, part)
-            if part.left:
-                raise MalformedFile(part.offset, f"{part.left} bytes are left over in a part of a multi")
+            if part.remaining_bytes:
+                raise MalformedFile(part.offset, f"{part.remaining_bytes} bytes are left over in a part of a multi")
 
 
 def read_transaction(fields: Fields) -> LoggedTransaction:
@@ -137,6 +145,6 @@ def read_transaction(fields: Fields) -> LoggedTransaction:
     return LoggedTransaction(session, zxid, time_ms, type_, fields)
 
 
-def _version_at(fields: Fields) -> int:
+def _peek_int32(fields: Fields) -> int:
     """Return the next 32-bit number without consuming it."""
     return Fields(fields.content, fields.offset, fields.end).int32()

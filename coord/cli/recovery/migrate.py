@@ -14,7 +14,7 @@ from coord.backup.errors import DATA_ERRORS, BootstrapError
 from coord.backup.zookeeper_import.conversion import cache_results, convert
 from coord.backup.zookeeper_import.ensemble import Ensemble
 from coord.backup.zookeeper_import.files import LoadedTree
-from coord.backup.zookeeper_import.running import signs_of_life
+from coord.backup.zookeeper_import.running import find_running_signs
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options
@@ -138,7 +138,7 @@ def _require_majority(ensemble: Ensemble, *, force: bool) -> None:
 
 def _require_stopped(plan: BootstrapPlan, ensemble: Ensemble, *, force: bool) -> None:
     own_ports = {Address.parse(address).port for address in plan.new.members.values() if address}
-    evidence = next(signs_of_life(ensemble, own_ports), None)
+    evidence = next(find_running_signs(ensemble, own_ports), None)
     if evidence:
         problem = f"ZooKeeper still runs ({evidence}): stop all its servers, then migrate again"
         _refuse_unless_forced(problem, force=force)

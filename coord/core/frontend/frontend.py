@@ -255,15 +255,15 @@ class Frontend:
         """End the turn, and return the output for the hub."""
         if self._output.gates.closed and self._output.gates.may_open:
             self.connections.open_gates()
-        if self.watches.dropped:
-            self.watches.drop_some()
+        if self.watches.closed_connections:
+            self.watches.purge_closed()
         return self._output.take_replies()
 
     def next_deadline(self, *, may_serve: bool) -> float:
         """Return the time at which the frontend needs a turn without any input. It may be in the past."""
         connections = self.connections
         has_requests = may_serve and (self._backlog.has_work or self._fair_queue.can_admit)
-        if has_requests or self._output.has_more() or self.watches.dropped:
+        if has_requests or self._output.has_more() or self.watches.closed_connections:
             return self._context.clock.now
         deadline = min(self._keep_alives.next_deadline(), self._deadlines.next_deadline())
         if may_serve and self._backlog.postponed:

@@ -8,7 +8,7 @@ A pre-vote without a majority is repeated after a short wait. An election withou
 each time after a longer wait: a split vote is resolved quickly, and a long round trip gets enough time.
 
 No wait depends on the speed of the disks. A voter refuses pre-votes until its vote is durable, so the candidate stays
-in its term for as long as it needs that voter. The vote then arrives too late to count (`recovery`). So the candidate
+in its term for as long as it needs that voter. The vote then arrives too late to count (`recovery`), so the candidate
 asks again in the same term, and this time the voter answers without a write.
 
 A candidate with an empty log would found the cluster, so it needs the votes of all voters. An empty disk cannot tell a
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 class Candidate:
     """State of a member while it asks for votes. Each attempt has a new Candidate object."""
 
-    __slots__ = ("_integrities", "_own_vote", "_votes", "attempt", "deadline", "pre", "repeats", "transfer")
+    __slots__ = ("_integrities", "_own_vote_token", "_votes", "attempt", "deadline", "pre", "repeats", "transfer")
 
     def __init__(self, raft: "Raft", now: float, *, pre: bool, repeats: bool, attempt: int, transfer: bool) -> None:
         self.pre = pre
@@ -40,17 +40,17 @@ class Candidate:
         lengthens the wait, and it identifies the answers to this attempt."""
         self.transfer = transfer
         """Whether the leader requested this election (Ongaro's thesis, section 3.10)."""
-        self._own_vote = raft.unsaved_token()
+        self._own_vote_token = raft.unsaved_token()
         """Token of the Persist that makes this member's own vote durable."""
         self._votes: dict[MemberId, Integrity] = {}
         """Members that granted their vote or pre-vote, this member included."""
         self._integrities = {raft.member: raft.integrity}
         """Integrity of this member, and of each peer that has reported a loss of data. All other peers count as
         intact."""
-        self.deadline = now + self._wait(raft)
+        self.deadline = now + self._draw_timeout(raft)
         """Time at which this attempt ends if it has found no majority."""
 
-    def _wait(self, raft: "Raft") -> float:
+    def _draw_timeout(self, raft: "Raft") -> float:
         """Return a random duration for this attempt, in seconds."""
         config = raft.config
         if self.pre:
@@ -66,8 +66,8 @@ class Candidate:
         than a round trip before the other. The member with the longer log goes first. With equal logs, the member with
         the lower id goes first, unless it already repeats its pre-vote: then it may be unable to win.
         """
-        ends = message.last_index, message.last_term
-        is_tie = message.term == raft.term + 1 and ends == (raft.log.last_index, raft.log.last_term)
+        sender_log_end = message.last_index, message.last_term
+        is_tie = message.term == raft.term + 1 and sender_log_end == (raft.log.last_index, raft.log.last_term)
         return self.pre and not self.repeats and is_tie and raft.member < sender
 
     def has_asked(self, raft: "Raft") -> bool:
@@ -81,23 +81,24 @@ class Candidate:
 
     def ask(self, raft: "Raft", now: float) -> None:
         """Send this attempt's request to the other voters, and count this member's own vote or pre-vote."""
-        request = self._request(raft)
+        request = self._build_request(raft)
         for peer in raft.configuration.members:
             if peer != raft.member and raft.configuration.has_vote(peer):
                 raft.send(peer, request)
-        self._count(raft, raft.member, now)
+        self._count_vote(raft, raft.member, now)
 
-    def _request(self, raft: "Raft") -> Message:
+    def _build_request(self, raft: "Raft") -> Message:
         log = raft.log
         if self.pre:
             return RequestPreVote(Term(raft.term + 1), log.last_index, log.last_term)
         return RequestVote(raft.term, log.last_index, log.last_term, self.transfer, self.attempt)
 
-    def _count(self, raft: "Raft", member: MemberId, now: float) -> None:
+    def _count_vote(self, raft: "Raft", member: MemberId, now: float) -> None:
         """Count a granted vote or pre-vote. With a quorum, start the election or become the leader."""
         self._votes[member] = self._integrities.get(member, Integrity.INTACT)
-        candidate = Integrity.UNSURE if raft.is_founding else raft.integrity
-        if not all(is_quorum(voters, self._votes, candidate) for voters in raft.configuration.majorities):
+        # A founder needs the votes of all voters, like a candidate that may have lost data.
+        own_integrity = Integrity.UNSURE if raft.is_founding else raft.integrity
+        if not all(is_quorum(voters, self._votes, own_integrity) for voters in raft.configuration.majorities):
             return
         if self.pre:
             raft.become_candidate(now, pre=False, attempt=self.attempt)
@@ -116,7 +117,7 @@ class Candidate:
     def on_pre_vote_reply(self, raft: "Raft", sender: MemberId, message: PreVoteReply, now: float) -> None:
         """Count the pre-vote; start an election when a majority would vote for this member."""
         if self.pre and message.granted and message.term == raft.term + 1:
-            self._count(raft, sender, now)
+            self._count_vote(raft, sender, now)
 
     def on_vote_reply(self, raft: "Raft", sender: MemberId, message: VoteReply, now: float) -> None:
         """Count the vote; become leader with a majority of the votes of this term (Raft paper, section 5.2).
@@ -130,7 +131,7 @@ class Candidate:
         if self.pre or now >= self.deadline:
             raft.ask_for_votes_again(now, self._next_attempt)
         elif message.attempt == self.attempt:
-            self._count(raft, sender, now)
+            self._count_vote(raft, sender, now)
 
     @property
     def _next_attempt(self) -> int:
@@ -138,13 +139,14 @@ class Candidate:
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
         """Count this member's own vote when it is durable, and ask the other voters for their votes."""
-        if not self.pre and not self.has_asked(raft) and raft.is_saved(self._own_vote):
+        if not self.pre and not self.has_asked(raft) and raft.is_saved(self._own_vote_token):
             self.ask(raft, now)
 
     def on_time(self, raft: "Raft", now: float) -> None:
-        """End an attempt that found no majority: start a new pre-vote."""
+        """End an attempt that found no majority, and start a new pre-vote. Extend the attempt instead while this
+        member's own vote is not durable."""
         if not self.has_asked(raft):
-            self.deadline = now + self._wait(raft)  # the disk is so slow that no vote request was sent yet
+            self.deadline = now + self._draw_timeout(raft)  # the disk is so slow that no vote request was sent yet
         else:
             missing = tuple(voter for voter in raft.configuration.voters if voter not in self._votes)
             if raft.is_founding and missing:
@@ -161,7 +163,7 @@ class Candidate:
         if has_vote and self.pre and raft.config.avoids_leadership:
             raft.become_follower(raft.term, None, now)
         elif has_vote and self.has_asked(raft) and member not in self._votes:
-            raft.send(member, self._request(raft))
+            raft.send(member, self._build_request(raft))
 
     def on_read_request(self, raft: "Raft", request: int) -> None:
         """Drop the request: no leader is known."""

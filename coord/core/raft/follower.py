@@ -77,28 +77,28 @@ class Follower:
         "active_at",
         "contact",
         "deadline",
-        "granted",
+        "election_timeout",
         "has_yielded",
         "leader_durable_index",
         "match_index",
+        "pending_vote",
         "reads",
         "rejected",
         "replied_match",
         "replied_round",
         "round",
-        "silence",
     )
 
     def __init__(self, now: float, wait: float, contact: float) -> None:
-        self.silence = wait
-        """Seconds without a message of the leader after which this member asks for an election."""
+        self.election_timeout = wait
+        """Seconds without a message from the leader after which this member asks for an election."""
         self.contact = contact
         """Time of the leader's last message; minus infinity without a leader."""
         self.active_at = contact
         """Like `contact`, but a long message counts while it is arriving."""
         self.deadline = now + wait
         """Time at which this member asks for an election."""
-        self.granted: PendingVote | None = None
+        self.pending_vote: PendingVote | None = None
         """Vote that is sent as soon as it is durable; None if no vote is pending."""
         self.has_yielded = False
         """Whether this member, which avoids the leadership, has given the other members time to win the election."""
@@ -132,14 +132,14 @@ class Follower:
         """Do nothing: a follower counts no replies."""
 
     def _restart_timer(self, now: float) -> None:
-        """Restart the election timer after a message of the leader."""
+        """Restart the election timer after a message from the leader."""
         self.contact = self.active_at = now
-        self.deadline = now + self.silence
+        self.deadline = now + self.election_timeout
 
     def on_leader_sending(self, raft: "Raft", leader: MemberId, now: float) -> None:
         """Wait for the leader's long message, and repeat the last reply so that the leader keeps its quorum."""
         self.active_at = now
-        self.deadline = now + self.silence
+        self.deadline = now + self.election_timeout
         if self._last_reply is not None:
             raft.send(leader, self._last_reply)
 
@@ -148,27 +148,32 @@ class Follower:
         section 5.3)."""
         self._restart_timer(now)
         log = raft.log
+        # Remember commits beyond our log, so that we neither become nor elect a leader that lacks them.
         if message.commit_index > log.last_index and message.commit_index > log.reported_commit:
             log.reported_commit = message.commit_index
             log.reported_term = raft.term
-        last = message.prev_index
+
+        last_matching = message.prev_index
         batches = message.batches
-        if not log.has(last, message.prev_term):
-            if last >= log.start.index:
+        if not log.has(last_matching, message.prev_term):
+            if last_matching >= log.start.index:
                 self._reject(raft, message)
                 return
             # All entries that we removed are committed, and every leader has them: both logs are equal up to our commit
             # index at least. A search for a conflict before that index would end in entries that we no longer have.
-            last = raft.commit_index
+            last_matching = raft.commit_index
             batches = self._after(raft.commit_index, batches)
+
+        # Append the entries that we lack, in place of any entries that conflict with them.
         if batches:
-            last = batches[-1].last
+            last_matching = batches[-1].last
             missing = log.missing(batches)
             if missing:
                 if missing[0].first <= log.last_index:
                     self._truncate(raft, missing[0].first)
                 log.extend(missing)
-        self.match_index = max(self.match_index, last)
+
+        self.match_index = max(self.match_index, last_matching)
         self.round = max(self.round, message.round)
         self.leader_durable_index = max(self.leader_durable_index, message.durable_index)
         # After match_index our log may still differ from the leader's log, so the leader's commit index does not apply
@@ -176,6 +181,7 @@ class Follower:
         raft.commit(min(message.commit_index, self.match_index))
 
     def _reject(self, raft: "Raft", message: Append) -> None:
+        """Prepare the rejection that `finish_turn` sends, with a hint where the two logs may match."""
         hint = raft.log.find_conflict_by_term(message.prev_index, message.prev_term)
         assert hint is not None, "the leader lacks entries that we removed, which were committed"
         self.rejected = AppendRejected(raft.term, message.round, message.prev_index, hint, raft.log.term_at(hint))
@@ -222,15 +228,17 @@ class Follower:
     def grant_vote(self, raft: "Raft", candidate: MemberId, attempt: int, now: float) -> None:
         """Answer the candidate when the vote is durable, and restart the election timer to give the candidate time to
         win (Raft paper, section 5.2)."""
-        self.granted = PendingVote(candidate, attempt, raft.unsaved_token())
+        self.pending_vote = PendingVote(candidate, attempt, raft.unsaved_token())
         self.deadline = now + raft.draw_election_timeout()
         self.on_persisted(raft, now)
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
         """Send the vote if it is durable now. Acknowledgements of Appends are sent at the end of the turn."""
-        if self.granted is not None and raft.is_saved(self.granted.token):
-            raft.send(self.granted.candidate, VoteReply(raft.term, granted=True, attempt=self.granted.attempt))
-            self.granted = None
+        if self.pending_vote is not None and raft.is_saved(self.pending_vote.token):
+            raft.send(
+                self.pending_vote.candidate, VoteReply(raft.term, granted=True, attempt=self.pending_vote.attempt)
+            )
+            self.pending_vote = None
             self.deadline = max(self.deadline, now + raft.config.election_timeout)  # the disk may have used up the time
 
     def on_time(self, raft: "Raft", now: float) -> None:
@@ -250,7 +258,7 @@ class Follower:
         """Prepare for an election if the lost peer is the leader, or the candidate that has this member's vote."""
         if member == raft.leader:
             raft.ignore_leader(member, now)
-        # A member that has yielded keeps its deadline. Otherwise a link that keeps breaking would postpone it for ever.
+        # A member that has yielded keeps its deadline. Otherwise a link that keeps breaking would postpone it forever.
         if member == raft.leader or (raft.leader is None and member == raft.voted_for and not self.has_yielded):
             # A random delay below one heartbeat interval: the other members saw the broken connection too, and the
             # first candidate needs a lead of one round trip.
@@ -270,15 +278,18 @@ class Follower:
             raft.answer_read(request, message.index)
 
     def finish_turn(self, raft: "Raft") -> None:
-        """Commit the entries that both disks have. Send one answer for all messages of the leader in this turn, and one
-        request for all reads."""
+        """Commit the entries that both disks have. Send one answer for all messages from the leader in this turn, and
+        one request for all reads."""
         leader = raft.leader
         if leader is None:
             return
+
         match_index = min(self.match_index, raft.log.durable_index)
         on_both_disks = min(match_index, self.leader_durable_index)
-        if on_both_disks > raft.commit_index and raft.log.term_at(on_both_disks) == raft.term and not raft.integrity:
+        is_intact = not raft.integrity  # INTACT is 0
+        if is_intact and on_both_disks > raft.commit_index and raft.log.term_at(on_both_disks) == raft.term:
             raft.commit(on_both_disks)
+
         if match_index > self.replied_match or self.round > self.replied_round:
             self.replied_match = match_index
             self.replied_round = self.round
@@ -289,6 +300,7 @@ class Follower:
                 self._last_reply = self.rejected
                 raft.send(leader, self.rejected)
             self.rejected = None
+
         if self.reads.waiting:
             read_batch = raft.new_read_batch()
             self.reads.send(read_batch)

@@ -105,7 +105,7 @@ class Leader:
     """State of a member while it leads one term."""
 
     __slots__ = (
-        "_disk_moved",
+        "_has_new_durable_index",
         "_heartbeats",
         "_majorities",
         "_peers",
@@ -139,7 +139,7 @@ class Leader:
         """Highest `Append.durable_index` that this leader has sent. A follower may have committed up to this index."""
         self._heartbeats = Heartbeats(raft.config)
         self._heartbeats.begin(self.round, now)
-        self._disk_moved = False
+        self._has_new_durable_index = False
         """Whether the durable index of this member or of a peer moved in this turn."""
         self._stall_index = self.term_start
         """Last index that was appended before the disk had been silent for an election timeout. A commit beyond this
@@ -163,28 +163,36 @@ class Leader:
 
     def change(self, raft: "Raft", configuration: Configuration, now: float) -> Index:
         """Append a configuration, which takes effect at once: a joint configuration if the voters change (Raft paper,
-        section 6)."""
+        section 6). Return the index of its entry.
+
+        Raises `CannotPropose` during a leadership transfer, and `ChangeUnderWay` if the caller has to try again later.
+        """
         if self.transfer is not None:
             raise CannotPropose(None)
+
         membership = raft.log.memberships[-1]
         # Only one change is made at a time, and no change before an entry of our term is committed: an earlier leader
         # may have made another change that we do not know of (Ongaro's thesis, section 4.2.1, and its erratum on the
         # raft-dev mailing list, 2015).
         if membership.configuration.is_joint or raft.commit_index < max(membership.index, self.term_start):
             raise ChangeUnderWay(membership)
-        present = membership.configuration.voters
-        if present != configuration.voters and not self.can_decide(configuration.voters):
-            raise ChangeUnderWay(membership)
-        outgoing = present if present != configuration.voters else ()
-        infos = configuration.infos
-        if outgoing:
-            named = {info.member for info in infos}
-            kept = [info for info in membership.configuration.infos if info.member in outgoing]
-            kept = [info for info in kept if info.member not in named]
-            infos = tuple(sorted([*infos, *kept], key=lambda info: info.member))
-        return self._configure(raft, replace(configuration, outgoing=outgoing, infos=infos), now)
 
-    def can_decide(self, voters: Collection[MemberId]) -> bool:
+        old_voters = membership.configuration.voters
+        if configuration.voters == old_voters:
+            return self._configure(raft, replace(configuration, outgoing=()), now)
+
+        # New voters that are recovering from a loss of data could not commit the joint configuration. Their recovery
+        # ends by itself, so the caller gets the same "try again later" as for an unfinished change.
+        if not self.has_intact_majority(configuration.voters):
+            raise ChangeUnderWay(membership)
+
+        # The old voters still vote in the joint configuration, so it needs their addresses too.
+        info_by_member = {info.member: info for info in membership.configuration.infos if info.member in old_voters}
+        info_by_member.update({info.member: info for info in configuration.infos})
+        joint_infos = tuple(info_by_member[member] for member in sorted(info_by_member))
+        return self._configure(raft, replace(configuration, outgoing=old_voters, infos=joint_infos), now)
+
+    def has_intact_majority(self, voters: Collection[MemberId]) -> bool:
         """Return whether a majority of `voters` is intact. Otherwise these voters could not commit anything until their
         data is restored."""
         recovering = [peer.member for peer in self._peers if peer.recovery is not None]
@@ -195,6 +203,7 @@ class Leader:
         index = Index(raft.log.last_index + 1)
         raft.log.append(EntryBatch(index, 1, raft.term, encode_configuration(configuration), True))
         raft.emit(MembersChanged(raft.term, index, configuration))
+
         # Start a new round. A member that is added now may have been a member before, with another disk, and its
         # answers to older rounds must not count.
         self.round = Round(self.round + 1)
@@ -208,18 +217,21 @@ class Leader:
         """Replicate to all members of the newest configuration, and only to them. The progress of a new member starts
         at the end of the leader's log."""
         configuration = raft.configuration
-        known = self.progress
+        old_progress = self.progress
         last_index = raft.log.last_index
         self._peers = [
-            known.get(member) or Progress(member, last_index, now, self.round)
+            old_progress.get(member) or Progress(member, last_index, now, self.round)
             for member in configuration.members
             if member != raft.member
         ]
         self.progress = {peer.member: peer for peer in self._peers}
+
         self._majorities = [
             Majority([self.progress[voter] for voter in voters if voter != raft.member], with_us=raft.member in voters)
             for voters in configuration.majorities
         ]
+
+        # A voter that forms a majority with the leader may commit by itself (`follower`).
         for peer in self._peers:
             is_intact_voter = peer.member in configuration.voters and peer.recovery is None
             peer.may_commit = is_intact_voter and not configuration.is_joint and self._is_majority_with(peer.member)
@@ -229,7 +241,8 @@ class Leader:
         self.reads.waiting.append(ReadRequest(None, request))
 
     def start_transfer(self, raft: "Raft", target: MemberId | None, now: float) -> None:
-        """Stop accepting proposals and transfer the leadership to `target`, or to the best successor."""
+        """Stop accepting proposals and transfer the leadership to `target`, or to the best successor. Do nothing if
+        there is no successor."""
         if target is None:
             target = self.best_successor(raft)
         if target is None:
@@ -251,8 +264,8 @@ class Leader:
 
         if silence < timeout:
             self._stall_index = raft.log.last_index
-        is_outrun = silence >= DISK_STALL_ELECTION_TIMEOUTS * timeout and raft.commit_index > self._stall_index
-        if is_outrun and self.transfer is None and (successor := self.best_successor(raft)) is not None:
+        others_are_faster = silence >= DISK_STALL_ELECTION_TIMEOUTS * timeout and raft.commit_index > self._stall_index
+        if others_are_faster and self.transfer is None and (successor := self.best_successor(raft)) is not None:
             raft.emit(DiskStalled(raft.term, silence))
             self.start_transfer(raft, successor, now)
 
@@ -270,16 +283,24 @@ class Leader:
         peer = self.progress.get(sender)
         if peer is None or message.round < peer.since:
             return  # from a removed member, or from before it was removed and added again
+
+        # Only the first answer to a heartbeat measures the round trip.
         heartbeat = self._heartbeats.confirmed_by(message.round)
         if heartbeat is not None and peer.acked_round < heartbeat.round:
             peer.round_trip = now - heartbeat.begun_at
-        peer.answered(message.round, now)
+
+        peer.record_answer(message.round, now)
         if peer.acknowledge(message.match_index):
             peer.match_round = self.round
-            self._disk_moved = True
+            self._has_new_durable_index = True
+
+        # The peer was told that it is intact, and this reply confirms it: a `RecoveringReply` would have reset
+        # `is_over`.
         if peer.recovery is not None and peer.recovery.is_over:
             peer.recovery = None
             self._update_peers(raft, now)
+
+        # Resume replication once the peer's log joins ours.
         if peer.is_probing:
             if peer.is_behind:
                 if peer.match_index >= raft.log.start.index:
@@ -294,7 +315,8 @@ class Leader:
         peer = self.progress.get(sender)
         if peer is None or message.round < peer.since:
             return
-        peer.answered(message.round, now)
+        peer.record_answer(message.round, now)
+
         lacks_acknowledged = message.prev_index <= peer.match_index or message.hint_index < peer.match_index
         if lacks_acknowledged and message.round > peer.match_round:
             # The peer lacks an entry that it had acknowledged before we sent this Append, so it has lost data. If the
@@ -303,6 +325,8 @@ class Leader:
             return
         if message.round < peer.probe_round or message.prev_index <= peer.match_index:
             return  # the answer is to an Append from before the last step back, or from before an acknowledgement
+
+        # Step back, or offer a snapshot if our log no longer reaches that far.
         hint = raft.log.find_conflict_by_term(message.hint_index, message.hint_term)
         may_match = peer.match_index if hint is None else max(hint, peer.match_index)
         assert may_match < message.prev_index, "a step back must lead to a lower index"
@@ -313,17 +337,18 @@ class Leader:
             peer.fall_back(may_match, self.round)
 
     def on_recovering(self, raft: "Raft", sender: MemberId, message: RecoveringReply, now: float) -> None:
-        """Note that a peer is not intact, before its reply is handled."""
+        """Handle a peer's report that it is not intact, before its reply is handled. A new loss of data restarts the
+        peer's recovery."""
         peer = self.progress.get(sender)
         if peer is None or message.term != raft.term:
             return
-        # The peer lost data without a restart.
-        is_new_loss = peer.recovery is None and message.incarnation == peer.incarnation
-        if is_new_loss or message.incarnation > peer.incarnation:
+
+        is_loss_without_restart = peer.recovery is None and message.incarnation == peer.incarnation
+        if is_loss_without_restart or message.incarnation > peer.incarnation:
             self._recover(raft, sender, PeerRecovery(message.integrity, now, is_reported=True), now)
             self.progress[sender].incarnation = message.incarnation
         elif peer.recovery is not None:
-            peer.recovery.is_over = False
+            peer.recovery.is_over = False  # the peer has not learned yet that it is intact
 
     def _recover(self, raft: "Raft", member: MemberId, recovery: PeerRecovery, now: float) -> None:
         """Reset the progress of a peer that has lost data: its earlier acknowledgements no longer count."""
@@ -341,9 +366,11 @@ class Leader:
         if not recovery.is_reported:
             raft.send(peer.member, SetIntegrity(raft.term, recovery.integrity, ANY_INCARNATION))
         elif recovery.goal is None:
+            # First wait until the votes that the peer may have forgotten have expired.
             if now - recovery.since >= VOTE_EXPIRY_ELECTION_TIMEOUTS * raft.config.election_timeout:
                 recovery.goal = self.round, raft.log.last_index
         else:
+            # Then a quorum must confirm this leader, and the peer must have the log as it was after that wait.
             round_, index = recovery.goal
             if self._confirmed_round() >= round_ and peer.match_index >= index:
                 recovery.is_over = True
@@ -355,14 +382,14 @@ class Leader:
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
         """Note that the leader's own disk has made progress. The commit index is updated at the end of the turn."""
-        self._disk_moved = True
+        self._has_new_durable_index = True
 
     def on_compacted(self, raft: "Raft") -> None:
         """Mark the peers that need entries which were just removed from our log: they get a snapshot offer."""
-        late = [peer for peer in self._peers if peer.sent_index < raft.log.start.index and not peer.is_behind]
-        if late:
+        lagging = [peer for peer in self._peers if peer.sent_index < raft.log.start.index and not peer.is_behind]
+        if lagging:
             self.round = Round(self.round + 1)
-        for peer in late:
+        for peer in lagging:
             peer.fall_behind(peer.sent_index, self.round)
 
     def on_peer_lost(self, raft: "Raft", member: MemberId, now: float) -> None:
@@ -390,21 +417,28 @@ class Leader:
         return min([majority.agrees_on(self.round, _acked_round) for majority in self._majorities])
 
     def on_time(self, raft: "Raft", now: float) -> None:
-        """Step down if no majority answered within the election timeout (check-quorum; Ongaro's thesis, section 6.2).
-        Otherwise start a heartbeat: a round that every peer must answer."""
+        """Start a heartbeat: a round that every peer must answer. Also check the leadership transfer, the disk, and the
+        peers that recover.
+
+        Step down instead if no majority answered within the election timeout (check-quorum; Ongaro's thesis, section
+        6.2), or if a committed change has removed this member's vote.
+        """
         timeout = raft.config.election_timeout
         if any(now - majority.agrees_on(now, _active_at) >= timeout for majority in self._majorities):
             raft.emit(QuorumLost(raft.term))
             raft.become_follower(raft.term, None, now)
             return
+
         membership = raft.log.memberships[-1]
         if membership.index <= raft.commit_index and not membership.configuration.has_vote(raft.member):
             self._leave(raft, now)
             return
+
         if self.transfer is not None and now >= self.transfer.deadline:
             raft.emit(TransferAborted(raft.term, self.transfer.target))
             self.transfer = None
         self._check_disk(raft, now)
+
         self.deadline = now + raft.config.heartbeat_interval
         self.round = Round(self.round + 1)
         self._heartbeats.begin(self.round, now)
@@ -417,19 +451,22 @@ class Leader:
     def finish_turn(self, raft: "Raft") -> None:
         """Commit entries that a majority has, answer reads or start a round for them, and send messages to the
         peers."""
-        if self._disk_moved:
-            self._disk_moved = False
+        if self._has_new_durable_index:
+            self._has_new_durable_index = False
             self._advance_commit(raft)
             if raft.configuration.is_joint:
                 self._end_change(raft)
+
+        # Reads wait until an entry of this term is committed, because the commit index may be too low before that.
         if self.reads.waiting and raft.commit_index >= self.term_start:
             index = self.read_index(raft)
             # A follower has confirmed this leader by asking. If the two are a majority, its reads need no round.
             confirmed = {read.asker for read in self.reads.waiting if self._is_majority_with(read.asker)}
-            self._answer(raft, self.reads.take_from(confirmed, index))
+            self._answer_reads(raft, self.reads.take_from(confirmed, index))
             if self.reads.waiting:
                 self.round = Round(self.round + 1)
                 self.reads.start(self.round, index)
+
         self._replicate(raft)
         if self.reads.under_way:
             self._answer_confirmed(raft)
@@ -476,10 +513,12 @@ class Leader:
             while takes_entries and peer.sent_index < last_index and peer.has_room(config):
                 batches = raft.log.following(peer.sent_index, config.max_append_bytes)
                 append = self._send_append(raft, peer, batches, append)
-                peer.sent_batches(batches[-1].last, sum([len(batch.data) for batch in batches]))
+                peer.record_sent(batches[-1].last, sum([len(batch.data) for batch in batches]))
+
+            # A peer may also need a message without entries, for a new round or to commit more.
             durable_index = self._durable_index_for(raft, peer, peer.sent_index)
             if peer.is_behind and peer.sent_round < self.round:
-                raft.send(peer.member, self._offer(raft))
+                raft.send(peer.member, self._build_offer(raft))
                 peer.sent_round = self.round
             elif peer.sent_round < self.round or peer.needs_update(raft.commit_index, durable_index):
                 # The empty Append follows the last entries that were sent. If those were lost, the peer rejects it, and
@@ -507,7 +546,7 @@ class Leader:
         """Return `Append.durable_index` for an Append to this peer that ends at `last`."""
         return min(raft.log.durable_index, last) if peer.may_commit else BEFORE_FIRST
 
-    def _offer(self, raft: "Raft") -> OfferSnapshot:
+    def _build_offer(self, raft: "Raft") -> OfferSnapshot:
         log_id = raft.snapshot
         assert log_id.index >= raft.log.start.index, "the log starts after the newest snapshot"
         return OfferSnapshot(raft.term, self.round, log_id.index, log_id.term)
@@ -515,7 +554,7 @@ class Leader:
     def _answer_confirmed(self, raft: "Raft") -> None:
         """Answer the reads whose round is confirmed: after the reads arrived, a majority still followed this leader
         (Ongaro's thesis, section 6.4)."""
-        self._answer(raft, self.reads.take_confirmed(self._confirmed_round()))
+        self._answer_reads(raft, self.reads.take_confirmed(self._confirmed_round()))
 
     def _is_majority_with(self, member: MemberId | None) -> bool:
         """Return whether the leader and this follower together are a majority; False for None, the leader itself."""
@@ -523,9 +562,10 @@ class Leader:
         def is_member(peer: Progress) -> int:
             return peer.member == member
 
+        # The leader and this follower have the value 1, and all other voters have 0.
         return member is not None and all(majority.agrees_on(1, is_member) == 1 for majority in self._majorities)
 
-    def _answer(self, raft: "Raft", reads: list[tuple[Index, ReadRequest]]) -> None:
+    def _answer_reads(self, raft: "Raft", reads: list[tuple[Index, ReadRequest]]) -> None:
         for index, request in reads:
             if request.asker is None:
                 raft.answer_read(request.number, index)

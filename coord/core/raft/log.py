@@ -41,10 +41,10 @@ class Log:
     __slots__ = (
         "_are_values_due",
         "_committed_due_at",
-        "_cut",
-        "_handed",
-        "_lasts",
-        "_restart",
+        "_last_indexes",
+        "_restart_at",
+        "_truncate_from",
+        "_unconfirmed",
         "_values",
         "batches",
         "durable_index",
@@ -65,38 +65,42 @@ class Log:
         self.start = start
         """Log position that the first entry batch follows."""
         self.batches: list[EntryBatch] = []
-        """Entry batches in the log. Read-only outside of this class."""
+        """Entry batches in the log. Read-only outside this class."""
         self.size = 0
         """Sum of the sizes of `batches` in bytes."""
-        self._lasts: list[Index] = []
+        self._last_indexes: list[Index] = []
         """Last index of each entry batch, for binary search."""
         self.memberships = [membership]
         """Configurations that may still be needed, oldest first: each configuration in the log, and the newest
         configuration before the log's start. The last item is in effect."""
         self.last_index = start.index
         self.last_term = start.term
+
         self.durable_index = BEFORE_FIRST
         """Last index that is on the disk. It decreases only when the log is truncated or restarted."""
         self.unsaved: list[EntryBatch] = []
         """Entry batches for the next Persist."""
-        self._cut: Index | None = None
+        self._truncate_from: Index | None = None
         """Index at which the next Persist has to truncate the log; None for no truncation."""
-        self._restart: LogId | None = None
+        self._restart_at: LogId | None = None
         """Log position at which the next Persist has to restart the log; None for no restart. Never set together with
-        `_cut`."""
+        `_truncate_from`."""
         self._values: dict[bytes, bytes] = {}
         """Local values for the next Persist."""
         self._are_values_due = False
         """Whether `_values` must be written in this turn, even if there are no new entries."""
         self._committed_due_at = 0.0
         """Time from which the next Persist contains the commit index."""
-        self._handed: deque[tuple[int, Index]] = deque()
+        self._unconfirmed: deque[tuple[int, Index]] = deque()
         """Token and last index of each Persist that the disk has not confirmed. A confirmation names only the token,
         and this list gives the new `durable_index`."""
+
         self.reported_commit = BEFORE_FIRST
         """Newest commit index that a leader has reported. This log may not have the entries yet."""
         self.reported_term = Term(0)
         """Term of the leader that reported `reported_commit`."""
+
+        # The stored entries are already on the disk.
         self.extend(stored)
         self.unsaved = []
         self.durable_index = self.last_index
@@ -116,7 +120,7 @@ class Log:
         if index == start.index:
             return start.term
         assert start.index < index < self.last_index, f"no entry {index} between {start.index} and {self.last_index}"
-        return self.batches[bisect_left(self._lasts, index)].term
+        return self.batches[bisect_left(self._last_indexes, index)].term
 
     def has(self, index: Index, term: Term) -> bool:
         """Return whether the log contains this entry or starts right after it: the consistency check of AppendEntries
@@ -134,8 +138,8 @@ class Log:
         """Return whether an entry batch ends at `index`, or the log starts there or later."""
         if index == self.last_index or index <= self.start.index:
             return True
-        position = bisect_left(self._lasts, index)
-        return position < len(self._lasts) and self._lasts[position] == index
+        position = bisect_left(self._last_indexes, index)
+        return position < len(self._last_indexes) and self._last_indexes[position] == index
 
     def is_up_to_date(self, last_index: Index, last_term: Term) -> bool:
         """Return whether a log with this last entry is at least as up-to-date as this log (Raft paper, section 5.4.1).
@@ -167,9 +171,9 @@ class Log:
         If another log has `term` at `index` and differs from this log there, the two logs match at this boundary or at
         an earlier boundary. Returns None if the boundary is before the start of this log.
         """
-        position = min(bisect_right(self._lasts, index), bisect_right(self.batches, term, key=_term_of))
+        position = min(bisect_right(self._last_indexes, index), bisect_right(self.batches, term, key=_term_of))
         if position:
-            return self._lasts[position - 1]
+            return self._last_indexes[position - 1]
         start = self.start
         return start.index if start.index <= index and start.term <= term else None
 
@@ -179,7 +183,7 @@ class Log:
         newest = self.batches[-1]
         if newest.first == index + 1:  # the steady state: see "Speed" in the package's docstring
             return (newest,)
-        start = bisect_right(self._lasts, index)
+        start = bisect_right(self._last_indexes, index)
         assert self.batches[start].first == index + 1, f"{index} is inside an entry batch"
         following = self.batches[start : start + MAX_BATCHES]
         size = 0
@@ -196,8 +200,8 @@ class Log:
         for batch in self.batches[-2:]:  # the steady state: see "Speed" in the package's docstring
             if batch.first == after + 1 and batch.count == until - after:
                 return [batch]
-        start = bisect_right(self._lasts, after)
-        stop = bisect_right(self._lasts, min(until, after + max_entries))
+        start = bisect_right(self._last_indexes, after)
+        stop = bisect_right(self._last_indexes, min(until, after + max_entries))
         return self.batches[start : max(stop, start + 1)]
 
     def missing(self, batches: tuple[EntryBatch, ...]) -> tuple[EntryBatch, ...]:
@@ -209,7 +213,7 @@ class Log:
         """
         if batches[0].first > self.last_index:
             return batches
-        position = bisect_left(self._lasts, batches[0].first)
+        position = bisect_left(self._last_indexes, batches[0].first)
         for skip, batch in enumerate(batches):
             if batch.first > self.last_index:
                 return batches[skip:]
@@ -232,7 +236,7 @@ class Log:
         self.last_index = last = batch.last
         self.last_term = batch.term
         self.batches.append(batch)
-        self._lasts.append(last)
+        self._last_indexes.append(last)
         self.size += batch.size
         self.unsaved.append(batch)
         if batch.is_configuration:
@@ -250,25 +254,28 @@ class Log:
 
     def truncate(self, first: Index) -> None:
         """Delete the entry batch that starts at `first` and all after it."""
-        position = bisect_left(self._lasts, first)
+        position = bisect_left(self._last_indexes, first)
         assert self.batches[position].first == first, f"{first} is inside an entry batch"
-        dropped = len(self.batches) - position
+        dropped_count = len(self.batches) - position
         self.size -= sum([batch.size for batch in self.batches[position:]])
         del self.batches[position:]
-        del self._lasts[position:]
-        self.last_index = self._lasts[-1] if self._lasts else self.start.index
+        del self._last_indexes[position:]
+        self.last_index = self._last_indexes[-1] if self._last_indexes else self.start.index
         self.last_term = self.batches[-1].term if self.batches else self.start.term
-        if dropped > len(self.unsaved):  # some deleted batches are on the disk, or are being written
-            self._cut = first if self._cut is None else min(self._cut, first)
+
+        if dropped_count > len(self.unsaved):  # some deleted batches are on the disk, or are being written
+            self._truncate_from = first if self._truncate_from is None else min(self._truncate_from, first)
             self.unsaved.clear()
         else:
-            del self.unsaved[len(self.unsaved) - dropped :]
+            del self.unsaved[len(self.unsaved) - dropped_count :]
+
         while self.memberships[-1].index >= first:
             self.memberships.pop()
+
         self.durable_index = min(self.durable_index, self.last_index)
         # A pending Persist may have written entries that are deleted now. Its confirmation must not count for the
         # entries that replace them.
-        self._handed = deque((token, min(last, self.last_index)) for token, last in self._handed)
+        self._unconfirmed = deque((token, min(last, self.last_index)) for token, last in self._unconfirmed)
 
     def compact(self, index: Index) -> None:
         """Remove the entry batches up to `index`, which must be a boundary, from memory. Does nothing if they are
@@ -279,14 +286,15 @@ class Log:
         """
         if index <= self.start.index:
             return
-        position = bisect_right(self._lasts, index)
+        position = bisect_right(self._last_indexes, index)
         assert position, f"{index} is inside the first entry batch"
-        assert self._lasts[position - 1] == index, f"{index} is inside an entry batch"
+        assert self._last_indexes[position - 1] == index, f"{index} is inside an entry batch"
         assert len(self.batches) - position >= len(self.unsaved), "some of these entries were never written to the disk"
+
         self.start = LogId(index, self.batches[position - 1].term)
         self.size -= sum([batch.size for batch in self.batches[:position]])
         del self.batches[:position]
-        del self._lasts[:position]
+        del self._last_indexes[:position]
         while len(self.memberships) > 1 and self.memberships[1].index <= index:
             del self.memberships[0]
 
@@ -294,24 +302,29 @@ class Log:
         """Delete all entry batches and continue after `log_id`: in memory at once, on the disk with the next Persist.
         `membership`: the newest configuration at or before `log_id`."""
         self.memberships = [membership]
-        self.start = self._restart = log_id
+        self.start = self._restart_at = log_id
         self.batches.clear()
-        self._lasts.clear()
+        self._last_indexes.clear()
         self.size = 0
         self.last_index = log_id.index
         self.last_term = log_id.term
-        self._cut = None
+        self._truncate_from = None
         self.unsaved.clear()
         # Confirmations for the old log no longer count. `log_id` itself counts as durable only when the disk has
         # restarted the log there; the indexes of the old log would confirm it too early.
         self.durable_index = BEFORE_FIRST
-        self._handed.clear()
+        self._unconfirmed.clear()
 
     # Disk.
 
     def has_unsaved(self) -> bool:
         """Return whether the next Persist has to change the log."""
-        return bool(self.unsaved) or self._cut is not None or self._restart is not None or self._are_values_due
+        return (
+            bool(self.unsaved)
+            or self._truncate_from is not None
+            or self._restart_at is not None
+            or self._are_values_due
+        )
 
     def keep(self, values: dict[bytes, bytes], *, is_urgent: bool) -> None:
         """Store local values with the next Persist (`Persist.values`). An empty value deletes all keys that begin with
@@ -333,19 +346,20 @@ class Log:
         self._are_values_due = False
         return values
 
-    def hand_out(self, token: int) -> tuple[list[EntryBatch], Index | None, LogId | None]:
-        """Return the work of the Persist with this token: the entry batches to append, and the truncation or restart to
-        do before."""
+    def take_unsaved(self, token: int) -> tuple[list[EntryBatch], Index | None, LogId | None]:
+        """Remove and return the work of the Persist with this token: the entry batches to append, and the truncation or
+        restart that precedes them."""
         batches = self.unsaved
-        cut = self._cut
-        restart = self._restart
+        truncate_from = self._truncate_from
+        restart_at = self._restart_at
         self.unsaved = []
-        self._cut = self._restart = None
-        self._handed.append((token, self.last_index))
-        return batches, cut, restart
+        self._truncate_from = self._restart_at = None
+        self._unconfirmed.append((token, self.last_index))
+        return batches, truncate_from, restart_at
 
-    def saved(self, token: int) -> None:
+    def on_persisted(self, token: int) -> None:
         """Update durable_index: the disk has completed everything up to this token."""
-        handed = self._handed
-        while handed and handed[0][0] <= token:
-            self.durable_index = max(self.durable_index, handed.popleft()[1])
+        unconfirmed = self._unconfirmed
+        while unconfirmed and unconfirmed[0][0] <= token:
+            _, last_index = unconfirmed.popleft()
+            self.durable_index = max(self.durable_index, last_index)

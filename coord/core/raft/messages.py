@@ -22,7 +22,7 @@ has increased, at most once per turn. So an Append that needs an answer carries 
 An empty Append that only lets the follower commit carries a round that was answered already, and is not answered.
 
 An OfferSnapshot replaces the Append for a peer that needs entries which the leader has removed from its log; it carries
-a round in the same way. The snapshot itself is transferred outside of Raft: the peer fetches it. The leader learns from
+a round in the same way. The snapshot itself is transferred outside Raft: the peer fetches it. The leader learns from
 match_index that the peer has installed the snapshot.
 """
 

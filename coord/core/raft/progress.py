@@ -39,7 +39,7 @@ class Progress:
     older rounds are ignored."""
 
     sending_at: float = -inf
-    """Latest time at which a long message of the peer was arriving. The peer's answers wait behind that message."""
+    """Latest time at which a long message from the peer was arriving. The peer's answers wait behind that message."""
 
     forwarded_at: float = -inf
     """Latest time at which commands of the peer have arrived. Its answers may wait behind several such messages."""
@@ -134,14 +134,14 @@ class Progress:
         committed = max(self.sent_commit, min(self.sent_durable, self.match_index))
         return not self.is_probing and (commit_index > committed or durable_index > max(committed, self.sent_durable))
 
-    def sent_batches(self, last: Index, size: int) -> None:
+    def record_sent(self, last: Index, size: int) -> None:
         """Record an Append with `size` bytes of entries, up to index `last`."""
         assert last > self.sent_index
         self.sent_index = last
         self.inflight.append((last, size))
         self.inflight_bytes += size
 
-    def answered(self, round_: Round, now: float) -> None:
+    def record_answer(self, round_: Round, now: float) -> None:
         """Record that the peer followed this leader in this round."""
         self.contact = now
         self.is_reachable = True

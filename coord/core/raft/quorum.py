@@ -77,4 +77,7 @@ def agreed_if_intact(values: Sequence[Value], integrities: Sequence[Integrity]) 
     )
     by_all: Value | float = min(values)
     lost = [integrity for integrity in integrities if integrity is Integrity.LOST]
-    return by_majority if by_all <= by_majority or 2 * len(lost) > len(values) else by_all
+    is_majority_lost = 2 * len(lost) > len(values)
+    if is_majority_lost:
+        return by_majority
+    return max(by_majority, by_all)

@@ -62,7 +62,7 @@ class ElectionStarted(msgspec.Struct, frozen=True, gc=False):
     term: Term
     pre: bool
     silence: float | None
-    """Seconds since the last message of the leader; None if this member followed no leader."""
+    """Seconds since the last message from the leader; None if this member followed no leader."""
 
 
 class Voted(msgspec.Struct, frozen=True, gc=False):

@@ -209,8 +209,9 @@ class Raft:
             self.role.on_recovering(self, sender, message, now)
             message = message.reply
         check(self, sender, message)
-        if message.term != self.term and not self._settle_term(sender, message, now):
+        if message.term != self.term and not self._handle_other_term(sender, message, now):
             return
+
         role = self.role
         match message:
             case AppendReply():
@@ -258,9 +259,10 @@ class Raft:
 
     def _on_set_integrity(self, leader: MemberId, message: SetIntegrity, now: float) -> None:
         """Apply the leader's statement that this member has lost data, or is intact again (`recovery`)."""
-        if message.integrity:
+        if message.integrity is not Integrity.INTACT:
             self.lose_data(message.integrity, now)
-        elif self.integrity and message.incarnation == self.config.incarnation:
+        elif self.integrity is not Integrity.INTACT and message.incarnation == self.config.incarnation:
+            # This member may have forgotten a vote in this term. Voting for the leader rules out another vote.
             if self.voted_for is None:
                 self._set_hard_state(self.term, leader)
             self._set_integrity(Integrity.INTACT)
@@ -283,7 +285,7 @@ class Raft:
         assert self._saved_token <= token <= self._last_token, "the disk confirms writes in order"
         self._saved_token = token
         self._disk_moved_at = now
-        self.log.saved(token)
+        self.log.on_persisted(token)
         self.role.on_persisted(self, now)
 
     def propose(self, data: bytes, count: int, now: float) -> Index:
@@ -332,7 +334,7 @@ class Raft:
         self.role.on_peer_up(self, member, now)
 
     def peer_sending(self, member: MemberId, since: float, now: float) -> None:
-        """Report that a long message of a peer is still arriving, and has begun to arrive at `since`.
+        """Report that a long message from a peer is still arriving, and has begun to arrive at `since`.
 
         On a slow link, one message can take longer than an election timeout. If the peer was heard before that message,
         it does not count as silent meanwhile. This only postpones timeouts: it confirms no leadership.
@@ -368,6 +370,7 @@ class Raft:
         """
         if isinstance(self.role, Leader) or log_id.index <= self.commit_index:
             return False
+
         if not self.log.has(log_id.index, log_id.term):
             if membership == UNKNOWN_MEMBERSHIP:
                 membership = Membership(BEFORE_FIRST, self.config.first)
@@ -376,6 +379,7 @@ class Raft:
                 # The log that this candidate described in its requests is deleted. Votes for it do no harm, because a
                 # log without all committed entries does not get a majority; but the candidacy ends.
                 self.become_follower(self.term, None, self.now)
+
         self.commit_index = self._commit_taken = log_id.index
         self.snapshot = log_id
         if isinstance(self.role, Follower):
@@ -417,7 +421,7 @@ class Raft:
 
     # Terms (Raft paper, section 5.1, and figure 2, "All Servers").
 
-    def _settle_term(self, sender: MemberId, message: Message, now: float) -> bool:
+    def _handle_other_term(self, sender: MemberId, message: Message, now: float) -> bool:
         """Handle a message whose term differs from this member's term. Returns whether the message itself must still be
         handled."""
         if message.term < self.term:
@@ -439,7 +443,7 @@ class Raft:
         return True
 
     def _answer_old_term(self, sender: MemberId, message: Message) -> None:
-        """Tell the sender of a request that its term is over. Otherwise it would repeat the request for ever (raft-rs
+        """Tell the sender of a request that its term is over. Otherwise it would repeat the request forever (raft-rs
         #42)."""
         match message:
             case RequestPreVote():
@@ -479,6 +483,7 @@ class Raft:
             self.lose_data(Integrity.UNSURE, now)
 
     def _on_request_pre_vote(self, sender: MemberId, message: RequestPreVote, now: float) -> None:
+        """Tell the sender whether this member would vote for it. This changes neither the term nor the vote."""
         role = self.role
         if (
             message.term > self.term
@@ -494,6 +499,7 @@ class Raft:
             self.send(sender, PreVoteReply(self.term, granted=False))
 
     def _on_request_vote(self, sender: MemberId, message: RequestVote, now: float) -> None:
+        """Refuse the vote at once, or grant it. A granted vote is sent when it is durable."""
         if (
             self.voted_for not in (None, sender)
             or not self.can_vote
@@ -502,6 +508,7 @@ class Raft:
         ):
             self.send(sender, VoteReply(self.term, granted=False))
             return
+
         self._suspect_loss(message.last_index, now)
         if self.voted_for is None:
             self._set_hard_state(self.term, sender)
@@ -521,15 +528,18 @@ class Raft:
         self._hard_state_token = self._last_token + 1
 
     def _take_persist(self) -> Persist | None:
+        """Return this turn's disk write, with a new token; None if nothing has to be written."""
         if not self._hard_state_changed and not self.log.has_unsaved() and not self._integrity_changed:
             return None
         hard_state = HardState(self.term, self.voted_for) if self._hard_state_changed else None
         integrity = self.integrity if self._integrity_changed else None
         self._hard_state_changed = self._integrity_changed = False
-        if self._saved_token == self._last_token:
+
+        is_disk_idle = self._saved_token == self._last_token
+        if is_disk_idle:  # `disk_silence` counts from this write
             self._disk_moved_at = self.now
         self._last_token += 1
-        batches, truncate_from, restart_at = self.log.hand_out(self._last_token)
+        batches, truncate_from, restart_at = self.log.take_unsaved(self._last_token)
         values = self.log.take_values(self.commit_index, self.now)
         return Persist(self._last_token, hard_state, truncate_from, batches, restart_at, integrity, values)
 
@@ -563,14 +573,18 @@ class Raft:
     def become_candidate(self, now: float, *, pre: bool, attempt: int = 0, transfer: bool = False) -> None:
         """Ask for pre-votes, or for votes in a new term."""
         role = self.role
-        was_asking = isinstance(role, Candidate) and role.pre
+        was_in_pre_vote = isinstance(role, Candidate) and role.pre
         silence = now - role.contact if isinstance(role, Follower) and self.leader is not None else None
+
         self.leader = None
         if not pre:
             self._set_hard_state(Term(self.term + 1), self.member)
-        if not pre or not was_asking:
+        # Repeated pre-votes are reported only once.
+        if not pre or not was_in_pre_vote:
             self.emit(ElectionStarted(Term(self.term + 1) if pre else self.term, pre, silence))
-        self.role = candidate = Candidate(self, now, pre=pre, repeats=was_asking, attempt=attempt, transfer=transfer)
+        self.role = candidate = Candidate(
+            self, now, pre=pre, repeats=was_in_pre_vote, attempt=attempt, transfer=transfer
+        )
         candidate.start(self, now)
 
     def ask_for_votes_again(self, now: float, attempt: int) -> None:
@@ -583,7 +597,7 @@ class Raft:
         """Lead the current term after a won election, starting with a no-op entry (Raft paper, section 5.4.2; Ongaro's
         thesis, section 6.4)."""
         assert isinstance(self.role, Candidate)
-        if self.integrity:  # all voters took part, and none has a more up-to-date log
+        if self.integrity is not Integrity.INTACT:  # all voters took part, and none has a more up-to-date log
             self._set_integrity(Integrity.INTACT)
         self.leader = self.member
         self.role = Leader(self, now)
@@ -629,7 +643,8 @@ class Raft:
         return ((self.config.incarnation & 0x7FFF_FFFF) << 32) | self._read_batches
 
     def send(self, to: MemberId, message: Message) -> None:
-        """Send a message at the end of this turn."""
+        """Send a message at the end of this turn. A member that is not intact wraps its replies in
+        `RecoveringReply`."""
         if self.integrity and isinstance(message, Reply):
             message = RecoveringReply(self.integrity, self.config.incarnation, message)
         self.outbox.append((to, message))

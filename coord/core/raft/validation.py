@@ -96,11 +96,13 @@ def _check_reply(raft: "Raft", leader: Leader, message: AppendReply) -> None:
 
 
 def _check_rejection(raft: "Raft", leader: Leader, sender: MemberId, message: AppendRejected) -> None:
+    """Check that the leader can have sent the rejected Append, and that the hint lets it step back."""
     _check_round(leader, message)
     log = raft.log
     prev_index = message.prev_index
     if prev_index > log.last_index:
         raise MalformedMessage(f"it rejects index {prev_index}, and our log ends at {log.last_index}")
+
     peer = leader.progress.get(sender)
     if peer is None or message.round < max(peer.since, peer.probe_round) or prev_index <= peer.match_index:
         return  # a late answer, which is ignored
@@ -121,10 +123,12 @@ def _check_append(raft: "Raft", message: Append) -> None:
     log = raft.log
     batches = message.batches
     prev_index = message.prev_index
-    to_commit = message.commit_index, message.durable_index
+    commit_indexes = message.commit_index, message.durable_index
     continues_log = prev_index == log.last_index and message.prev_term == log.last_term
-    if continues_log and max(to_commit) <= prev_index and all(map(log.is_boundary, to_commit)):
+    if continues_log and max(commit_indexes) <= prev_index and all(map(log.is_boundary, commit_indexes)):
         return  # the steady state: see "Speed" in the package's docstring
+
+    # Check the position that the entries follow.
     if prev_index < log.start.index:
         # The follower continues after its commit index, up to which both logs are equal.
         prev_index = raft.commit_index
@@ -135,20 +139,27 @@ def _check_append(raft: "Raft", message: Append) -> None:
         _check_log_id(raft, LogId(prev_index, message.prev_term))
         if not log.has(prev_index, message.prev_term):
             return  # it will be rejected
+
+    # Check the entries that our log already has.
     role = raft.role
-    agreed = role.match_index if isinstance(role, Follower) and message.term == raft.term else BEFORE_FIRST
+    match_index = role.match_index if isinstance(role, Follower) and message.term == raft.term else BEFORE_FIRST
     if batches and batches[0].first <= log.last_index:
-        _check_overlap(raft, batches, agreed)
-    end = max(agreed, batches[-1].last if batches else prev_index)
-    for index in to_commit:
-        if raft.commit_index < index < end:
-            is_new = bool(batches) and prev_index < index < batches[-1].last
-            if not (any(batch.last == index for batch in batches) if is_new else log.is_boundary(index)):
+        _check_overlap(raft, batches, match_index)
+
+    # Each index that the follower could commit must end an entry batch, in this message or in our log.
+    last_matching = max(match_index, batches[-1].last if batches else prev_index)
+    for index in commit_indexes:
+        if raft.commit_index < index < last_matching:
+            if batches and prev_index < index < batches[-1].last:
+                is_boundary = any(batch.last == index for batch in batches)
+            else:
+                is_boundary = log.is_boundary(index)
+            if not is_boundary:
                 raise MalformedMessage(f"it commits index {index}, which is inside an entry batch")
 
 
-def _check_overlap(raft: "Raft", batches: tuple[EntryBatch, ...], agreed: Index) -> None:
-    """Check entry batches that overlap with our log. `agreed`: last index up to which the leader has confirmed our
+def _check_overlap(raft: "Raft", batches: tuple[EntryBatch, ...], match_index: Index) -> None:
+    """Check entry batches that overlap with our log. `match_index`: last index up to which the leader has confirmed our
     log."""
     log = raft.log
     position = bisect_left(log.batches, batches[0].first, key=_first_of)
@@ -156,7 +167,7 @@ def _check_overlap(raft: "Raft", batches: tuple[EntryBatch, ...], agreed: Index)
         if ours.first != batch.first or (ours.term == batch.term and ours.count != batch.count):
             raise MalformedMessage(f"its entry batch of term {batch.term} at {batch.first} differs from ours")
         if ours.term != batch.term:
-            if batch.first <= max(raft.commit_index, agreed):
+            if batch.first <= max(raft.commit_index, match_index):
                 raise _contradiction(batch.first, batch.term)
             return
 

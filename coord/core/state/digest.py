@@ -52,7 +52,7 @@ class StateDigest:
                 znode.renewed_ms,
                 znode.due_ms,
                 znode.attempts,
-                znode.standing,
+                znode.availability,
                 *(() if znode.siblings is None else (znode.siblings,)),
             )
         )

@@ -139,7 +139,7 @@ class Machine:
         self.ended: list[EndedLease] = []
         """Sessions and leases that ended in the latest entry batch. Not replicated."""
 
-        self._removed = 0
+        self._removed_since_pause = 0
         """Number of leases ended, and of znodes deleted with them, since the last pause."""
 
         self.time_ms = 0
@@ -191,16 +191,19 @@ class Machine:
         self._step_bytes = STEP_BYTES
 
     def _steps(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
+        """Do the work of `steps`, which also updates the subtree sizes at each pause."""
         assert batch.first == self.applied_index + 1, "entry batches are applied once, in the order of the log"
         self.departed = []
         self.ended = []
         self.indexes.queues.freed.clear()
+
         if batch.is_configuration:
-            self._configure(batch)
+            self._apply_configuration(batch)
         elif batch.data:
             decoded = decode_batch(batch)
             zxid = int(batch.first)
-            if self._advance_clocks(decoded, zxid):
+            may_have_expired = self._advance_clocks(decoded, zxid)
+            if may_have_expired:
                 yield from self._expire(zxid)
             self._step_bytes = 0
             for block in decoded.blocks:
@@ -208,6 +211,8 @@ class Machine:
                 yield from self._apply_block(block, zxid, on_outcome if is_own else None)
                 zxid += len(block.commands)
             assert zxid in (batch.first, batch.last + 1), "an entry batch has an index for each command"
+
+        # Deliver the waiting watch events, and then handle the batch's net effect on the locks.
         if self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
             yield from self.watches.pause_and_deliver()
         if self.indexes.contenders.removed:
@@ -217,7 +222,7 @@ class Machine:
         self.applied_index = batch.first + batch.count - 1
 
     def _advance_clocks(self, batch: Batch, zxid: int) -> bool:
-        """Take the times of the entry batch at `zxid`. Return whether a session or a lease may have ended."""
+        """Set both clocks from the entry batch at `zxid`. Return whether a session or a lease may have ended."""
         self.time_ms = self._recorder.time_ms = batch.time_ms
         if batch.is_jump:
             self.jump_zxid = zxid - 1
@@ -232,7 +237,8 @@ class Machine:
         """Tell the waiting clients of this member that the entry batch has made them holders of their locks."""
         for number, grant in enumerate(self.indexes.contenders.take_grants(), 1):
             if grant is not None:
-                self.watches.fire_lock_granted(grant[1], grant[0].prefix, zxid)
+                contender, connection = grant
+                self.watches.fire_lock_granted(connection, contender.prefix, zxid)
             if number % STEP == 0 or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
                 yield from self.watches.pause_and_deliver()
 
@@ -245,7 +251,7 @@ class Machine:
 
     def _expire(self, zxid: int) -> Iterator[None]:
         """End the sessions and leases whose time has passed by the lease clock."""
-        for lease in (yield from self.leases.overdue(self.clock_ms)):
+        for lease in (yield from self.leases.collect_expired(self.clock_ms)):
             yield from self._end(lease, EndReason.EXPIRED, zxid, None)
         self.indexes.update_stats()
         self._note_chain_access(zxid)
@@ -254,8 +260,9 @@ class Machine:
     def next_deadline_ms(self) -> int | None:
         """Lease clock after which a session, a lease or a delay may have ended; None if nothing can end."""
         due_ms = self.indexes.queues.next_due_ms
-        delay_ms = NEVER_MS if due_ms == NEVER_MS else due_ms - 1
-        deadline_ms = min(self.leases.bound_ms if self.leases.table else NEVER_MS, delay_ms)
+        # An item is due when the clock reaches `due_ms`, whereas a deadline passes only when the clock exceeds it.
+        delay_deadline_ms = NEVER_MS if due_ms == NEVER_MS else due_ms - 1
+        deadline_ms = min(self.leases.bound_ms if self.leases.table else NEVER_MS, delay_deadline_ms)
         return None if deadline_ms == NEVER_MS else deadline_ms
 
     def adopt(self, state: ReplicatedState) -> None:
@@ -279,8 +286,9 @@ class Machine:
         self.tree.modes = self.feature_levels.modes
         self.merging.restore(state.merging)
         self.chain = state.chain
-        self._count_hand_overs()
+        self._update_handed_over()
         self.indexes.finish_loading()
+
         # A snapshot does not contain these indexes. Without read leases, no reply has to wait for the chain.
         self.chain_index = self.acl_index = state.applied_index if self.chain.leases else 0
         self.departed = []
@@ -325,7 +333,7 @@ class Machine:
             )
         )
 
-    def _take_block(self, member: int, incarnation: int, first_seq: int, count: int) -> int:
+    def _deduplicate_block(self, member: int, incarnation: int, first_seq: int, count: int) -> int:
         """Return how many commands to skip at the start of a block, and record the remaining commands as applied.
 
         The result may exceed `count` if all commands of the block were applied before.
@@ -339,13 +347,14 @@ class Machine:
             last.incarnation = incarnation
             last.last_seq = 0
         elif incarnation < last.incarnation:
-            return count
-        seen = last.last_seq + 1 - first_seq
-        if seen < 0:
-            return count
-        if seen < count:
+            return count  # the process that sent these commands has ended
+
+        already_applied = last.last_seq + 1 - first_seq
+        if already_applied < 0:
+            return count  # earlier commands are missing; the member sends them again, followed by these
+        if already_applied < count:
             last.last_seq = first_seq + count - 1
-        return seen
+        return already_applied
 
     def _apply_block(self, block: Block, first: int, on_outcome: OnOutcome | None) -> Iterator[None]:
         """Apply the new commands of a block whose first command has the index `first`, with pauses."""
@@ -353,8 +362,9 @@ class Machine:
         watches = self.watches
         sessions = self.leases.table
         handlers = self._handlers
-        seen = self._take_block(block.member, block.incarnation, block.first_seq, len(block.commands))
-        for zxid, command in enumerate(block.commands[seen:], first + seen):
+        skipped = self._deduplicate_block(block.member, block.incarnation, block.first_seq, len(block.commands))
+
+        for zxid, command in enumerate(block.commands[skipped:], first + skipped):
             try:
                 # A method for these branches would make a pipelined write 2 % slower (measured).
                 if not command.session:
@@ -362,7 +372,7 @@ class Machine:
                 elif (session := sessions.get(command.session)) is None or session.epoch != command.epoch:
                     outcome = Code.SESSION_MOVED if session is not None and session.epoch else Code.SESSION_EXPIRED
                 else:
-                    session.deadline_ms = self.clock_ms + session.span_ms
+                    session.deadline_ms = self.clock_ms + session.span_ms  # each command is also a keep-alive
                     if command.numbers is not None:
                         outcome = self._apply_numbered(command.body, command.numbers, session, zxid)
                     else:
@@ -373,16 +383,20 @@ class Machine:
                             outcome = UNKNOWN_COMMAND
                         else:
                             outcome = handlers[type(body)](body, session, zxid)
+
+                # Run a long command to its end, and then apply the command's side effects.
                 if type(outcome) is GeneratorType:
                     outcome = yield from outcome
-                if indexes.old_records:
-                    yield from self._end_replaced(zxid, sessions.get(command.session))
+                if indexes.old_application_records:
+                    yield from self._revoke_changed_applications(zxid, sessions.get(command.session))
                 if indexes.quotas is not None:
                     indexes.update_stats()
             except CoordError:
                 raise
             except Exception as error:
                 raise CannotApply(zxid, command, error) from error
+
+            # Only the member that sent the command reports its outcome.
             if on_outcome is not None:
                 if watches.events_since_pause > MAX_EVENTS_PER_STEP:
                     # a client must get an event before a reply that reveals the change
@@ -391,6 +405,7 @@ class Machine:
                 on_outcome(zxid, outcome)  # type: ignore[arg-type]  # the Steps have run
             if indexes.touches_chain:
                 self._note_chain_access(zxid)
+
             self._step_bytes += COMMAND_BYTES + len(command.body)
             if self._step_bytes > STEP_BYTES:
                 self._step_bytes = 0
@@ -428,9 +443,10 @@ class Machine:
         if not isinstance(outcome, Created):
             if outcome == Code.NO_NODE and is_system_path(path):
                 # The missing parents of a system znode are created with it, which needs the undo of a transaction.
-                transaction = self._begin(session, zxid)
+                transaction = self._begin_transaction(session, zxid)
                 return transaction.finish(transaction.create(path, data, acl, mode, lease_id, ttl_ms))
             return outcome
+
         path = outcome.path
         self.history.record(self._recorder.written(path, zxid, outcome.znode, None, session))
         if self._watching:
@@ -472,19 +488,19 @@ class Machine:
         return outcome
 
     def _multi(self, body: bodies.Multi, session: Session, zxid: int) -> Steps:
-        return apply_multi(self._begin(session, zxid), body, self.feature_levels.decode)
+        return apply_multi(self._begin_transaction(session, zxid), body, self.feature_levels.decode)
 
     def _contend(self, body: bodies.Contend, session: Session, zxid: int) -> Steps:
-        return apply_contend(self._begin(session, zxid), body)
+        return apply_contend(self._begin_transaction(session, zxid), body)
 
     def _claim(self, body: bodies.Claim, session: Session, zxid: int) -> Outcome:
-        transaction = self._begin(session, zxid)
+        transaction = self._begin_transaction(session, zxid)
         return transaction.finish(queue_operations.claim(transaction, body))
 
     def _no_space(self, body: bodies.NoSpace, session: Session, zxid: int) -> Outcome:
         return self.tree.refuse(DISKS_FULL)
 
-    def _begin(self, session: Session, zxid: int) -> Transaction:
+    def _begin_transaction(self, session: Session, zxid: int) -> Transaction:
         return Transaction(self.tree, self.leases, self.watches, self.history, self._recorder, session, zxid)
 
     def _erase_history(self, body: bodies.EraseHistory, session: Session, zxid: int) -> Outcome:
@@ -498,7 +514,11 @@ class Machine:
     # Numbered writes
 
     def _apply_numbered(self, encoded: bytes, numbers: tuple[int, int], session: Session, zxid: int) -> Outcome | Steps:
-        """Decode and apply the body of a numbered command, and remember its outcome."""
+        """Decode and apply the body of a numbered command, and remember its outcome.
+
+        Return THROTTLED_OP without applying the body if the session has no room for the outcome, or if the command is
+        out of order.
+        """
         decode = self.feature_levels.decode
         memory = self.leases.outcomes
         outcomes = session.outcomes
@@ -507,11 +527,13 @@ class Machine:
             body = decode.numbered(encoded)
         except UNDECODABLE:
             return UNKNOWN_COMMAND
+
         memory.acknowledge(outcomes, acknowledged)
-        if not (memory.has_room(outcomes) or body_fits(body, memory.scarce_room(outcomes), decode)):
+        if not (memory.has_room(outcomes) or body_fits(body, memory.max_body_bytes_when_scarce(outcomes), decode)):
             return Code.THROTTLED_OP
-        if outcomes.is_overtaken(number):  # it was refused before, and the client has lost that reply
+        if outcomes.has_number_or_later(number):  # this write was refused before, and the client has lost that reply
             return Code.THROTTLED_OP
+
         outcome = self._handlers[type(body)](body, session, zxid)
         if type(outcome) is GeneratorType:
             return self._remember_after(outcome, number, session, zxid)
@@ -521,6 +543,8 @@ class Machine:
         return self._remember((yield from steps), number, session, zxid)
 
     def _remember(self, outcome: Outcome, number: int, session: Session, zxid: int) -> Outcome:
+        """Store the outcome in the session, so that the client can recall it after a lost reply. Return it
+        unchanged."""
         if session.id in self.leases.table:  # an operator may have ended its own session
             code = int(outcome) if type(outcome) is Code else 0
             reply = body_of(outcome, self.cluster)
@@ -539,7 +563,7 @@ class Machine:
     # Sessions
 
     def _create_session(self, body: bodies.CreateSession, zxid: int) -> Outcome:
-        if (identities := self._first_identities(body)) is None:
+        if (identities := self._admit_connection(body)) is None:
             return Code.NO_AUTH
         session = Lease(zxid, body.timeout_ms)
         session.epoch = zxid
@@ -550,22 +574,25 @@ class Machine:
         return session
 
     def _attach_session(self, body: bodies.AttachSession, zxid: int) -> Outcome:
+        """Move a session to a new connection, and renew it. The old connection is added to `departed`."""
         session = self.leases.session(body.session)
         if session is None:
             return Code.SESSION_EXPIRED
         assert session.epoch < zxid, "each connection of a session has a higher epoch"
-        if (identities := self._first_identities(body)) is None:
+
+        if (identities := self._admit_connection(body)) is None:
             return Code.NO_AUTH
         if session.application and (APPLICATION, session.application) not in identities:
             return Code.SESSION_EXPIRED  # otherwise the session and its locks would outlive the next rekey
         if not self.leases.identify(session, identities):
             return Code.QUOTA_EXCEEDED
+
         self.departed.append((session.id, session.epoch))
         session.epoch = zxid
         self.leases.renew(session, body.timeout_ms, self.clock_ms)
         return session
 
-    def _first_identities(self, body: bodies.CreateSession | bodies.AttachSession) -> tuple[Identity, ...] | None:
+    def _admit_connection(self, body: bodies.CreateSession | bodies.AttachSession) -> tuple[Identity, ...] | None:
         """Return the identities with which a connection begins; None if its certificate is not admitted."""
         address = ("ip", body.address)
         if not body.scheme:
@@ -573,13 +600,16 @@ class Machine:
         identity = admit(self.znodes, (body.scheme, body.subject))
         return None if identity is None else (address, identity)
 
-    def _end_replaced(self, zxid: int, author: Session | None) -> Iterator[None]:
+    def _revoke_changed_applications(self, zxid: int, author: Session | None) -> Iterator[None]:
         """End the sessions and leases of each application whose record the command has changed or deleted."""
-        old_records = self.indexes.old_records
-        self.indexes.old_records = {}
+        old_records = self.indexes.old_application_records
+        self.indexes.old_application_records = {}
         znodes = self.znodes
         replaced = {path for path, data in old_records.items() if path not in znodes or znodes[path].data != data}
-        for number, lease in enumerate(list(self.leases.table.values()) if replaced else (), 1):
+        if not replaced:
+            return
+
+        for number, lease in enumerate(list(self.leases.table.values()), 1):
             if record_of(lease.application) in replaced:
                 yield from self._end(lease, EndReason.REVOKED, zxid, author)
             if number % STEP == 0:
@@ -611,13 +641,14 @@ class Machine:
     # Leases
 
     def _lease_grant(self, body: bodies.LeaseGrant, session: Session, zxid: int) -> Outcome:
-        # A lease can take memory for a year after its client has left.
+        # Only tenants may grant leases, because a lease can take memory for a year after its client has left.
         if not self.indexes.is_tenant(session.identities):
             return Code.NO_AUTH
         lease = Lease(zxid, body.ttl_ms, name=body.name, meta=body.meta)
         lease.identities = tuple(identity for identity in session.identities if identity[0] == APPLICATION)
+
         leases_bytes = self.leases.plain_bytes
-        # No quota counts leases. So leases alone must not be able to fill the state.
+        # No quota counts leases, so they have a limit of their own. Otherwise leases alone could fill the state.
         if leases_bytes + lease.size > self.tree.max_bytes * LEASES_SHARE:
             return self.tree.refuse(f"leases take their share of limits.max_state_bytes; {_REVOKE_LEASES}")
         if self.tree.refuses(ROOT, leases_bytes, overhead_bytes=lease.size):
@@ -647,15 +678,18 @@ class Machine:
 
     def _end(self, lease: Lease, how: EndReason, zxid: int, author: Session | None) -> Steps:
         """End a session or lease, and delete its znodes in the order of their creation, as one change."""
-        self._removed += 1
-        if self._removed >= STEP:
+        self._removed_since_pause += 1
+        if self._removed_since_pause >= STEP:
             yield
-            self._removed = 0
+            self._removed_since_pause = 0
+
         self.leases.remove(lease)
         deleted = len(lease.znodes)
         first_deleted = tuple(islice(lease.znodes, ZNODES_NAMED))
-        yield from self._remove_all((yield from lease.take_znodes()), zxid, author, lease, how)
+        paths = yield from lease.take_znodes()
+        yield from self._remove_all(paths, zxid, author, lease, how)
         assert not lease.znodes, "the znodes are deleted with the lease"
+
         # Report the end only after the last pause: the report closes the session's connection, and the client still
         # waits for the reply.
         self.ended.append(EndedLease(lease, how, deleted, first_deleted))
@@ -667,18 +701,19 @@ class Machine:
         znodes = self.znodes
         clock_ms = self.clock_ms
         expired = (path for path in body.paths if path in znodes and znodes[path].is_expired(clock_ms))
-        return self._remove_all(expired, zxid, None, None, EndReason.EXPIRED)
+        return self._remove_all(expired, zxid, author=None, owner=None, how=EndReason.EXPIRED)
 
     def _remove_all(
         self, paths: Iterable[str], zxid: int, author: Session | None, owner: Lease | None, how: EndReason
     ) -> Steps:
+        """Delete znodes that have expired or whose `owner` has ended, and record them in the history, with pauses."""
         for path in paths:
             self.history.record(self._recorder.ended(path, zxid, self.znodes[path], author, owner, how))
             self._remove(path, zxid)
-            self._removed += 1
-            if self._removed >= STEP or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
+            self._removed_since_pause += 1
+            if self._removed_since_pause >= STEP or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
                 yield from self.watches.pause_and_deliver()
-                self._removed = 0
+                self._removed_since_pause = 0
         return None
 
     def _remove(self, path: str, zxid: int) -> None:
@@ -697,10 +732,10 @@ class Machine:
 
     def _hand_over(self, body: bodies.WritesHandedOver, zxid: int) -> Outcome:
         self.merging.hand_overs[body.member] = HandOver(min(body.applied_index, zxid), body.leaves_at)
-        self._count_hand_overs()
+        self._update_handed_over()
         return None
 
-    def _count_hand_overs(self) -> None:
+    def _update_handed_over(self) -> None:
         self.tree.handed_over = self.merging.handed_over(self.members.membership.configuration.members)
 
     def _renew_read_lease(self, body: LeaseRequest, zxid: int) -> Outcome:
@@ -713,7 +748,7 @@ class Machine:
             self.cluster = ClusterIdentity(body.cluster_id, body.secret)
             if body.closed_root:
                 self.tree.close_root()
-        elif not self.cluster.secret:
+        elif not self.cluster.secret:  # a state imported from ZooKeeper has an id, but no secret yet
             self.cluster = ClusterIdentity(self.cluster.id, body.secret)
         return None
 
@@ -723,28 +758,28 @@ class Machine:
         self.members.announced[member] = Addresses(
             body.client, body.peer, body.directory, body.is_published, body.avoids_leadership
         )
-        self._show_configuration(zxid)
+        self._update_config_znode(zxid)
         return None
 
     def _limit_state(self, body: bodies.LimitState, zxid: int) -> Outcome:
         self.tree.max_bytes = body.max_bytes
         return None
 
-    def _configure(self, batch: EntryBatch) -> None:
+    def _apply_configuration(self, batch: EntryBatch) -> None:
         """Apply a configuration entry, and forget the state of the members that it removes."""
         assert batch.count == 1, "a configuration has an index of its own"
-        self.members.configured(Membership(batch.first, decode_configuration(batch.data)))
+        self.members.apply_configuration(Membership(batch.first, decode_configuration(batch.data)))
         for member in [member for member in self.origins if not self.members.knows(member)]:
             del self.origins[member]  # if the member returns with an empty directory, it counts from 1 again
         for member in [member for member in self.feature_levels.announced if not self.members.knows(member)]:
             del self.feature_levels.announced[member]
-        self._count_hand_overs()
-        self._show_configuration(batch.first)
+        self._update_handed_over()
+        self._update_config_znode(batch.first)
 
-    def _show_configuration(self, zxid: int) -> None:
+    def _update_config_znode(self, zxid: int) -> None:
         """Write the members and their addresses into /zookeeper/config, and fire its watches if that changes it."""
         old = self.znodes[CONFIG_PATH]
-        text = configuration_text(self.members.shown, self.members.announced)
+        text = configuration_text(self.members.visible_membership, self.members.announced)
         if text == old.data:
             return
         # Always version -1: ZooKeeper writes the configuration with the version that means "any".

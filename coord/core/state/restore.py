@@ -16,7 +16,7 @@ again.
 The lease clock keeps its saved value until the new cluster has a leader. So each delay of an item, and each TTL of a
 znode, has the time left that it had when the state was saved.
 
-All members of the new cluster must compute the same state. So everything derives from the saved state, the members and
+All members of the new cluster must compute the same state, so everything derives from the saved state, the members and
 `bootstrap_ms`. A member with different input computes a different cluster id, and the other members refuse it.
 """
 
@@ -42,7 +42,7 @@ INDEX_JUMP = 1 << 40
 """Number of log indexes that are skipped if the clock is unusable: 127 days with 100,000 entries per second."""
 
 ENTRIES_PER_SECOND_BITS = 20
-"""No cluster writes 2^20 entries a second for long. So an index is always below the seconds since 1970 times 2^20. A
+"""No cluster writes 2^20 entries a second for long, so an index is always below the seconds since 1970 times 2^20. A
 log that starts at this value has higher indexes than the logs of all clusters bootstrapped before, whatever backup they
 were restored from, provided that the clock was right at each restore."""
 
@@ -85,38 +85,49 @@ def restore_cluster(
     assert not configuration.is_joint, "a new cluster does not start with a joint configuration"
     if machine.cluster is None:
         raise NoCluster("the cluster has no data: nothing was ever written to it")
-    encoded = encode_configuration(configuration)
-    seed = msgspec.msgpack.encode((bootstrap_ms, end.index, end.term, log_hash, encoded, machine.cluster.secret))
+
+    # Derive a new identity, and forget the old cluster's members.
+    encoded_configuration = encode_configuration(configuration)
+    seed = msgspec.msgpack.encode(
+        (bootstrap_ms, end.index, end.term, log_hash, encoded_configuration, machine.cluster.secret)
+    )
     machine.cluster = ClusterIdentity(
-        int.from_bytes(_derive("id", seed)[:8], "big") >> 1 | 1,
+        int.from_bytes(_derive("id", seed)[:8], "big") >> 1 | 1,  # 63 bits, and never 0
         _derive("secret", seed)[: len(machine.cluster.secret)],
     )
     machine.members = Members()
     machine.origins = {}
     machine.chain = Chain()  # the holders of its leases belong to the old cluster
     near_overflow = [] if is_final else _raise_sequences(machine)
+
+    # Imported sessions get their whole timeout again. All other sessions and leases end.
     leases = machine.leases
-    kept = set(leases.imported) if is_final else set()
-    ending = [lease for lease in leases.table.values() if lease.id not in kept]
+    kept_sessions = set(leases.imported) if is_final else set()
+    ending_leases = [lease for lease in leases.table.values() if lease.id not in kept_sessions]
     clock_ms = machine.clock_ms
-    for session in sorted(kept):
+    for session in sorted(kept_sessions):
         leases.renew(leases.table[session], leases.table[session].ttl_ms, clock_ms)
+
+    # The first new entry jumps ahead in the log, and ends those sessions and leases.
     first = first_index(end.index, bootstrap_ms)
     term = Term(end.term + 1)
     machine.applied_index = first - 1
     data = commands.batch_data(clock_ms, bootstrap_ms, [], is_jump=bootstrap_ms < machine.time_ms)
     machine.apply(EntryBatch(first, 1, term, data), _NO_ORIGIN, ignore_outcome)
-    machine.expire_now(ending)
+    machine.expire_now(ending_leases)
     config = machine.znodes[CONFIG_PATH]  # its czxid marks the restore: see `restored_at`
     machine.znodes[CONFIG_PATH] = replace(config, czxid=first, mzxid=first, pzxid=first, body=None)
+
+    # The second new entry sets the members.
     last = Index(first + 1)
-    machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, ignore_outcome)
+    machine.apply(EntryBatch(last, 1, term, encoded_configuration, is_configuration=True), _NO_ORIGIN, ignore_outcome)
+
     assert machine.applied_index == last, "both entries of the restore are applied"
     assert machine.members.membership.index == last, "the cluster has its new members"
-    assert leases.table.keys() == kept, "all other leases of the old cluster have ended"
+    assert leases.table.keys() == kept_sessions, "all other leases of the old cluster have ended"
     assert machine.clock_ms == clock_ms, "a restore shortens no delay and no TTL"
     return RestoredCluster(
-        LogId(last, term), _derive("chain", seed)[: len(log_hash)], machine.cluster, len(ending), near_overflow
+        LogId(last, term), _derive("chain", seed)[: len(log_hash)], machine.cluster, len(ending_leases), near_overflow
     )
 
 

@@ -11,7 +11,7 @@ A piece is one msgpack array that starts with its kind. Znodes are stored as col
                the state of `coord.core.state.subtrees.merging`, the chain, the limit of the state, the ids of the
                imported sessions, jump_zxid, jump_ms
     1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, remembered outcomes, znodes in order, their
-               numbers, znodes_made] …
+               numbers, znodes_created] …
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
                then a column for each number of a znode
 
@@ -52,7 +52,7 @@ from coord.core.state.znodes.znode import (
     MIN_INT32,
     NEAR_OVERFLOW,
     ROOT,
-    Standing,
+    Availability,
     Znode,
 )
 from coord_protocol.errors import CoordError
@@ -75,7 +75,7 @@ MAX_COPIED_LEASES: Final[Annotated[int, Limit(smallest=1)]] = 2000
 MAX_COPIED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 25_000
 """Number of leases and znodes that one call of `FrozenState.copy_some` copies: a millisecond or two of work."""
 
-ZNODES_LIKE_A_LEASE: Final = 50
+ZNODES_PER_LEASE_COPY: Final = 50
 """Number of znodes that take as long to copy as one lease."""
 
 MAX_PARENTS: Final[Annotated[int, Limit(smallest=1)]] = 2000
@@ -111,7 +111,7 @@ _NUMBERS: Final = {
     "renewed_ms": _Count,
     "due_ms": _Count,
     "attempts": Annotated[int, msgspec.Meta(ge=0, le=MAX_INT32)],
-    "standing": Annotated[int, msgspec.Meta(ge=0, le=max(Standing).value)],
+    "availability": Annotated[int, msgspec.Meta(ge=0, le=max(Availability).value)],
 }
 """The columns of numbers in a piece of znodes, and their types."""
 
@@ -183,7 +183,7 @@ class FrozenState:
         self._znodes: list[Znode] = _untracked_list()
         """The znodes, in the order of `_paths`. The lists are consumed from the end, so that a znode can be freed once
         it is written."""
-        self._count = len(machine.znodes)
+        self._znode_count = len(machine.znodes)
 
     def copy_some(self) -> None:
         """Copy the next part of the state: a millisecond or two of work."""
@@ -203,7 +203,7 @@ class FrozenState:
             encode_members(machine.members),
             [(member, last.incarnation, last.last_seq) for member, last in machine.origins.items()],
             len(machine.leases.table),
-            self._count,
+            self._znode_count,
             machine.merging.encode(),
             machine.chain.copy(),
             machine.tree.max_bytes,
@@ -211,29 +211,32 @@ class FrozenState:
             machine.jump_zxid,
             machine.jump_ms,
         ]
+
         copied = 0
         for lease in machine.leases.table.values():
             self._leases.append(_lease_row(lease))
-            copied += 1 + (len(lease.znodes) + len(lease.outcomes)) // ZNODES_LIKE_A_LEASE
+            copied += 1 + (len(lease.znodes) + len(lease.outcomes)) // ZNODES_PER_LEASE_COPY
             if copied >= MAX_COPIED_LEASES:
                 yield False
                 copied = 0
+
         paths = iter(machine.znodes)
         znodes = iter(machine.znodes.values())
-        while len(self._paths) < self._count:
-            if self._paths:
+        while len(self._paths) < self._znode_count:
+            if self._paths:  # pause between two slices, but not before the first
                 yield False
             self._paths += islice(paths, MAX_COPIED_ZNODES)
             self._znodes += islice(znodes, MAX_COPIED_ZNODES)
+
         assert machine.applied_index == self.index, "the machine applies nothing while its state is copied"
         assert len(self._leases) == len(machine.leases.table), "the snapshot's head has the number of copied leases"
-        assert len(self._paths) == len(self._znodes) == self._count, (
+        assert len(self._paths) == len(self._znodes) == self._znode_count, (
             "the snapshot's head has the number of copied znodes"
         )
 
     def digest_some(self, count: int) -> bytes | None:
         """Add up to `count` leases and `count` znodes to the digest of the state. Return the digest when all are added,
-        and None before."""
+        and None until then. This consumes the copy, so `next_piece` cannot be used as well."""
         assert self.is_whole, "the state is copied before its digest is computed"
         for _ in range(min(count, len(self._leases))):
             *row, paths, orders, _ = self._leases.pop()
@@ -252,33 +255,47 @@ class FrozenState:
         assert self.is_whole, "the state is copied before the first piece is written"
         assert max_znodes > 0, "a piece has room for a znode, or the pieces would never end"
         assert max_bytes > 0, "a piece has room for data, or the pieces would never end"
-        size = 0
+
         if self._leases:
-            leases: list[_LeaseRow] = []
-            while self._leases and len(leases) < min(MAX_LEASES, max_znodes) and size < max_bytes:
-                leases.append(self._leases.pop())
-                size += _size_of_row(leases[-1])
-            return _encode([LEASES, leases[::-1]])
+            return self._take_leases_piece(min(MAX_LEASES, max_znodes), max_bytes)
         assert len(self._paths) == len(self._znodes), "each path has a znode"
-        if not self._paths:
-            return None
+        if self._paths:
+            return self._take_znodes_piece(max_znodes, max_bytes)
+        return None
+
+    def _take_leases_piece(self, max_leases: int, max_bytes: int) -> bytes:
+        """Remove leases from the end of the copy, and encode them as one piece."""
+        leases: list[_LeaseRow] = []
+        size = 0
+        while self._leases and len(leases) < max_leases and size < max_bytes:
+            leases.append(self._leases.pop())
+            size += _size_of_row(leases[-1])
+        return _encode([LEASES, leases[::-1]])
+
+    def _take_znodes_piece(self, max_znodes: int, max_bytes: int) -> bytes:
+        """Remove znodes from the end of the copy, and encode them as one piece, which stores each distinct ACL once."""
         paths: list[str] = []
         znodes: list[Znode] = []
-        places: dict[Acl, int] = {}
-        positions: list[int] = []
+        index_by_acl: dict[Acl, int] = {}
+        acl_indexes: list[int] = []
+        size = 0
         while self._paths and len(paths) < max_znodes and size < max_bytes:
             path = self._paths.pop()
             znode = self._znodes.pop()
             paths.append(path)
             znodes.append(znode)
-            known = len(places)
-            positions.append(places.setdefault(znode.acl, known))
-            if len(places) > known:
-                size += _size_of_acl(znode.acl)
             size += len(path) + len(znode.data or b"")
-        numbers = [[getattr(znode, name) for znode in znodes] for name in _NUMBERS]
+
+            unused_index = len(index_by_acl)
+            acl_index = index_by_acl.setdefault(znode.acl, unused_index)
+            acl_indexes.append(acl_index)
+            if acl_index == unused_index:
+                size += _size_of_acl(znode.acl)
+
+        data_column = [znode.data for znode in znodes]
+        number_columns = [[getattr(znode, name) for znode in znodes] for name in _NUMBERS]
         siblings = {row: znode.siblings for row, znode in enumerate(znodes) if znode.siblings is not None}
-        return _encode([ZNODES, paths, [znode.data for znode in znodes], list(places), positions, siblings, *numbers])
+        return _encode([ZNODES, paths, data_column, list(index_by_acl), acl_indexes, siblings, *number_columns])
 
 
 def freeze(machine: Machine) -> FrozenState:
@@ -294,17 +311,17 @@ class Loader:
 
     def __init__(self, known: int = LATEST_FEATURE_LEVEL) -> None:
         """`known` is the highest feature level that this release knows."""
-        self._known = known
+        self._known_level = known
         self._state = ReplicatedState()
         self._state.tree.indexes.sizes = Sizes()
         self._znodes: dict[str, Znode] = {}
         self._children: dict[str, dict[str, None]] = {}
-        self._owned: dict[str, str] = {}
+        self._owned_paths: dict[str, str] = {}
         """The string objects by which the leases refer to their znodes. The tree uses the same objects, so that each
         path is in memory only once."""
-        self._expected: tuple[int, int] | None = None
+        self._expected_counts: tuple[int, int] | None = None
         """Number of leases and of znodes that the head announces; None until the head is added."""
-        self._in_queues: list[str] = []
+        self._unindexed_queue_paths: list[str] = []
         """Paths that the index of the queues has not seen yet. The index needs the whole tree."""
         self._child_count = 0
         """Sum of the numbers of children that the znodes claim to have."""
@@ -313,17 +330,20 @@ class Loader:
         """Add the next piece. Raises `DamagedState`, and `NewerFeatureLevel` if a later release wrote it."""
         try:
             start = _decode_start(piece)
-            if (self._expected is None) != (start.kind == HEAD):
+            is_first_piece = self._expected_counts is None
+            is_head = start.kind == HEAD
+            if is_first_piece != is_head:
                 raise DamagedState("a snapshot must begin with exactly one header")
-            if start.kind == HEAD:
-                if (level := _decode_level(start.level)) > self._known:
-                    raise NewerFeatureLevel("a snapshot", level, self._known)
-                self._take_head(_decode_head(piece))
+
+            if is_head:
+                if (level := _decode_level(start.level)) > self._known_level:
+                    raise NewerFeatureLevel("a snapshot", level, self._known_level)
+                self._load_head(_decode_head(piece))
             elif start.kind == LEASES:
                 for row in _decode_leases(piece)[1]:
-                    self._take_lease(*row)
+                    self._load_lease(*row)
             elif start.kind == ZNODES:
-                self._take_znodes(*_decode_znodes(piece)[1:])
+                self._load_znodes(*_decode_znodes(piece)[1:])
             else:
                 raise DamagedState(f"a piece of unknown kind {start.kind}")
         # A RecursionError comes from the sizes of a path that is many times too deep.
@@ -340,15 +360,17 @@ class Loader:
         """Do a millisecond of the work of `finish`. Return None if there is more to do."""
         state = self._state
         found = (len(state.leases.table), len(self._znodes))
-        if self._expected is None:
+        if self._expected_counts is None:
             raise DamagedState("a snapshot must begin with exactly one header")
-        if found != self._expected:
+        if found != self._expected_counts:
             raise DamagedState(
-                f"{found[0]} leases and {found[1]} znodes, but the header announces {self._expected[0]} and "
-                f"{self._expected[1]}"
+                f"{found[0]} leases and {found[1]} znodes, but the header announces {self._expected_counts[0]} and "
+                f"{self._expected_counts[1]}"
             )
         if not self._znodes.keys() >= SYSTEM_PATHS:
             raise DamagedState(f"there is no {min(SYSTEM_PATHS - self._znodes.keys())}")
+
+        # Attach the children to their parents.
         for _ in range(min(MAX_PARENTS, len(self._children))):
             path, children = self._children.popitem()
             parent = self._znodes.get(path)
@@ -357,16 +379,19 @@ class Loader:
             force_setattr(parent, "children", children)
         if self._children:
             return None
-        for _ in range(min(MAX_INDEXED_ITEMS, len(self._in_queues))):
-            state.tree.indexes.queues.update(self._znodes, self._in_queues.pop())
-        if self._in_queues:
+
+        # Index the queue items, now that the tree is complete.
+        for _ in range(min(MAX_INDEXED_ITEMS, len(self._unindexed_queue_paths))):
+            state.tree.indexes.queues.update(self._znodes, self._unindexed_queue_paths.pop())
+        if self._unindexed_queue_paths:
             return None
+
         if self._child_count != len(self._znodes) - 1:
             raise DamagedState("a znode counts children that do not exist")
         state.tree.replace_znodes(self._znodes)
         return state
 
-    def _take_head(self, head: _Head) -> None:
+    def _load_head(self, head: _Head) -> None:
         state = self._state
         state.level = head.level
         state.applied_index = head.applied_index
@@ -382,9 +407,9 @@ class Loader:
         state.tree.max_bytes = head.max_bytes
         state.leases.imported = set(head.imported)
         state.origins = {member: LastApplied(incarnation, last_seq) for member, incarnation, last_seq in head.origins}
-        self._expected = head.lease_count, head.znode_count
+        self._expected_counts = head.lease_count, head.znode_count
 
-    def _take_lease(
+    def _load_lease(
         self,
         id_: int,
         ttl_ms: int,
@@ -396,70 +421,77 @@ class Loader:
         outcomes: list[Remembered],
         paths: list[str],
         orders: list[int],
-        znodes_made: int,
+        znodes_created: int,
     ) -> None:
         lease = Lease(id_, ttl_ms, name=name, meta=meta, epoch=epoch)
         lease.identities = tuple(identities)
         for outcome in outcomes:
             self._state.leases.outcomes.add(lease.outcomes, outcome)
         lease.znodes = dict(zip(paths, orders, strict=True))
-        self._owned.update(zip(paths, paths, strict=True))
-        lease.znodes_made = znodes_made
+        self._owned_paths.update(zip(paths, paths, strict=True))
+        lease.znodes_created = znodes_created
         self._state.leases.restore(lease, deadline_ms)
 
-    def _take_znodes(
+    def _load_znodes(
         self,
         paths: list[str],
-        datas: list[bytes | None],
+        data_column: list[bytes | None],
         acls: list[list[tuple[int, str, str]]],
-        places: list[int],
+        acl_indexes: list[int],
         siblings: dict[int, bytes],
         *columns: list[int],
     ) -> None:
-        known: list[Acl] = [shared(tuple(ACL(*entry) for entry in acl)) for acl in acls]
-        if self._owned:
-            paths = [self._owned.pop(path, path) for path in paths]
+        """Build the znodes of one piece from its columns, and add them to the tree and the indexes."""
+        distinct_acls: list[Acl] = [shared(tuple(ACL(*entry) for entry in acl)) for acl in acls]
+        if self._owned_paths:
+            paths = [self._owned_paths.pop(path, path) for path in paths]
         if EXTENSIONS_PATH in paths:
-            datas[paths.index(EXTENSIONS_PATH)] = extensions_document()
-        none = [None] * len(paths)
-        czxids, mzxids, pzxids, ctimes, mtimes, versions, aversions, creates, owners, expiries, counts, *rest = columns
-        own_acls = [known[place] for place in places]
-        mine = map(
+            data_column[paths.index(EXTENSIONS_PATH)] = extensions_document()
+
+        # `finish_some` attaches the children when all znodes are loaded.
+        no_children = [None] * len(paths)
+        czxids, mzxids, pzxids, ctimes, mtimes, versions, aversions, creates, owners, expiries, child_counts, *rest = (
+            columns
+        )
+        znode_acls = [distinct_acls[index] for index in acl_indexes]
+        new_znodes = map(
             Znode,
-            datas,
-            own_acls,
+            data_column,
+            znode_acls,
             czxids,
-            _same(mzxids, czxids),
-            _same(pzxids, czxids),
+            _share_equal_ints(mzxids, czxids),
+            _share_equal_ints(pzxids, czxids),
             ctimes,
-            _same(mtimes, ctimes),
+            _share_equal_ints(mtimes, ctimes),
             versions,
             aversions,
             creates,
             owners,
             expiries,
-            none,
-            counts,
+            no_children,
+            child_counts,
             *rest,
         )
+
         znodes = self._znodes
-        before = len(znodes)
-        znodes.update(zip(paths, mine, strict=True))
-        if len(znodes) != before + len(paths):
+        count_before = len(znodes)
+        znodes.update(zip(paths, new_znodes, strict=True))
+        if len(znodes) != count_before + len(paths):
             raise DamagedState("a znode appears twice")
         for row, encoded in siblings.items():
-            if not is_value_of(DataType.REGISTER, Value(datas[row], encoded)):
+            if not is_value_of(DataType.REGISTER, Value(data_column[row], encoded)):
                 raise DamagedState(f"the siblings of {paths[row]} do not match its data")
             force_setattr(znodes[paths[row]], "siblings", encoded)
-        self._child_count += sum(counts)
-        self._in_queues += [path for path in paths if ITEM_MARK in path]
+
+        self._child_count += sum(child_counts)
+        self._unindexed_queue_paths += [path for path in paths if ITEM_MARK in path]
         for path in [path for path in paths if path[MARKER_END] in MARKER_ENDS]:
             self._state.tree.indexes.contenders.add(path, znodes[path].owner)
         # Few pieces have a znode that `Indexes.track` records, and calling it for each of a million znodes takes 0.1 s.
         if any(expiries) or max(*creates, *versions) >= NEAR_OVERFLOW:
             for path in paths:
                 self._state.tree.indexes.track(path, znodes[path])
-        self._add_to_parents(paths, [len(data or b"") for data in datas], own_acls)
+        self._add_to_parents(paths, [len(data or b"") for data in data_column], znode_acls)
 
     def _add_to_parents(self, paths: list[str], lengths: list[int], acls: list[Acl]) -> None:
         """Add znodes to the children and sizes of their parents. `lengths` has the length of each znode's data."""
@@ -491,7 +523,7 @@ def _untracked_list() -> list[Any]:
     return items
 
 
-def _same(numbers: list[int], others: list[int]) -> list[int]:
+def _share_equal_ints(numbers: list[int], others: list[int]) -> list[int]:
     """Return `numbers`, but with the int objects of `others` where they are equal. This saves 32 bytes for each shared
     int."""
     if numbers == others:
@@ -511,7 +543,7 @@ def _lease_row(lease: Lease) -> _LeaseRow:
         tuple(lease.outcomes),
         list(lease.znodes) if lease.znodes else (),  # the garbage collector scans lists, but not empty tuples
         list(lease.znodes.values()) if lease.znodes else (),
-        lease.znodes_made,
+        lease.znodes_created,
     )
 
 

@@ -14,7 +14,15 @@ from typing import Final
 
 from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWritten, ReadHistory, WriteHistory
 from coord.core.state.history.changes import Position
-from coord.core.state.history.files import SUFFIX, FileHead, decode_body, decode_head, encode_head, name_of, thinned
+from coord.core.state.history.files import (
+    SUFFIX,
+    FileHead,
+    decode_body,
+    decode_head,
+    encode_head,
+    merge_without_large_parts,
+    name_of,
+)
 from coord.server.storage.files import Files
 from coord.server.storage.snapshot_format import PIECE_HEAD, STATE, encode_piece, intact_piece, piece_head
 
@@ -101,7 +109,7 @@ class HistoryFiles:
 
     def _thin(self, heads: Sequence[FileHead]) -> FileHead:
         """Replace the first file. The other files are removed by a later request, after the new name is durable."""
-        file = HistoryFile(*thinned(heads, map(self._read_body, heads)))
+        file = HistoryFile(*merge_without_large_parts(heads, map(self._read_body, heads)))
         self._obsolete[_UNFINISHED] = None  # in case of a failure
         self._write(_UNFINISHED, file)
         self._files.rename(_UNFINISHED, file.head.name)

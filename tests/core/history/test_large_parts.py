@@ -9,7 +9,7 @@ from coord.core.config import HistorySettings
 from coord.core.raft.types import MemberId
 from coord.core.replica.disk_requests import ReadHistory, WriteHistory
 from coord.core.state.history import change_history, last_acls
-from coord.core.state.history.files import thinned
+from coord.core.state.history.files import merge_without_large_parts
 from coord.core.state.history.large_parts import MAX_SMALL_BYTES, split_values
 from coord.server.storage.history_files import HistoryFiles
 from coord_protocol.errors import Code
@@ -97,9 +97,9 @@ def test_files_of_different_members_overlap_and_are_joined_without_repeating_a_c
     User(world).count("/a", 100)
     first, second = [*world.leader.machine.history.files][1:3]
     bodies = [world.disks[FIRST].history.read(ReadHistory(head)).body or b"" for head in (first, second)]
-    both, body = thinned([first, second], bodies)
+    both, body = merge_without_large_parts([first, second], bodies)
 
-    head, joined = thinned([both.until(second.start), second], [body, bodies[1]])
+    head, joined = merge_without_large_parts([both.until(second.start), second], [body, bodies[1]])
 
     assert (head, joined) == (both, body)
 

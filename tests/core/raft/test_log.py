@@ -151,7 +151,7 @@ def test_log_matches_model(steps: list[tuple[str, int]]) -> None:
             term += 1  # entries that replace others are of a later term
         elif step == "hand out" and log.has_unsaved():
             token += 1
-            model.under_way.append((token, *log.hand_out(token)))
+            model.under_way.append((token, *log.take_unsaved(token)))
         elif step == "save" and model.under_way:
             done = 1 + choice % len(model.under_way)
             for _, new, cut, restart in model.under_way[:done]:
@@ -163,7 +163,7 @@ def test_log_matches_model(steps: list[tuple[str, int]]) -> None:
                 for one in new:
                     assert one.first == len(model.disk) + 1
                     model.disk += [one.term] * one.count
-            log.saved(model.under_way[done - 1][0])
+            log.on_persisted(model.under_way[done - 1][0])
             del model.under_way[:done]
 
         elif step == "compact" and len(log.batches) > len(log.unsaved):

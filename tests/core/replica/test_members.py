@@ -540,7 +540,7 @@ def test_snapshot_contains_members_and_the_current_change() -> None:
     world.pass_time(1.0)
     machine = world.replicas[laggard].machine
     assert machine.members.membership.configuration.learners == (4,)
-    assert machine.members.doing() == "adding 4"
+    assert machine.members.describe_change() == "adding 4"
     assert world.replicas[laggard].raft.configuration == machine.members.membership.configuration, (
         "the configuration in force"
     )

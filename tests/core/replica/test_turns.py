@@ -213,7 +213,7 @@ def test_many_ended_leases_are_handled_over_several_turns(monkeypatch: pytest.Mo
 
 
 def test_watches_of_a_closed_connection_are_removed_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tree_watches, "MAX_DROPPED", 10)
+    monkeypatch.setattr(tree_watches, "MAX_PURGED", 10)
     world = World()
     watcher, other = world.client(), world.client()
     watcher.connect()

@@ -56,7 +56,7 @@ def _check_policies(machine: Machine) -> None:
         return
     index = Policies(machine.znodes)
     assert policies.latest_close >= index.latest_close
-    same = vars(policies) | {name: vars(index)[name] for name in ("version", "_last_asked", "latest_close")}
+    same = vars(policies) | {name: vars(index)[name] for name in ("version", "_last_chain_lookup", "latest_close")}
     assert same == vars(index), "the index of policies is outdated"
 
 
@@ -114,6 +114,6 @@ def _check_leases(machine: Machine) -> None:
         assert lease.deadline_ms >= machine.clock_ms, f"{lease.kind} {lease.id} should have ended"
         assert leases.bound_ms <= lease.deadline_ms
         assert lease.znodes_in_order() == sorted(lease.znodes, key=lambda path: lease.znodes[path])
-        assert all(order < lease.znodes_made for order in lease.znodes.values())
+        assert all(order < lease.znodes_created for order in lease.znodes.values())
         for path in lease.znodes:
             assert machine.znodes[path].owner == lease.id

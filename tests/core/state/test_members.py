@@ -26,7 +26,7 @@ def test_change_that_several_leaders_give_up_leaves_only_the_former_learners(tim
     """A deposed leader sends its command to the next leader, which may have given up the change too."""
     members = Members(Membership(Index(1), Configuration((ONE, TWO), learners=(THREE,))))
     assert members.request_change(MembersChange((Joining(FOUR, "mistyped:1"),), leaving=(THREE,)), 5) is None
-    members.configured(Membership(Index(6), Configuration((ONE, TWO), learners=(THREE, FOUR))))
+    members.apply_configuration(Membership(Index(6), Configuration((ONE, TWO), learners=(THREE, FOUR))))
 
     for _ in range(times):
         members.give_up(5, "no answer")

@@ -170,7 +170,7 @@ def test_refused_multi_has_no_effect(world: MachineWorld, client: Client) -> Non
 def keys_of(world: MachineWorld, client: Client) -> tuple[list[str], int]:
     lease = world.machine.leases.table[client.session]
     assert isinstance(lease, Lease)
-    return lease.znodes_in_order(), lease.znodes_made
+    return lease.znodes_in_order(), lease.znodes_created
 
 
 def test_refused_multi_keeps_order_of_ephemerals(world: MachineWorld, client: Client) -> None:

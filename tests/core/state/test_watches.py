@@ -265,14 +265,14 @@ def test_watches_end_with_their_connection(world: MachineWorld, client: Client) 
     assert world.take_events() == [(YOU, DATA_CHANGED, "/a")]
     world.watches.drop(YOU)
     world.watches.drop(YOU)
-    world.watches.drop_some()
+    world.watches.purge_closed()
     assert world.watches.count() == WatchCount(0, 0, 0)
     assert not world.watches.connections, "the one test that a write without watches pays for"
 
 
 def test_watches_of_closed_connection_are_removed_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Watches of a closed connection stop firing at once. Their memory is freed later."""
-    monkeypatch.setattr(tree_watches, "MAX_DROPPED", 10)
+    monkeypatch.setattr(tree_watches, "MAX_PURGED", 10)
     notified: list[int] = []
     watches = Watches(lambda connection, *_: notified.append(connection), max_bytes=60 * 2 * WATCH_BYTES)
     for number in range(45):
@@ -288,8 +288,8 @@ def test_watches_of_closed_connection_are_removed_in_steps(monkeypatch: pytest.M
     assert notified == [YOU]
 
     calls = 0
-    while watches.dropped:
-        watches.drop_some()
+    while watches.closed_connections:
+        watches.purge_closed()
         calls += 1
     assert calls == 9
     assert watches.count() == WatchCount(0, 0, 0)
@@ -306,7 +306,7 @@ def test_watches_of_closed_connections_are_limited() -> None:
             watches.add_data(connection, f"/{number}")
         watches.drop(connection)
 
-    assert sum(len(own.keys) for own in watches.dropped.values()) <= 400
+    assert sum(len(own.keys) for own in watches.closed_connections.values()) <= 400
 
 
 def test_each_connection_adds_only_its_reserve_to_the_limit() -> None:

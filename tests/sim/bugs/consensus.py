@@ -68,7 +68,7 @@ def refusal_counts_as_a_vote(patch: pytest.MonkeyPatch) -> None:
 
     def on_vote_reply(self: Candidate, raft: Raft, sender: Any, message: VoteReply, now: float) -> None:
         if not self.pre:
-            self._count(raft, sender, now)
+            self._count_vote(raft, sender, now)
 
     patch.setattr(Candidate, "on_vote_reply", on_vote_reply)
 
@@ -76,12 +76,12 @@ def refusal_counts_as_a_vote(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LATE_VOTES, "Election Safety", is_slow=True)
 def vote_of_an_earlier_term_counts(patch: pytest.MonkeyPatch) -> None:
     """A late answer to an earlier election counts in the current one."""
-    settle = Raft._settle_term
+    settle = Raft._handle_other_term
 
     def settle_all_but_votes(self: Raft, sender: Any, message: Any, now: float) -> bool:
         return isinstance(message, VoteReply) or settle(self, sender, message, now)
 
-    patch.setattr(Raft, "_settle_term", settle_all_but_votes)
+    patch.setattr(Raft, "_handle_other_term", settle_all_but_votes)
 
 
 # -- the log
@@ -188,9 +188,9 @@ def answer_of_the_disk_confirms_truncated_entries(patch: pytest.MonkeyPatch) -> 
     truncate = Log.truncate
 
     def truncate_and_remember(self: Log, first: Any) -> None:
-        handed = deque(self._handed)
+        handed = deque(self._unconfirmed)
         truncate(self, first)
-        self._handed = handed
+        self._unconfirmed = handed
 
     patch.setattr(Log, "truncate", truncate_and_remember)
 

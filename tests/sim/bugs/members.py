@@ -160,7 +160,7 @@ def configuration_is_deleted_with_the_log(patch: pytest.MonkeyPatch) -> None:
 
 
 def _let_single_server_grow(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("coord.core.state.cluster.members._find_only_voter", lambda present, voters, learners: "")
+    patch.setattr("coord.core.state.cluster.members._find_single_voter_problem", lambda present, voters, learners: "")
 
 
 @bug(scenarios.FIRST_SERVER_IS_REINSTALLED, "Election Safety")

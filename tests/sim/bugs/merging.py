@@ -51,7 +51,7 @@ def addition_sent_to_two_members_counts_twice(patch: pytest.MonkeyPatch) -> None
         yield from ()
         return Counter()
 
-    patch.setattr(Merging, "_take_additions", take_none)
+    patch.setattr(Merging, "_record_additions", take_none)
 
 
 @bug(scenarios.MINORITY_ADDS, "an addition is remembered while the client may send it again", is_slow=True)

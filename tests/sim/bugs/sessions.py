@@ -59,7 +59,7 @@ def lease_clock_jumps_with_a_new_leader(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LEADER_CUTS, "a member numbers its commands as the state expects")
 def repeats_are_applied_again(patch: pytest.MonkeyPatch) -> None:
     """A command that was sent again after a leader change is applied twice."""
-    patch.setattr(Machine, "_take_block", lambda self, member, incarnation, first_seq, count: 0)
+    patch.setattr(Machine, "_deduplicate_block", lambda self, member, incarnation, first_seq, count: 0)
 
 
 @bug(scenarios.RECONNECTS, "a session has one connection")
@@ -207,7 +207,7 @@ def commands_are_never_sent_again(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LOST_COMMANDS, "every command is applied", is_slow=True)
 def gap_in_a_members_commands_is_passed_over(patch: pytest.MonkeyPatch) -> None:
     """Commands are applied without those that were sent before them."""
-    take_block = Machine._take_block
+    take_block = Machine._deduplicate_block
 
     def take_any(self: Machine, member: int, incarnation: int, first_seq: int, count: int) -> int:
         taken = self.origins.get(member)
@@ -218,7 +218,7 @@ def gap_in_a_members_commands_is_passed_over(patch: pytest.MonkeyPatch) -> None:
     def take_without_looking(self: Proposer, block: bytes) -> None:
         self._blocks.append((block, len(commands.split_block(block)[3])))
 
-    patch.setattr(Machine, "_take_block", take_any)
+    patch.setattr(Machine, "_deduplicate_block", take_any)
     patch.setattr(Proposer, "accept", take_without_looking)
 
 

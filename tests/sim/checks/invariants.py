@@ -309,8 +309,10 @@ class Invariants:
 
         def observed_backlog() -> None:
             thin_backlog()
-            if history._thinned:
-                self._thinned_until = max(self._thinned_until, history.segments[history._thinned].start.complete_after)
+            if history._thinned_count:
+                self._thinned_until = max(
+                    self._thinned_until, history.segments[history._thinned_count].start.complete_after
+                )
 
         history.on_thinned, history._thin_backlog = observed_files, observed_backlog  # type: ignore[method-assign]
 

@@ -121,7 +121,7 @@ class MemberRequests(Subsystem):
                 if members.failure:
                     reply.fail(Code.NEW_CONFIG_NO_QUORUM)
                 else:
-                    text = requested_text(members.shown, members.announced)
+                    text = requested_text(members.visible_membership, members.announced)
                     reply.succeed(GetDataResponse(text, self._machine.znodes[CONFIG_PATH].stat()).encode())
 
 

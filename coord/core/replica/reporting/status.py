@@ -123,7 +123,7 @@ class StatusCollector:
             has_lost_data=bool(raft.integrity),
             is_handing_over=raft.is_leader and not raft.can_propose,
             change=ChangeStatus(
-                doing=machine.members.doing(), failure=machine.members.failure, index=machine.members.version
+                doing=machine.members.describe_change(), failure=machine.members.failure, index=machine.members.version
             ),
             events=context.reporter.event_log.events(),
             operator_socket=context.config.operator_socket,

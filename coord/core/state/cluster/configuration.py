@@ -36,7 +36,7 @@ SERVER_ADDRESSES: Final = re.compile(
     rf"(?:;(?:(?:(?P<client_host>{_HOST}):)?(?P<client>[0-9]{{1,5}}))?)?",
     re.IGNORECASE,
 )
-"""The text behind `server.N=`, in a `reconfig` request."""
+"""The text after `server.N=`, in a `reconfig` request."""
 
 _is_wildcard: Final = re.compile(r"\[?(?:[0:]*:ffff:)?[0.:]*\]?", re.IGNORECASE).fullmatch
 """Matches all spellings of 0.0.0.0 and [::], and the empty host."""
@@ -88,24 +88,27 @@ def configuration_text(membership: Membership, announced: Mapping[MemberId, Addr
     """
     peers = {}
     clients = {}
-    infos = _infos(membership, announced)
+    infos = _collect_infos(membership, announced)
     for info in infos:
         own = announced.get(info.member, NOTHING_ANNOUNCED)
         peer = _on_common_host(info, infos) or info.address or f":{NO_PEER_PORT}"
         peers[info.member] = without_wildcard(peer, own.client) or without_wildcard(peer, f"{NO_HOST}:")
         clients[info.member] = without_wildcard(_requested_client(info, own), peer)
+
+    # A single server looks like a standalone ZooKeeper.
     if len(infos) <= 1 and not any(info.address and clients[info.member] for info in infos):
         return b""
+    # With the client addresses of only some voters, clients would abandon the other voters.
     if not all(clients[voter] for voter in membership.configuration.voters):
         clients = {}
     lines = [replace(info, address=peers[info.member], client=clients.get(info.member, "")) for info in infos]
-    return _text(membership, lines)
+    return _format_config(membership, lines)
 
 
 def requested_text(membership: Membership, announced: Mapping[MemberId, Addresses]) -> bytes:
     """Return the reply to a `reconfig`: all members, with their addresses as the operator has written them.
 
-    Scripts look for their own line in the reply, also if it has a wildcard. No client connects to these addresses.
+    Scripts look for their own line in the reply, even if it has a wildcard. No client connects to these addresses.
     """
     lines = [
         replace(
@@ -113,12 +116,12 @@ def requested_text(membership: Membership, announced: Mapping[MemberId, Addresse
             address=info.address or f"{NO_HOST}:{NO_PEER_PORT}",
             client=_requested_client(info, announced.get(info.member, NOTHING_ANNOUNCED)),
         )
-        for info in _infos(membership, announced)
+        for info in _collect_infos(membership, announced)
     ]
-    return _text(membership, lines)
+    return _format_config(membership, lines)
 
 
-def _infos(membership: Membership, announced: Mapping[MemberId, Addresses]) -> list[MemberInfo]:
+def _collect_infos(membership: Membership, announced: Mapping[MemberId, Addresses]) -> list[MemberInfo]:
     """Return the information about each member. A missing peer address is replaced by the announced address."""
     present = membership.configuration
     known = {info.member: info for info in present.infos}
@@ -144,7 +147,7 @@ def _requested_client(info: MemberInfo, own: Addresses) -> str:
     return info.client if info.is_from_reconfig or own == NOTHING_ANNOUNCED else ""
 
 
-def _text(membership: Membership, infos: list[MemberInfo]) -> bytes:
+def _format_config(membership: Membership, infos: list[MemberInfo]) -> bytes:
     """Return a line for each member, and then the version without a newline.
 
     Members use one port for all communication with each other, while ZooKeeper has one for data and one for elections.
@@ -153,7 +156,7 @@ def _text(membership: Membership, infos: list[MemberInfo]) -> bytes:
     lines = []
     for info in infos:
         is_observer = info.member in membership.configuration.learners and not info.awaits_vote
-        part = "observer" if is_observer else "participant"
-        line = f"server.{info.member}={info.address}:{info.election or NO_ELECTION_PORT}:{part}"
+        role = "observer" if is_observer else "participant"
+        line = f"server.{info.member}={info.address}:{info.election or NO_ELECTION_PORT}:{role}"
         lines.append(f"{line};{info.client}" if info.client else line)
     return "\n".join([*lines, f"version={membership.index:x}"]).encode()

@@ -8,8 +8,9 @@
 
 A new leader continues from `target`, so a change survives the loss of its leader.
 
-A single server stays single, and a cluster keeps at least two voters, as in ZooKeeper by default. An only voter needs
-no other vote. So an old copy of its directory, or its command with an empty directory, would serve beside the cluster.
+A single server stays single, and a cluster keeps at least two voters, as in ZooKeeper by default. A sole voter elects
+itself, so a second process, started from an old copy of its directory or from an empty directory, would serve clients
+alongside the real cluster (split brain).
 """
 
 import hmac
@@ -94,6 +95,7 @@ class TargetMembers(msgspec.Struct, frozen=True, array_like=True):
     def is_met_by(self, configuration: Configuration) -> bool:
         """Return whether the change is complete: `configuration` is not joint, and has the target members."""
         addresses = {info.member: info.address for info in configuration.infos}
+        # A `reconfig` does not wait for new voters to start, so they may still be learners that await their votes.
         awaiting = [info.member for info in configuration.infos if info.awaits_vote and info.member in self.voters]
         goal = self.without_votes_for(awaiting) if self.is_reconfig else self
         return (
@@ -155,22 +157,24 @@ class Members:
     a conditional change fail."""
 
     @property
-    def shown(self) -> Membership:
+    def visible_membership(self) -> Membership:
         """Newest applied configuration, with `version` in place of its index."""
         return Membership(self.version, self.membership.configuration)
 
-    def configured(self, membership: Membership) -> None:
-        """Apply a configuration from the log."""
+    def apply_configuration(self, membership: Membership) -> None:
+        """Apply a configuration from the log: update `version`, forget removed members, and end a completed change."""
         assert membership.index > self.membership.index, "configurations are applied in the order of the log"
-        before = requested_text(self.shown, self.announced)
+        old_text = requested_text(self.visible_membership, self.announced)
         self.membership = membership
-        if self.target is not None or requested_text(self.shown, self.announced) != before:
+        if self.target is not None or requested_text(self.visible_membership, self.announced) != old_text:
             self.version = membership.index
-        present = membership.configuration
-        members = present.members
+
+        configuration = membership.configuration
+        members = configuration.members
         for member in [member for member in self.announced if member not in members]:
             del self.announced[member]
-        if self.target is not None and self.target.is_met_by(present):
+
+        if self.target is not None and self.target.is_met_by(configuration):
             self.target = None
 
     def knows(self, member: int) -> bool:
@@ -199,21 +203,22 @@ class Members:
 
     def request_change(self, change: MembersChange, index: int) -> Code | MembersRefusal | None:
         """Start the change that the command at `index` requests. Return the error if the change is refused, or None."""
-        present = self.membership.configuration
+        current = self.membership.configuration
         if self.membership == UNKNOWN_MEMBERSHIP:
             return MembersRefusal(Code.RECONFIG_IN_PROGRESS, "the cluster has just started: try again in a second")
         if self.target is not None:
-            return MembersRefusal(Code.RECONFIG_IN_PROGRESS, f"one change at a time, and {self.doing()}")
+            return MembersRefusal(Code.RECONFIG_IN_PROGRESS, f"one change at a time, and {self.describe_change()}")
         if change.version not in (-1, self.version):
             return Code.BAD_VERSION
-        refusal = _find_problem(change, present)
+        refusal = _find_problem(change, current)
         if refusal:
             return MembersRefusal(Code.BAD_ARGUMENTS, refusal)
 
+        # Compute the target members. A complete list (`is_whole`) starts by removing all current members.
         joining = {server.member: server for server in change.joining}
-        gone = {member for member in present.members if change.is_whole or member in change.leaving}
-        learners = {member for member in present.learners if member not in gone}
-        voters = {member for member in present.voters if member not in gone}
+        removed = {member for member in current.members if change.is_whole or member in change.leaving}
+        learners = {member for member in current.learners if member not in removed}
+        voters = {member for member in current.voters if member not in removed}
         for server in change.joining:
             if server.is_learner:
                 learners.add(server.member)
@@ -221,19 +226,22 @@ class Members:
             else:
                 voters.add(server.member)
                 learners.discard(server.member)
+
         if not voters:
             return MembersRefusal(
                 Code.BAD_ARGUMENTS, "this would leave no voter, and the cluster could not commit anything"
             )
-        if refusal := _find_only_voter(present, voters, learners):
+        if refusal := _find_single_voter_problem(current, voters, learners):
             return MembersRefusal(Code.BAD_ARGUMENTS, refusal)
         if len(voters | learners) > MAX_MEMBERS:
             return MembersRefusal(Code.BAD_ARGUMENTS, f"more than {MAX_MEMBERS} members")
 
-        known = {info.member: info for info in present.infos}
-        infos = [_build_info(member, joining.get(member), known.get(member)) for member in sorted(voters | learners)]
+        current_infos = {info.member: info for info in current.infos}
+        infos = [
+            _build_info(member, joining.get(member), current_infos.get(member)) for member in sorted(voters | learners)
+        ]
         goal = tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos)
-        self._set_target(TargetMembers(index, *goal, present.learners, change.needs_hand_over, change.is_reconfig))
+        self._set_target(TargetMembers(index, *goal, current.learners, change.needs_hand_over, change.is_reconfig))
         self.failure = ""
         return None
 
@@ -243,78 +251,88 @@ class Members:
         Two successive leaders may both give up a change. So the target may already be the reverted one.
         """
         target = self.target
-        present = self.membership.configuration
+        current = self.membership.configuration
 
-        if target is None or target.index != index or present.is_joint:
+        if target is None or target.index != index or current.is_joint:
             return
-        learners = [member for member in present.learners if member in (*target.learners_before, *target.learners)]
-        members = {*present.voters, *learners}
-        infos = tuple([info for info in present.infos if info.member in members])
-        self._set_target(TargetMembers(index, present.voters, tuple(learners), infos))
+
+        # Keep the current voters, and remove the learners that were added only to become voters.
+        learners = [member for member in current.learners if member in (*target.learners_before, *target.learners)]
+        members = {*current.voters, *learners}
+        infos = tuple([info for info in current.infos if info.member in members])
+        self._set_target(TargetMembers(index, current.voters, tuple(learners), infos))
         self.failure = reason
 
-    def doing(self) -> str:
+    def describe_change(self) -> str:
         """Return a description of the change in progress for messages, or "" if no change is in progress."""
         target = self.target
-        present = self.membership.configuration
+        current = self.membership.configuration
 
         if target is None:
             return ""
-        new_members = target.new_members(present)
-        learners = [member for member in target.learners if member not in present.members]
+        new_members = target.new_members(current)
+        new_learners = [member for member in target.learners if member not in current.members]
         staying = {*target.voters, *target.learners}
-        leaving = [member for member in present.members if member not in staying]
+        leaving = [member for member in current.members if member not in staying]
 
         parts = []
         if new_members:
             parts.append(f"adding {_format_members(new_members)}")
-        if learners:
-            parts.append(f"adding as learner {_format_members(learners)}")
+        if new_learners:
+            parts.append(f"adding as learner {_format_members(new_learners)}")
         if leaving:
             parts.append(f"removing {_format_members(leaving)}")
         return " and ".join(parts) if parts else "changing addresses or roles of members"
 
     def _set_target(self, target: TargetMembers) -> None:
+        """Set the target, or clear it if it is already met. A `reconfig` stays pending, because it needs a new
+        version."""
         assert target.voters, "without a voter the cluster could not commit anything"
         assert not set(target.voters) & set(target.learners), "a learner has no vote"
         is_done = target.is_met_by(self.membership.configuration) and not target.is_reconfig
         self.target = None if is_done else target
 
 
-def _find_problem(change: MembersChange, present: Configuration) -> str:
-    """Return why `change` is invalid for the configuration `present`, or "" if it is valid."""
+def _find_problem(change: MembersChange, current: Configuration) -> str:
+    """Return why `change` is invalid for the configuration `current`, or "" if it is valid."""
     if len(change.joining) + len(change.leaving) > 2 * MAX_MEMBERS:
         return f"{len(change.joining)} members join and {len(change.leaving)} leave; the limit is {MAX_MEMBERS}"
+
     joining = [server.member for server in change.joining]
     for server in change.joining:
         if not 0 < server.member <= MAX_MEMBER_ID or joining.count(server.member) > 1:
             return f"member {server.member} joins: ids must be positive, unique, and at most {MAX_MEMBER_ID}"
-        if not server.address and present.info_of(server.member) is None:
+        if not server.address and current.info_of(server.member) is None:
             return f"member {server.member} joins without an address"
         if server.member in change.leaving:
             return f"member {server.member} joins and leaves: remove it first, then add it"
-        for info in present.infos:
+        for info in current.infos:
             if server.address and info.address == server.address and info.member not in (*joining, *change.leaving):
                 return f"{server.address} is the address of member {info.member}"
+
     for member in change.leaving:
-        if member not in present.members and not change.is_reconfig:
-            return f"member {member} does not exist; the members are {_format_members(present.members)}"
+        if member not in current.members and not change.is_reconfig:
+            return f"member {member} does not exist; the members are {_format_members(current.members)}"
     return ""
 
 
-def _find_only_voter(present: Configuration, voters: set[MemberId], learners: set[MemberId]) -> str:
+def _find_single_voter_problem(current: Configuration, voters: set[MemberId], learners: set[MemberId]) -> str:
     """Return the refusal for a change that begins or ends with one voter, or "". A single server may change its
     addresses."""
-    if len(present.voters) > 1:
-        problem = "" if len(voters) > 1 else "a cluster keeps at least two voters: to make a single server of it"
-    elif voters | learners != set(present.voters):
-        problem = "a single server gets no other members: to make a cluster of it"
+    if len(current.voters) > 1:
+        if len(voters) > 1:
+            return ""
+        problem = "a cluster keeps at least two voters: to make a single server of it"
     else:
-        problem = ""
-    return problem and f"{problem}, stop it and run `coord restore DIRECTORY`"
+        if voters | learners == set(current.voters):
+            return ""
+        problem = "a single server gets no other members: to make a cluster of it"
+    return f"{problem}, stop it and run `coord restore DIRECTORY`"
 
 
 def _build_info(member: MemberId, joining: Joining | None, known: MemberInfo | None) -> MemberInfo:
+    """Return a member's `known` information, updated from `joining`. Only a `reconfig` has an election port, and only a
+    `reconfig` replaces the client address."""
     info = known if known is not None else MemberInfo(member, "")
     if joining is None:
         return info

@@ -36,7 +36,7 @@ MAX_THINNED_SEGMENTS: Final = 8
 
 SEGMENT_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2 * 1024 * 1024
 """Memory at which a segment ends. Encoding a segment takes two or three milliseconds. Each znode's first write in a
-segment is no `RepeatedWrite`, so small segments make writes slower."""
+segment cannot be a `RepeatedWrite`, so small segments make writes slower."""
 
 MAX_CACHED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 4
 """Number of files that stay in memory after a read. A client often needs several pages of one file."""
@@ -102,8 +102,9 @@ class ChangeHistory:
         """The segments in memory, the oldest first. The last segment is open, and ends at `PRESENT`."""
         self._closed_bytes = 0
         """Memory of all segments except the open segment."""
-        self._thinned = 0
+        self._thinned_count = 0
         """Number of the oldest segments that have lost their large parts."""
+
         self.files: deque[FileHead] = deque()
         """The files on the disk, the oldest first. The last file ends at `stored_until`."""
         self.stored_until = PRESENT
@@ -114,9 +115,11 @@ class ChangeHistory:
         """Number of failed writes of files since the last successful write."""
         self._obsolete: list[FileHead] = []
         """Files that are no longer a part of the history, and are still on the disk."""
+
         self.reads: OrderedDict[str, FileRead] = OrderedDict()
         """The reads that wait for the disk, by the name of the file."""
         self._cache: deque[FileRead] = deque()
+
         self.last_acls = LastAcls()
         self.is_being_copied = False
         """Whether older files are about to arrive from other members. The archive sets this flag."""
@@ -125,7 +128,7 @@ class ChangeHistory:
         self._acl_allowance = 0
         """Memory in bytes of the longest ACLs of one change in the open segment. The segment may grow by this much, or
         each change below long ACLs would end a segment of its own."""
-        self._open(Position(0), 0)
+        self._open_segment(Position(0), 0)
 
     @property
     def start(self) -> Position:
@@ -143,50 +146,55 @@ class ChangeHistory:
     # Recording
 
     def record(self, change: RecordedChange) -> None:
-        """Add the newest change."""
+        """Add the newest change, and close the open segment if it is then full."""
         path = change.path
         replaced = change.replaced
 
         self._rows.append(change)
         self._zxids.append(change.zxid)
         self._paths.append(path)
-        length = len(change.data) if isinstance(change.data, bytes) else 0
+
+        # Estimate the change's memory.
+        data_bytes = len(change.data) if isinstance(change.data, bytes) else 0
         if replaced is not None and isinstance(replaced[0], bytes):
-            length += len(replaced[0])
-        if length > self._segment.max_data_bytes:
-            self._segment.max_data_bytes = length
-        size = CHANGE_BYTES + 4 * len(path) + length  # a character takes up to four bytes
+            data_bytes += len(replaced[0])
+        if data_bytes > self._segment.max_data_bytes:
+            self._segment.max_data_bytes = data_bytes
+        size = CHANGE_BYTES + 4 * len(path) + data_bytes  # a character takes up to four bytes
         if change.access is not None:
             size += 8 * len(change.ancestor_acls) + self._record_acls(change)
+
         if change.type == _NEW_ACL:
             self._runs.clear()  # the descendants of the znode have other `ancestor_acls` now
         self._free_bytes -= size
         if self._free_bytes <= 0:
-            self._close(self._recorded_until, change.time_ms)
+            self._close_segment(self._recorded_until, change.time_ms)
 
     def repeat_write(self, path: str, znode: Znode, old: Znode | None, author: Session) -> bool:
-        """Add a setData as a `RepeatedWrite`, if that is possible. Otherwise return False: the caller must then
-        `record` the write."""
+        """Add a setData as a `RepeatedWrite`, if it continues a run of writes to the znode. Otherwise start a new run
+        and return False: the caller must then `record` the write, which becomes the run's first row."""
         run = self._runs.get(path)
         index = len(self._rows)
 
         if run is None or run.znode is not old or znode.owner:  # an owner can change its name
             self._runs[path] = _Run(znode, path, index, index)
             return False
+
         zxid = znode.mzxid
         data = znode.data
-        by = author.identification or author.describe()
-        self._rows.append(RepeatedWrite(zxid, znode.mtime_ms, by, data, znode.version, run.first, run.last))
+        identification = author.identification or author.describe()
+        self._rows.append(RepeatedWrite(zxid, znode.mtime_ms, identification, data, znode.version, run.first, run.last))
         self._zxids.append(zxid)
         self._paths.append(run.path)
         run.znode = znode
         run.last = index
-        length = len(data or b"")
-        if length > self._segment.max_data_bytes:
-            self._segment.max_data_bytes = length
-        self._free_bytes -= REPEATED_WRITE_BYTES + 4 * len(path) + length  # a file has each path
+
+        data_bytes = len(data or b"")
+        if data_bytes > self._segment.max_data_bytes:
+            self._segment.max_data_bytes = data_bytes
+        self._free_bytes -= REPEATED_WRITE_BYTES + 4 * len(path) + data_bytes  # a file has each path
         if self._free_bytes <= 0:
-            self._close(self._recorded_until, znode.mtime_ms)
+            self._close_segment(self._recorded_until, znode.mtime_ms)
         return True
 
     @property
@@ -200,13 +208,17 @@ class ChangeHistory:
         The change with the longest new ACLs gets additional room for them. Otherwise each write below a long ACL would
         fill a segment, and each segment would store that ACL again.
         """
-        if change.aversion and change.type == EventType.DELETED and not permits(change.acl, READ, ()):
+        was_acl_replaced = change.aversion != 0
+        if was_acl_replaced and change.type == EventType.DELETED and not permits(change.acl, READ, ()):
             self._last_acls.append(self.last_acls.add_newest(LastAcl(hash_path(change.path), change.zxid, change.acl)))
+
+        # A segment stores each ACL once.
         size = 0
         for acl in change.acl, *[acl for _, acl in change.ancestor_acls]:
             if id(acl) not in self._acl_ids:
                 self._acl_ids.add(id(acl))
                 size += count_acl_memory(acl)
+
         if size > self._acl_allowance:
             old_allowance = self._acl_allowance
             self._segment_bytes += size - old_allowance
@@ -215,20 +227,21 @@ class ChangeHistory:
         return size
 
     def flush(self, zxid: int, time_ms: int) -> None:
-        """Let the archive store all changes. The arguments are the machine's `applied_index` and `time_ms`."""
+        """Close the open segment, and ask the archive to store all changes at once. The arguments are the machine's
+        `applied_index` and `time_ms`."""
         self.flush_until = max(Position(zxid), self._recorded_until)
         self.has_work = True
         if self._segment.start < self.flush_until:
-            self._close(self.flush_until, time_ms)
+            self._close_segment(self.flush_until, time_ms)
 
     def restart(self, zxid: int, time_ms: int) -> None:
         """Forget all changes, and begin after `zxid`."""
         self.segments.clear()
-        self._closed_bytes = self._thinned = 0
-        self._open(Position(zxid), time_ms)
+        self._closed_bytes = self._thinned_count = 0
+        self._open_segment(Position(zxid), time_ms)
         self._skip_storing(Position(zxid))
 
-    def _open(self, start: Position, time_ms: int) -> None:
+    def _open_segment(self, start: Position, time_ms: int) -> None:
         self._rows: list[Row] = []
         self._runs: dict[str, _Run] = {}
         self._zxids: list[int] = []
@@ -242,13 +255,14 @@ class ChangeHistory:
         """The open segment."""
         self.segments.append(self._segment)
 
-    def _close(self, end: Position, time_ms: int) -> None:
+    def _close_segment(self, end: Position, time_ms: int) -> None:
+        """End the open segment at `end`, open the next one, and enforce the memory limits."""
         segment = self._segment
         segment.end = end
         segment.end_ms = time_ms
         segment.memory = self._segment_bytes - self._free_bytes
         self._closed_bytes += max(segment.memory, CHANGE_BYTES)
-        self._open(end, time_ms)
+        self._open_segment(end, time_ms)
         self.has_work = True
         self._thin_backlog()
         self.forget_segments()
@@ -257,18 +271,22 @@ class ChangeHistory:
 
     def _thin_backlog(self) -> None:
         """Drop the large parts of the oldest segments, if too many changes wait for the disk."""
-        for _ in range(min(MAX_THINNED_SEGMENTS, len(self.segments) - 1 - self._thinned)):
+        for _ in range(min(MAX_THINNED_SEGMENTS, len(self.segments) - 1 - self._thinned_count)):
             is_backlog = self.segments[0].end > self.stored_until
             if not is_backlog or self._closed_bytes <= self.memory_bytes + MAX_BACKLOG_BYTES * 3 // 4:
                 return
-            segment = self.segments[self._thinned]
+            segment = self.segments[self._thinned_count]
             self._closed_bytes -= max(segment.memory, CHANGE_BYTES)
             drop_large_parts(segment)
             self._closed_bytes += max(segment.memory, CHANGE_BYTES)
-            self._thinned += 1
+            self._thinned_count += 1
 
     def forget_segments(self, is_too_old: Callable[[Segment], bool] = lambda _: False) -> None:
-        """Remove the oldest segments from memory, as far as the limit or their age requires it."""
+        """Remove the oldest segments from memory while they exceed the memory limit or are too old.
+
+        A segment that still waits for the disk is removed only above `MAX_BACKLOG_BYTES`. The history then loses that
+        segment and all files.
+        """
         while len(self.segments) > 1:
             oldest = self.segments[0]
             excess = self._closed_bytes + self._segment_bytes - self.memory_bytes
@@ -276,8 +294,9 @@ class ChangeHistory:
             max_excess = 0 if is_stored else MAX_BACKLOG_BYTES
             if excess <= max_excess and not (is_stored and is_too_old(oldest)):
                 break
+
             self.segments.popleft()
-            self._thinned = max(self._thinned - 1, 0)
+            self._thinned_count = max(self._thinned_count - 1, 0)
             self._closed_bytes -= max(oldest.memory, CHANGE_BYTES)
             if not is_stored:
                 self._skip_storing(oldest.end)
@@ -305,7 +324,7 @@ class ChangeHistory:
             self.add_oldest_file(head)
 
     def discard_files(self, heads: Iterable[FileHead]) -> None:
-        """Let the archive remove files that are no part of the history."""
+        """Let the archive remove files that are not part of the history."""
         self._obsolete += heads
 
     @property
@@ -325,7 +344,11 @@ class ChangeHistory:
         self.has_work = True
 
     def on_written(self, head: FileHead, *, is_stored: bool) -> None:
-        """Add a file at the end where it fits. The history may have begun anew while the disk wrote the file."""
+        """Handle the result of a file write: add the file as the newest or the oldest file, whichever leaves no hole.
+
+        The file is discarded if the write failed, or if the file fits at neither end: the history may have restarted
+        while the disk wrote it.
+        """
         self.failed_writes = 0 if is_stored else self.failed_writes + 1
         if is_stored and head.start == self.stored_until:
             self.files.append(head)
@@ -386,7 +409,7 @@ class ChangeHistory:
             yield from islice(reversed(self.files), later, None)
 
     def read(self, head: FileHead) -> FileRead:
-        """Return the content of a file. Unless it is cached, the archive asks the disk for it."""
+        """Return a file's cached content, or else a pending `FileRead`, which the archive passes to the disk."""
         for read in self._cache:
             if read.head is head:
                 return read

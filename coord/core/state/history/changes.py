@@ -63,7 +63,7 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
     """The cluster's time."""
 
     type: int
-    """An `EventType`. NONE stands for the replacement of an ACL, which is no event for clients."""
+    """An `EventType`. NONE stands for the replacement of an ACL, which clients do not see as an event."""
 
     path: str
 
@@ -92,7 +92,7 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
     child_count: int
 
     replaced: tuple[Data, int, int, int, int] | None
-    """Always None: the row at `previous` has the values that this write has replaced."""
+    """For a write: the previous `data`, `mzxid`, `mtime_ms`, `version` and `creates`. None for other changes."""
 
     @property
     def acl(self) -> Acl:
@@ -137,7 +137,7 @@ class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", 
     """Index in the segment of the write that this write has replaced."""
 
     replaced: ClassVar[None] = None
-    """The row at `previous` has the replaced values."""
+    """Always None: the row at `previous` has the values that this write has replaced."""
 
 
 Row = RecordedChange | RepeatedWrite
@@ -176,6 +176,7 @@ class Segment:
         return paths[indexes.start : indexes.stop]
 
     def change(self, index: int) -> RecordedChange:
+        """Return the change at `index`. A `RepeatedWrite` is expanded to a complete record."""
         row = self.rows[index]
         if isinstance(row, RecordedChange):
             return row
@@ -199,14 +200,15 @@ class Segment:
         if position <= self.start:
             return 0
         first = bisect_right(self.zxids, position.zxid)
+        # If the segment begins within this transaction, some of the skipped changes are in earlier segments.
         skip = position.skip - (self.start.skip if position.zxid == self.start.zxid else 0)
         return min(first + skip, bisect_right(self.zxids, position.zxid + 1))
 
     def position_before(self, index: int) -> Position:
         """Return the position directly before the change at `index`."""
         zxid = self.zxids[index] - 1
-        earlier = self.start.skip if zxid == self.start.zxid else 0
-        return Position(zxid, earlier + index - bisect_left(self.zxids, zxid + 1))
+        in_earlier_segments = self.start.skip if zxid == self.start.zxid else 0
+        return Position(zxid, in_earlier_segments + index - bisect_left(self.zxids, zxid + 1))
 
     def position_after(self, index: int) -> Position:
         """Return the position directly after the change at `index`."""

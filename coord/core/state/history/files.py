@@ -3,8 +3,8 @@
 A file is written once, and read as a whole. A change is decoded only when a request needs it, because a search for
 one path leaves out nearly all changes.
 
-A segment stores its large parts (`coord.core.state.history.large_parts`) apart from its changes. So `thinned` drops
-these parts without decoding a change.
+A segment stores its large parts (`coord.core.state.history.large_parts`) apart from its changes. So
+`merge_without_large_parts` drops these parts without decoding a change.
 """
 
 import sys
@@ -146,8 +146,9 @@ class _StoredRows(Sequence[Row]):
     @cached_property
     def _decoder(self) -> "msgspec.msgpack.Decoder[Row]":
         acls = _decode_acls(self._stored.acls)
-        for index, acl in _decode_long_acls(self._stored.long_acls).items() if self._stored.long_acls else ():
-            acls[index] = acl
+        if self._stored.long_acls:
+            for index, acl in _decode_long_acls(self._stored.long_acls).items():
+                acls[index] = acl
 
         def decode_access(_: type, indexes: Any) -> Access:
             acl, ancestors = indexes
@@ -163,7 +164,11 @@ class _StoredRows(Sequence[Row]):
         if chunk not in self._unpacked:
             self._unpack(chunk)
         row = self._decoder.decode(self._unpacked[chunk][number])
-        for is_old in (False, True) if self._values else ():
+        if not self._values:
+            return row
+
+        # Put back the large values, which are stored apart from the row.
+        for is_old in (False, True):
             if (index, is_old) in self._values:
                 row = with_value(row, self._values[index, is_old], is_old=is_old)
         return row
@@ -176,6 +181,7 @@ class _StoredRows(Sequence[Row]):
 
 
 def encode_segment(segment: Segment) -> EncodedSegment:
+    """Encode a segment in the layout of `_StoredSegment`."""
     acls: list[Acl] = []
     indexes: dict[int, int] = {}  # by identity, because hashing a long ACL for each change would take too long
 
@@ -188,17 +194,19 @@ def encode_segment(segment: Segment) -> EncodedSegment:
     def encode_access(access: Access) -> object:
         return register_acl(access.acl), [(length, register_acl(acl)) for length, acl in access.ancestor_acls]
 
+    # Encoding the rows also fills `acls`, through the hook.
     encode = msgspec.msgpack.Encoder(enc_hook=encode_access).encode
-    rows, large = split_values(segment)
+    rows, large_values = split_values(segment)
     starts = range(0, len(rows), _ROWS_PER_CHUNK)
     chunks = [compress(encode(rows[start : start + _ROWS_PER_CHUNK])) for start in starts]
-    values = _encode_values(large)
-    long = long_acls(acls, len(rows))
-    short = [DROPPED_ACL if index in long else acl for index, acl in enumerate(acls)]
-    encoded_long = _encode(long) if long else b""
+    values = _encode_values(large_values)
 
-    limits = segment.start, segment.start_ms, segment.end, segment.end_ms
-    raw = _encode((*limits, segment.zxids, SEPARATOR.join(segment.paths), short, chunks, encoded_long, values))
+    long_by_index = long_acls(acls, len(rows))
+    short_acls = [DROPPED_ACL if index in long_by_index else acl for index, acl in enumerate(acls)]
+    encoded_long = _encode(long_by_index) if long_by_index else b""
+
+    bounds = segment.start, segment.start_ms, segment.end, segment.end_ms
+    raw = _encode((*bounds, segment.zxids, SEPARATOR.join(segment.paths), short_acls, chunks, encoded_long, values))
     return EncodedSegment(raw, len(encoded_long) + sum(map(len, values.values())))
 
 
@@ -220,7 +228,7 @@ def compress(data: bytes) -> bytes:
 
 
 def decompress(chunk: memoryview) -> bytes:
-    """Raises `ValueError` if the chunk is incomplete, or longer than `MAX_UNPACKED_BYTES` when it is unpacked."""
+    """Decompress a chunk. Raises `ValueError` if it is incomplete, or expands beyond `MAX_UNPACKED_BYTES`."""
     decompressor = zstd.ZstdDecompressor()
     data = decompressor.decompress(chunk, MAX_UNPACKED_BYTES)
     if not decompressor.eof:
@@ -243,6 +251,7 @@ def decode_body(head: FileHead, body: bytes) -> list[Segment]:
 
 
 def _stored_segments(head: FileHead, body: bytes) -> Iterator[_StoredSegment]:
+    """Yield a file's segments, cut off at `head.end`. Raises `ValueError` at a gap or an inconsistent segment."""
     position = head.start
     for stored in _decode(_SEGMENTS, body):
         path_count = stored.paths.count(SEPARATOR) + 1 if stored.paths else 0
@@ -257,7 +266,7 @@ def _stored_segments(head: FileHead, body: bytes) -> Iterator[_StoredSegment]:
     raise ValueError(f"the changes after zxid {position.zxid} are missing")
 
 
-def thinned(heads: Sequence[FileHead], bodies: Iterable[bytes]) -> tuple[FileHead, bytes]:
+def merge_without_large_parts(heads: Sequence[FileHead], bodies: Iterable[bytes]) -> tuple[FileHead, bytes]:
     """Return one file with the changes of consecutive files, without their large parts. Raises `ValueError`."""
     segments: list[bytes] = []
     paths: set[str] = set()
@@ -265,12 +274,13 @@ def thinned(heads: Sequence[FileHead], bodies: Iterable[bytes]) -> tuple[FileHea
         for stored in _stored_segments(head, body):
             segments.append(_encode(replace(stored, long_acls=b"", values={})))
             paths.update(stored.paths.split(SEPARATOR))
+
     first = heads[0]
     body = encode_body(segments)
     last_acls = [*chain.from_iterable(head.last_acls for head in heads)]
-    limits = first.start, first.start_ms, heads[-1].end, heads[-1].end_ms
-    joined_paths = path_filter.build_filter(paths, secret=first.paths[: path_filter.SECRET_BYTES])
-    return FileHead(first.cluster, *limits, len(body), 0, last_acls, joined_paths), body
+    bounds = first.start, first.start_ms, heads[-1].end, heads[-1].end_ms
+    merged_filter = path_filter.build_filter(paths, secret=first.paths[: path_filter.SECRET_BYTES])
+    return FileHead(first.cluster, *bounds, len(body), 0, last_acls, merged_filter), body
 
 
 def encode_head(head: FileHead) -> bytes:
@@ -278,7 +288,7 @@ def encode_head(head: FileHead) -> bytes:
 
 
 def decode_head(data: bytes) -> FileHead:
-    """Raises `ValueError`."""
+    """Decode a file's head. Raises `ValueError` if it is invalid."""
     return _decode(_HEAD, data)
 
 

@@ -66,15 +66,17 @@ def long_acls(acls: Sequence[Acl], changes: int) -> dict[int, Acl]:
 def drop_large_parts(segment: Segment) -> None:
     """Drop the large parts of a closed segment in memory, and lower its `memory`."""
     rows, values = split_values(segment)
-    guarded = [(index, row) for index, row in enumerate(rows) if isinstance(row, RecordedChange) and row.access]
-    acls = {id(acl): acl for _, row in guarded for _, acl in ((0, row.acl), *row.ancestor_acls)}
+    rows_with_acls = [(index, row) for index, row in enumerate(rows) if isinstance(row, RecordedChange) and row.access]
+    acls = {id(acl): acl for _, row in rows_with_acls for _, acl in ((0, row.acl), *row.ancestor_acls)}
     dropped = {id(acl): acl for acl in long_acls([*acls.values()], len(rows)).values()}
 
-    def kept(acl: Acl) -> Acl:
+    def replace_if_dropped(acl: Acl) -> Acl:
         return DROPPED_ACL if id(acl) in dropped else acl
 
-    for index, row in guarded if dropped else ():
-        ancestor_acls = tuple((length, kept(acl)) for length, acl in row.ancestor_acls)
-        rows[index] = replace(row, access=Access(kept(row.acl), ancestor_acls))
+    if dropped:
+        for index, row in rows_with_acls:
+            ancestor_acls = tuple((length, replace_if_dropped(acl)) for length, acl in row.ancestor_acls)
+            rows[index] = replace(row, access=Access(replace_if_dropped(row.acl), ancestor_acls))
+
     segment.rows = rows
     segment.memory -= sum(len(value) for _, _, value in values) + sum(map(count_acl_memory, dropped.values()))

@@ -36,6 +36,7 @@ def build_filter(paths: Iterable[str], secret: bytes) -> bytes:
     `secret` has `SECRET_BYTES` random bytes. It differs between files, which often have the same paths, and would
     otherwise have the same false positives.
     """
+    # Collect the paths and all their ancestors, one level at a time.
     keys: set[str] = set()
     level = {path[:MAX_PATH_LENGTH] for path in set(paths)}
     while level:
@@ -43,6 +44,7 @@ def build_filter(paths: Iterable[str], secret: bytes) -> bytes:
         if len(keys) > MAX_KEYS:
             return secret + _ALL
         level = {key.rpartition("/")[0] for key in level} - keys
+
     bits = bytearray(max(len(keys) * BITS_PER_PATH // 8, MIN_BYTES))
     for key in keys:
         number = _hash_to_bit(key, secret, len(bits))

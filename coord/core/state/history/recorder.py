@@ -45,7 +45,7 @@ class Recorder:
             self.time_ms,
             _CREATED if old is None else _DATA_CHANGED,
             path,
-            0,
+            0,  # the reason, which only deletions have
             None if author is None else author.identification or author.describe(),
             self._leases.table[znode.owner].describe() if znode.owner else None,
             Access(znode.acl, ancestor_acls) if ancestor_acls or znode.acl is not OPEN else None,

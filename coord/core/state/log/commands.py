@@ -6,7 +6,7 @@ so the two formats can change independently.
 
 The body (`coord.core.state.log.command_bodies`) stays encoded until the command is applied, and decoding is its check.
 Each member refuses a body that the active feature level cannot decode, and continues with the next command. So bytes
-that are no valid body cannot stop a member, also if they come from another release. The leader checks only what the
+that are not a valid body cannot stop a member, even if they come from another release. The leader checks only what the
 types cannot express: see `check_forwarded`.
 """
 
@@ -330,12 +330,15 @@ def check_forwarded(data: bytes, sender: int, level: int) -> tuple[bytes, str]:
         raise _build_malformed_error(data, sender, f"they are in the name of member {forwarded.member}")
     if len(data) > MAX_FORWARDED_BYTES:
         raise _build_malformed_error(data, sender, f"the limit is {MAX_FORWARDED_BYTES} bytes")
+
     reason = ""
     for position, command in enumerate(forwarded.commands):
-        if not command.session and (objection := _objection(body_of(command), sender, level)):
+        if not command.session and (objection := _find_objection(body_of(command), sender, level)):
             forwarded.commands[position] = Command(b"")
             reason = objection
-    return _encode(forwarded) if reason else data, reason
+    if reason:
+        return _encode(forwarded), reason
+    return data, ""
 
 
 def _build_malformed_error(data: bytes, sender: int, reason: str) -> MalformedMessage:
@@ -345,7 +348,7 @@ def _build_malformed_error(data: bytes, sender: int, reason: str) -> MalformedMe
     )
 
 
-def _objection(body: Body | None, sender: int, level: int) -> str:
+def _find_objection(body: Body | None, sender: int, level: int) -> str:
     """Return why `sender` may not forward this command without a session, or ""."""
     match body:
         case None:
@@ -373,14 +376,14 @@ def without_growth(data: bytes) -> bytes:
             return replace(command, body=_encode(bodies.NoSpace()))
         return command
 
-    before = _decode_block(data)
-    return _encode(replace(before, commands=[*map(refuse_growth, before.commands)]))
+    original = _decode_block(data)
+    return _encode(replace(original, commands=[*map(refuse_growth, original.commands)]))
 
 
-def without_command(before: EntryBatch, index: int) -> EntryBatch:
+def without_command(original: EntryBatch, index: int) -> EntryBatch:
     """Return a copy of an entry batch in which the command at the log index `index` is refused."""
-    batch = decode_batch(before)
+    batch = decode_batch(original)
     places = [(block.commands, position) for block in batch.blocks for position in range(len(block.commands))]
-    commands, position = places[index - before.first]
+    commands, position = places[index - original.first]
     commands[position] = replace(commands[position], body=b"")
-    return EntryBatch(before.first, before.count, before.term, _encode(batch))
+    return EntryBatch(original.first, original.count, original.term, _encode(batch))

@@ -1,6 +1,6 @@
 """The items of all queues (`coord_protocol.queues`), by their directories. Derived from the tree.
 
-A claim must find its item without looking at the items that are held or delayed. So the tree updates this index with
+A claim must find its item without looking at the items that are held or delayed, so the tree updates this index with
 each change of an item or of an item's child.
 
 Within a priority, the free items are sorted by the time at which they are due. So the end of a delay changes nothing,
@@ -19,7 +19,7 @@ from typing import NamedTuple
 from sortedcontainers import SortedList
 
 from coord.core.state.sessions.leases import NEVER_MS
-from coord.core.state.znodes.znode import Standing, Znode
+from coord.core.state.znodes.znode import Availability, Znode
 from coord_protocol.paths import SEQUENCE_DIGITS, parent_of, split
 from coord_protocol.queues import ERROR, is_item_name
 
@@ -28,10 +28,10 @@ _ORDER_OF_CLAIMS = attrgetter("priority", "due_ms", "zxid", "path")
 
 
 class ItemPosition(NamedTuple):
-    """Position of a free item. The items with the same directory, standing and priority are a *lane*."""
+    """Position of a free item. The items with the same directory, availability and priority are a *lane*."""
 
     directory: str
-    standing: int
+    availability: int
     priority: int
     due_ms: int = 0
     zxid: int = 0
@@ -56,30 +56,30 @@ class ItemCounts(NamedTuple):
 class ItemDirectory:
     """The items of one directory. Each of them is either free or held."""
 
-    __slots__ = ("_free", "_held_in_order", "_places", "held", "lanes", "path")
+    __slots__ = ("_free_count", "_free_items", "_held_in_order", "held", "lanes", "path")
 
-    def __init__(self, path: str, places: SortedList[ItemPosition], held: SortedList[tuple[str, int, str]]) -> None:
-        """`places`: the free items of all directories. `held`: directory, `pzxid` and path of their held items."""
+    def __init__(self, path: str, positions: SortedList[ItemPosition], held: SortedList[tuple[str, int, str]]) -> None:
+        """`positions`: the free items of all directories. `held`: directory, `pzxid` and path of their held items."""
         self.path = path
-        self._places = places
+        self._free_items = positions
         self._held_in_order = held
-        self._free = 0
+        self._free_count = 0
         self.lanes: dict[tuple[int, int], ItemPosition] = {}
-        """The first free item of each lane, by standing and priority. Reading 1,000 lanes takes about 0.2 ms."""
+        """The first free item of each lane, by availability and priority. Reading 1,000 lanes takes about 0.2 ms."""
         self.held: dict[str, int] = {}
-        """`pzxid` by path of the items that have a claim, or a child that a client has created by hand. Also an item
-        that a settlement is about to remove, whose `due_ms` is `NEVER_MS`."""
+        """`pzxid` of each held item, by path. An item is held if it has a claim, or a child that a client has created
+        by hand. It also counts as held while a settlement is about to remove it (`due_ms` is `NEVER_MS`)."""
 
-    def add(self, place: ItemPosition) -> None:
-        lane = place.standing, place.priority
-        self._places.add(place)
-        self._free += 1
-        self.lanes[lane] = min(place, self.lanes.get(lane, place))
+    def add(self, position: ItemPosition) -> None:
+        lane = position.availability, position.priority
+        self._free_items.add(position)
+        self._free_count += 1
+        self.lanes[lane] = min(position, self.lanes.get(lane, position))
 
-    def remove(self, place: ItemPosition) -> None:
-        lane = place.standing, place.priority
-        self._places.remove(place)
-        self._free -= 1
+    def remove(self, position: ItemPosition) -> None:
+        lane = position.availability, position.priority
+        self._free_items.remove(position)
+        self._free_count -= 1
         if (first := next(self.lane(*lane), None)) is None:
             del self.lanes[lane]
         else:
@@ -96,39 +96,40 @@ class ItemDirectory:
             self.held[path] = pzxid
 
     def held_after(self, after: Position) -> Iterator[Position]:
-        """Yield the held items behind a position, beginning with the oldest claim."""
+        """Yield the held items after a position, beginning with the oldest claim."""
         first = (self.path, *after[2:])
         end = (f"{self.path}\0", 0, "")
         return ((0, 0, zxid, path) for _, zxid, path in self._held_in_order.irange(first, end, (False, False)))
 
     def free_after(self, after: Position, clock_ms: int, *, are_due: bool) -> Iterator[Position]:
-        """Yield the due or the delayed items behind a position, in the order of their claims."""
+        """Yield the due or the delayed items after a position, in the order of their claims."""
         for priority in sorted({priority for _, priority in self.lanes if priority >= after[0]}):
-            border = priority, clock_ms + 1, 0, ""
+            first_delayed = priority, clock_ms + 1, 0, ""
             if are_due:
                 first = (priority, 0, 0, "")
-                end = border
+                end = first_delayed
             else:
-                first = border
+                first = first_delayed
                 end = (priority + 1, 0, 0, "")
-            standings = [standing for standing in Standing if (standing, priority) in self.lanes]
-            yield from merge(*(self._between(standing, max(first, after), end) for standing in standings))
+            availabilities = [availability for availability in Availability if (availability, priority) in self.lanes]
+            yield from merge(*(self._between(availability, max(first, after), end) for availability in availabilities))
 
-    def _between(self, standing: int, first: Position, end: Position) -> Iterator[Position]:
-        places = self._places.irange(
-            ItemPosition(self.path, standing, *first), ItemPosition(self.path, standing, *end), (False, False)
+    def _between(self, availability: int, first: Position, end: Position) -> Iterator[Position]:
+        positions = self._free_items.irange(
+            ItemPosition(self.path, availability, *first), ItemPosition(self.path, availability, *end), (False, False)
         )
-        return (place[2:] for place in places)
+        return (position[2:] for position in positions)
 
-    def lane(self, standing: int, priority: int) -> Iterator[ItemPosition]:
+    def lane(self, availability: int, priority: int) -> Iterator[ItemPosition]:
         """Yield the free items of a lane, in the order of their claims."""
-        return self._places.irange(
-            ItemPosition(self.path, standing, priority), ItemPosition(self.path, standing, priority + 1)
+        return self._free_items.irange(
+            ItemPosition(self.path, availability, priority), ItemPosition(self.path, availability, priority + 1)
         )
 
     def first_due(self, due_by_ms: Mapping[int, int]) -> str | None:
-        """Return the path of the first item that is due by the time which `due_by_ms` has for its standing, or None."""
-        due = [first for first in self.lanes.values() if first.due_ms <= due_by_ms.get(first.standing, -1)]
+        """Return the path of the next item to claim, or None. `due_by_ms` maps each acceptable availability to the time
+        by which such an item must have become due."""
+        due = [first for first in self.lanes.values() if first.due_ms <= due_by_ms.get(first.availability, -1)]
         return min(due, key=_ORDER_OF_CLAIMS).path if due else None
 
     def has_due(self, clock_ms: int) -> bool:
@@ -136,25 +137,27 @@ class ItemDirectory:
 
     def counts(self, clock_ms: int) -> ItemCounts:
         """Count the items. The cost grows with the number of lanes, and not with the items."""
-        index_of = self._places.bisect_left
+        index_of = self._free_items.bisect_left
         firsts = [first for first in self.lanes.values() if first.due_ms <= clock_ms]
         due = sum(
-            index_of(ItemPosition(self.path, first.standing, first.priority, clock_ms + 1)) - index_of(first)
+            index_of(ItemPosition(self.path, first.availability, first.priority, clock_ms + 1)) - index_of(first)
             for first in firsts
         )
-        return ItemCounts(due, self._free - due, len(self.held), min((first.due_ms for first in firsts), default=None))
+        return ItemCounts(
+            due, self._free_count - due, len(self.held), min((first.due_ms for first in firsts), default=None)
+        )
 
 
 class QueueIndex:
-    """The directories of items, and what the members need to wake consumers."""
+    """The directories of items, and the delays and newly freed items for which members wake consumers."""
 
     def __init__(self) -> None:
         self.directories: dict[str, ItemDirectory] = {}
         """Each directory that has an item, by its path."""
-        self._places: SortedList[ItemPosition] = SortedList()
+        self._free_items: SortedList[ItemPosition] = SortedList()
         self._held: SortedList[tuple[str, int, str]] = SortedList()
-        self._place_of: dict[str, ItemPosition] = {}
-        """The place of each free item, by its path."""
+        self._position_by_path: dict[str, ItemPosition] = {}
+        """The position of each free item, by its path."""
 
         self.holders_of_abandoned: set[int] = set()
         """The sessions that hold an item whose previous holder has died."""
@@ -162,7 +165,7 @@ class QueueIndex:
         """The session of each claim of such an item, by the claim's path."""
 
         self._delays: SortedList[tuple[int, str]] = SortedList()
-        """`due_ms` and path of the items that were not due when they became free. Members differ in the past delays."""
+        """`due_ms` and path of the items that were not due when they became free. Ended delays may differ by member."""
         self._clock_ms = 0
         self.next_due_ms = NEVER_MS
         """Lease clock at which the next delay ends. It may be too early, if that item has left."""
@@ -171,7 +174,7 @@ class QueueIndex:
         """Number of items in each directory that became free in the latest entry batch, and are due."""
 
     def advance(self, clock_ms: int) -> None:
-        """Take the new value of the lease clock."""
+        """Set the lease clock, and move `next_due_ms` past the delays that have ended."""
         self._clock_ms = clock_ms
         if self.next_due_ms <= clock_ms:
             self.next_due_ms, _ = next(self._delays.irange((clock_ms + 1, "")), (NEVER_MS, ""))
@@ -191,38 +194,48 @@ class QueueIndex:
             self._update_claim(path, znodes.get(path))
 
     def _update_item(self, znodes: Mapping[str, Znode], parent: str, path: str) -> None:
+        """Index the item at `path` again, as free or as held, or drop it if the tree no longer has such an item."""
         if (directory := self.directories.get(parent)) is None:
-            directory = self.directories[parent] = ItemDirectory(parent, self._places, self._held)
-        if (old := self._place_of.pop(path, None)) is not None:
-            directory.remove(old)
-            self._delays.discard((old.due_ms, path))
+            directory = self.directories[parent] = ItemDirectory(parent, self._free_items, self._held)
+        if (old_position := self._position_by_path.pop(path, None)) is not None:
+            directory.remove(old_position)
+            self._delays.discard((old_position.due_ms, path))
+
         item = znodes.get(path)
-        if item is None or item.owner:  # an ephemeral znode cannot have a claim, so it is no item
+        if item is None or item.owner:  # an ephemeral znode cannot have a claim, so it is not an item
             directory.set_held(path, None)
             if not (directory.lanes or directory.held):
                 del self.directories[parent]
-        elif item.due_ms == NEVER_MS or item.child_count > (f"{path}/{ERROR}" in znodes):
+            return
+
+        children_when_free = 1 if f"{path}/{ERROR}" in znodes else 0
+        is_being_removed = item.due_ms == NEVER_MS
+        if is_being_removed or item.child_count > children_when_free:
             directory.set_held(path, item.pzxid)
-        else:
-            directory.set_held(path, None)
-            place = self._place_of[path] = _place(directory.path, path, item)
-            directory.add(place)
-            if place.due_ms > self._clock_ms:
-                self._delays.add((place.due_ms, path))
-                self.next_due_ms = min(self.next_due_ms, place.due_ms)
-            elif old is None:
-                self.freed[parent] += 1
+            return
+
+        # The item is free.
+        directory.set_held(path, None)
+        position = self._position_by_path[path] = _build_position(directory.path, path, item)
+        directory.add(position)
+        if position.due_ms > self._clock_ms:
+            self._delays.add((position.due_ms, path))
+            self.next_due_ms = min(self.next_due_ms, position.due_ms)
+        elif old_position is None:
+            self.freed[parent] += 1
 
     def _update_claim(self, path: str, claim: Znode | None) -> None:
+        """Update `holders_of_abandoned` after an item's child has changed. `claim` is None if the child was deleted."""
         if (session := self._abandoned_claims.pop(path, None)) is not None:
             self.holders_of_abandoned.discard(session)
-        if claim is not None and claim.owner and claim.standing == Standing.ABANDONED:
+        if claim is not None and claim.owner and claim.availability == Availability.ABANDONED:
             self._abandoned_claims[path] = claim.owner
             self.holders_of_abandoned.add(claim.owner)
 
 
-def _place(directory: str, path: str, item: Znode) -> ItemPosition:
-    """Return the place of a free item. An item whose holder has died keeps its place, like an item without attempts."""
-    has_failed = item.attempts and item.standing != Standing.ABANDONED
+def _build_position(directory: str, path: str, item: Znode) -> ItemPosition:
+    """Return the position of a free item. An item whose holder has died keeps its position, like an item without
+    attempts."""
+    has_failed = item.attempts and item.availability != Availability.ABANDONED
     zxid = item.pzxid if has_failed else item.czxid
-    return ItemPosition(directory, item.standing, int(path[_PRIORITY]), item.due_ms, zxid, path)
+    return ItemPosition(directory, item.availability, int(path[_PRIORITY]), item.due_ms, zxid, path)

@@ -1,9 +1,9 @@
-"""Claims of items, and their ends. `coord_protocol.queues` describes the znodes and the requests.
+"""Claiming and settling queue items. `coord_protocol.queues` describes the znodes and the requests.
 
 Each function returns an error `Code` or its result. The caller reverts the transaction after an error.
 
-These operations add short znodes at a full quota too, so that a full queue can be emptied. The excess is bounded: an
-item has at most two children, and a move replaces an item by its copy.
+These operations add short znodes even if the quota is full, so that a full queue can be drained. The excess is bounded:
+an item has at most two children, and a move replaces an item by its copy.
 """
 
 from typing import Final
@@ -19,7 +19,7 @@ from coord.core.state.znodes.sizes import count_overhead
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
 from coord.core.state.znodes.tree import Tree
-from coord.core.state.znodes.znode import MAX_INT32, Standing, Znode
+from coord.core.state.znodes.znode import MAX_INT32, Availability, Znode
 from coord_protocol.errors import Code
 from coord_protocol.paths import is_valid_path, join, parent_of, split
 from coord_protocol.queues import (
@@ -47,7 +47,11 @@ _REMOVALS: Final = Settlement.CONSUME, Settlement.TO_DEAD, Settlement.TO_ITEMS
 
 
 def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
-    """Give the first due item of a directory to the transaction's session. Return None if there is no such item."""
+    """Give the first due item of a directory to the transaction's session.
+
+    Return None if no item is due for this consumer. Also return None if the limits leave no room for the claim's znode;
+    the item is then postponed by `MAX_RETRY_DELAY_MS`.
+    """
     tree = transaction.tree
     directory = request.path
 
@@ -55,21 +59,32 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
         return refusal
     if not session_may_write(tree.znodes, transaction.session, directory):
         return Code.NO_AUTH
+
     path = _choose(transaction, request)
     if path is None:
         return None
     item = tree.znodes[path]
     attempt = min(item.attempts + 1, MAX_INT32)
     claim_path = f"{path}/{CLAIM_PREFIX}{transaction.zxid}"
-    if not _has_room(transaction, claim_path, item.acl):  # a refusal would also block the items behind this item
-        transaction.schedule(path, item.attempts, _due_after(tree, MAX_RETRY_DELAY_MS), item.standing)
+
+    if not _has_room(transaction, claim_path, item.acl):
+        # Postpone the item. After an error it would stay first in the queue, and block the items behind it.
+        postponed_until_ms = _due_after(tree, MAX_RETRY_DELAY_MS)
+        transaction.set_queue_fields(path, item.attempts, postponed_until_ms, item.availability)
         return None
-    transaction.add(claim_path, _encode_text(transaction, claim_path, request.holder), item.acl, is_ephemeral=True)
-    if item.standing:
-        transaction.schedule(claim_path, 0, 0, item.standing)
-    # This schedule applies if the holder dies. A settlement replaces it.
+
+    # Create the claim. It saves the item's availability, which the settlement UNDO restores.
+    holder_name = _encode_text(transaction, claim_path, request.holder)
+    transaction.add(claim_path, holder_name, item.acl, is_ephemeral=True)
+    if item.availability != Availability.OPEN:
+        transaction.set_queue_fields(claim_path, attempts=0, due_ms=0, availability=item.availability)
+
+    # Mark the item as abandoned in advance, because a holder that dies sends no settlement. A settlement overwrites
+    # these values. The first attempt has no backoff.
     due_ms = _due_after(tree, retry_delay_ms(request.retry_delay_ms, attempt)) if item.attempts else item.due_ms
-    transaction.schedule(path, attempt, due_ms, Standing.ABANDONED.value)
+    transaction.set_queue_fields(path, attempt, due_ms, Availability.ABANDONED.value)
+
+    # A consumer without READ permission gets the claim, but neither the data nor the last error.
     error = tree.znodes.get(f"{path}/{ERROR}")
     if not _may(transaction, READ, item) or (error is not None and not _may(transaction, READ, error)):
         return Claimed(claim_path, attempt, None, "")
@@ -83,46 +98,59 @@ def _choose(transaction: Transaction, request: Claim) -> str | None:
     items = queues.directories.get(request.path)
     if items is None:
         return None
-    due_by_ms: dict[int, int] = {Standing.OPEN: clock_ms}
+
+    # For each availability that this consumer may take: the time by which the item must have become due. An unhealthy
+    # consumer gets a reserved item late, so that healthy consumers can take it first (`Health`).
+    due_by_ms: dict[int, int] = {Availability.OPEN: clock_ms}
     if request.health is Health.HEALTHY:
-        due_by_ms[Standing.RESERVED] = clock_ms
+        due_by_ms[Availability.RESERVED] = clock_ms
     elif request.health is Health.SUSPECT or not items.held:
-        due_by_ms[Standing.RESERVED] = clock_ms - min(RESERVATION_MS, request.retry_delay_ms)
+        due_by_ms[Availability.RESERVED] = clock_ms - min(RESERVATION_MS, request.retry_delay_ms)
     if transaction.session.id not in queues.holders_of_abandoned:
-        due_by_ms[Standing.ABANDONED] = clock_ms
+        due_by_ms[Availability.ABANDONED] = clock_ms
     return items.first_due(due_by_ms)
 
 
 def settle(transaction: Transaction, request: Settle) -> Code | None:
-    """End a claim of the transaction's session, or else move or delete a free item."""
+    """End a claim that the transaction's session holds, or move or delete a free item.
+
+    `request.path` is the claim's znode in the first case, and the item in the second.
+    """
     tree = transaction.tree
     tree.indexes.note_access(request.path)
-    named = tree.znodes.get(request.path)
-    if named is None:
+    claim_or_item = tree.znodes.get(request.path)
+    if claim_or_item is None:
         return Code.NO_NODE
     parent, name = split(request.path)
     is_claim = name.startswith(CLAIM_PREFIX)
-    path = parent if is_claim else request.path
-    directory, item_name = split(path)
-    if not is_item_name(item_name) or tree.znodes[path].owner or not (is_claim or request.how in _REMOVALS):
+    item_path = parent if is_claim else request.path
+    directory, item_name = split(item_path)
+    is_item = is_item_name(item_name) and not tree.znodes[item_path].owner
+    removes_item = request.how in _REMOVALS
+
+    if not is_item:
         return Code.BAD_ARGUMENTS
-    if is_claim and named.owner != transaction.session.id:
+    if not is_claim and not removes_item:  # only a claimed item can return to the queue
+        return Code.BAD_ARGUMENTS
+    if is_claim and claim_or_item.owner != transaction.session.id:
         return Code.NO_AUTH
-    if named.czxid == transaction.zxid:  # one multi could otherwise move an item without end
+    if claim_or_item.czxid == transaction.zxid:  # one multi could otherwise move an item indefinitely
         return Code.BAD_ARGUMENTS
     if refusal := _directory_refusal(tree, directory) or _consumer_refusal(transaction, directory):
         return refusal
-    if request.how not in _REMOVALS:
-        _reschedule(transaction, path, named, request)
+
+    if not removes_item:
+        _reschedule(transaction, item_path, claim_or_item, request)
         transaction.remove(request.path)
-        _set_error(transaction, path, request.error)
+        _set_error(transaction, item_path, request.error)
         return None
+
     if is_claim:
         # Otherwise the index would sort the item among the free items between the two removals.
-        item = tree.znodes[path]
-        transaction.schedule(path, item.attempts, NEVER_MS, item.standing)
+        item = tree.znodes[item_path]
+        transaction.set_queue_fields(item_path, item.attempts, NEVER_MS, item.availability)
         transaction.remove(request.path)
-    return _remove(transaction, path, request)
+    return _remove(transaction, item_path, request)
 
 
 def _reschedule(transaction: Transaction, path: str, claim: Znode, request: Settle) -> None:
@@ -131,15 +159,17 @@ def _reschedule(transaction: Transaction, path: str, claim: Znode, request: Sett
     due_ms = _due_after(transaction.tree, request.delay_ms)
 
     if request.how is Settlement.UNDO:
+        # The attempt does not count, and the item gets back the availability that the claim has saved.
         due_ms = due_ms if request.delay_ms else min(due_ms, item.due_ms)
-        transaction.schedule(path, max(0, item.attempts - 1), due_ms, claim.standing)
+        transaction.set_queue_fields(path, max(0, item.attempts - 1), due_ms, claim.availability)
     else:
-        standing = Standing.RESERVED if request.how is Settlement.RESERVE else Standing.OPEN
-        transaction.schedule(path, item.attempts, due_ms, standing.value)
+        availability = Availability.RESERVED if request.how is Settlement.RESERVE else Availability.OPEN
+        transaction.set_queue_fields(path, item.attempts, due_ms, availability.value)
 
 
 def _remove(transaction: Transaction, path: str, request: Settle) -> Code | None:
-    """Delete an item that has no claim, or move it."""
+    """Delete an item that has no claim. Unless the item is consumed, create it again in the dead letters or in the
+    queue."""
     item = transaction.tree.znodes[path]
     error = transaction.tree.znodes.get(f"{path}/{ERROR}")
     directory, name = split(path)
@@ -147,16 +177,21 @@ def _remove(transaction: Transaction, path: str, request: Settle) -> Code | None
         return refusal
     if request.how is Settlement.CONSUME:
         return None
-    moved = join(join(parent_of(directory), DEAD if request.how is Settlement.TO_DEAD else ITEMS), name)
-    if refusal := _add_moved(transaction, directory, moved, item):
+
+    target_name = DEAD if request.how is Settlement.TO_DEAD else ITEMS
+    target_directory = join(parent_of(directory), target_name)
+    new_path = join(target_directory, name)
+    if refusal := _add_moved(transaction, directory, new_path, item):
         return refusal
     attempts = item.attempts if request.how is Settlement.TO_DEAD else 0
-    transaction.schedule(moved, attempts, transaction.tree.clock_ms, Standing.OPEN.value)
+    transaction.set_queue_fields(new_path, attempts, transaction.tree.clock_ms, Availability.OPEN.value)
+
+    # The old error moves with the item, unless the request has a new one.
     if error is not None and not request.error:
-        transaction.add(
-            f"{moved}/{ERROR}", _encode_text(transaction, f"{moved}/{ERROR}", _read_error_text(error)), error.acl
-        )
-    _set_error(transaction, moved, request.error)
+        error_path = f"{new_path}/{ERROR}"
+        error_data = _encode_text(transaction, error_path, _read_error_text(error))
+        transaction.add(error_path, error_data, error.acl)
+    _set_error(transaction, new_path, request.error)
     return None
 
 
@@ -167,7 +202,8 @@ def create_delayed(transaction: Transaction, request: CreateDelayed) -> Created 
         return item
     if not is_item_name(split(item.path)[1]):
         return Code.BAD_ARGUMENTS
-    transaction.schedule(item.path, 0, _due_after(transaction.tree, request.delay_ms), Standing.OPEN.value)
+    due_ms = _due_after(transaction.tree, request.delay_ms)
+    transaction.set_queue_fields(item.path, attempts=0, due_ms=due_ms, availability=Availability.OPEN.value)
     return item
 
 
@@ -177,16 +213,17 @@ def _due_after(tree: Tree, delay_ms: int) -> int:
 
 
 def _directory_refusal(tree: Tree, directory: str) -> Code | None:
-    """Return the error code if the log cannot keep claimed items below this path."""
+    """Return the error code if this path cannot be a directory of items. Report a valid path to `note_access`."""
     if not is_valid_path(directory + _MAX_SUFFIX_LENGTH) or not directory or is_system_path(directory):
         return Code.BAD_ARGUMENTS
     tree.indexes.note_access(directory)
-    return (
-        Code.BAD_ARGUMENTS if tree.indexes.policies is not None and tree.indexes.policies.is_crdt(directory) else None
-    )
+    if tree.indexes.policies is not None and tree.indexes.policies.is_crdt(directory):
+        return Code.BAD_ARGUMENTS
+    return None
 
 
 def _consumer_refusal(transaction: Transaction, directory: str) -> Code | None:
+    """Return NO_AUTH if the directory exists, and the session lacks READ or DELETE permission on it."""
     znode = transaction.tree.znodes.get(directory)
     if znode is None or (_may(transaction, READ, znode) and _may(transaction, DELETE, znode)):
         return None
@@ -198,18 +235,23 @@ def _may(transaction: Transaction, permission: int, znode: Znode) -> bool:
 
 
 def _has_room(transaction: Transaction, path: str, acl: Acl) -> bool:
-    """Return whether the log may add an inner znode of a queue. It counts a copy of a path and of an ACL that a client
-    has chosen. If these are long, the limits apply."""
+    """Return whether the server may create a claim, an error or a directory at `path`.
+
+    Such a znode is normally exempt from the limits. But it copies a path and an ACL that a client has chosen, so the
+    limits do apply if these are long.
+    """
     overhead = count_overhead(path, acl)
-    return overhead <= OVERHEAD_BYTES_PER_ZNODE or not transaction.tree.refuses(
-        path, transaction.leases.plain_bytes, overhead_bytes=overhead
-    )
+    if overhead <= OVERHEAD_BYTES_PER_ZNODE:
+        return True
+    return not transaction.tree.refuses(path, transaction.leases.plain_bytes, overhead_bytes=overhead)
 
 
 def _encode_text(transaction: Transaction, path: str, text: str) -> bytes:
-    """Return the data of a claim or an error. It is cut at a limit, where long texts could multiply the memory."""
+    """Return the data of a claim or an error, truncated to `SHORT_TEXT_BYTES` if the limits leave no room for more."""
     data = text.encode()
-    if len(data) > SHORT_TEXT_BYTES and transaction.tree.refuses(path, transaction.leases.plain_bytes, 0, len(data)):
+    if len(data) <= SHORT_TEXT_BYTES:
+        return data
+    if transaction.tree.refuses(path, transaction.leases.plain_bytes, data_bytes=len(data)):
         return data[:SHORT_TEXT_BYTES].decode(errors="ignore").encode()
     return data
 
@@ -222,13 +264,17 @@ def _read_error_text(error: Znode | None) -> str:
 def _set_error(transaction: Transaction, path: str, text: str) -> None:
     """Replace the error of an item, unless `text` is empty. An error that cannot be stored is dropped, because the
     claim must end."""
-    error = f"{path}/{ERROR}"
+    error_path = f"{path}/{ERROR}"
     acl = transaction.tree.znodes[path].acl
-    if text and not _remove_if_exists(transaction, error) and _has_room(transaction, error, acl):
-        transaction.add(error, _encode_text(transaction, error, text), acl)
+    if not text:
+        return
+    refusal = _remove_if_exists(transaction, error_path)
+    if refusal is None and _has_room(transaction, error_path, acl):
+        transaction.add(error_path, _encode_text(transaction, error_path, text), acl)
 
 
 def _remove_if_exists(transaction: Transaction, path: str) -> Code | None:
+    """Remove a znode if it exists. Return NOT_EMPTY instead if it has children."""
     if (znode := transaction.tree.znodes.get(path)) is not None:
         if znode.child_count:
             return Code.NOT_EMPTY
@@ -237,27 +283,34 @@ def _remove_if_exists(transaction: Transaction, path: str) -> Code | None:
 
 
 def _add_moved(transaction: Transaction, source: str, path: str, item: Znode) -> Code | None:
-    """Add an item at `path` that was removed from the directory `source`."""
+    """Add an item at `path` that was removed from the directory `source`. Create the target directory if necessary."""
     tree = transaction.tree
     target = parent_of(path)
 
     if refusal := _directory_refusal(tree, target):
         return refusal
-    nearest = tree.znodes.get(target) or tree.znodes[parent_of(target)]
-    if not session_may_write(tree.znodes, transaction.session, target) or not _may(transaction, CREATE, nearest):
+    nearest_ancestor = tree.znodes.get(target) or tree.znodes[parent_of(target)]
+    if not session_may_write(tree.znodes, transaction.session, target) or not _may(
+        transaction, CREATE, nearest_ancestor
+    ):
         return Code.NO_AUTH
-    if nearest.owner:
+    if nearest_ancestor.owner:
         return Code.NO_CHILDREN_FOR_EPHEMERALS
     if path in tree.znodes:
         return Code.NODE_EXISTS
+
     if target not in tree.znodes:
         if not _has_room(transaction, target, tree.znodes[source].acl):
             return Code.QUOTA_EXCEEDED
         transaction.add(target, b"", tree.znodes[source].acl)
+
+    # The limits apply only if the item enters a quota that did not count it before.
     quotas = tree.indexes.quotas
     enters_quota = quotas is not None and set(quotas.containing(target)) - set(quotas.containing(source))
-    size = len(item.data or b""), count_overhead(path, item.acl)
-    if enters_quota and tree.refuses(path, transaction.leases.plain_bytes, 1, *size):
+    data_bytes = len(item.data or b"")
+    overhead_bytes = count_overhead(path, item.acl)
+    if enters_quota and tree.refuses(path, transaction.leases.plain_bytes, 1, data_bytes, overhead_bytes):
         return Code.QUOTA_EXCEEDED
+
     transaction.add(path, item.data, item.acl)
     return None

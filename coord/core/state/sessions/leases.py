@@ -129,7 +129,7 @@ class Lease:
     znodes: dict[str, int] = field(default_factory=dict)
     """Paths of the znodes that are deleted with the lease, each with its creation number."""
 
-    znodes_made: int = 0
+    znodes_created: int = 0
     """Number of znodes ever created with this owner, which is the creation number of the next znode."""
 
     heap_deadline_ms: int = field(default=NEVER_MS, compare=False, repr=False)
@@ -178,15 +178,18 @@ class Lease:
         paths = list(self.znodes)
         if not self.is_shuffled:
             paths.reverse()
-            return self._removed(_drain(paths))
+            return self._remove_while_iterating(_drain(paths))
+
+        # Sort in chunks, with a pause after each, and merge them lazily. They are reversed because `_drain` pops from
+        # the end.
         order = self.znodes.__getitem__
         chunks = []
         for start in range(0, len(paths), MAX_SORTED):
             chunks.append(sorted(paths[start : start + MAX_SORTED], key=order, reverse=True))
             yield
-        return self._removed(merge(*map(_drain, chunks), key=order))
+        return self._remove_while_iterating(merge(*map(_drain, chunks), key=order))
 
-    def _removed(self, paths: Iterable[str]) -> Iterator[str]:
+    def _remove_while_iterating(self, paths: Iterable[str]) -> Iterator[str]:
         for path in paths:
             del self.znodes[path]
             yield path
@@ -253,7 +256,7 @@ class EndedLease(NamedTuple):
 
 
 ZNODES_NAMED: Final[Annotated[int, Limit(smallest=1)]] = 16
-"""Number of paths that an `EndedLease` keeps for log messages. So many znodes of locks fit into one line."""
+"""Number of paths that an `EndedLease` keeps for log messages. This many lock paths fit into one line."""
 
 
 class LeaseCount(NamedTuple):
@@ -320,16 +323,16 @@ class Leases:
     def add_znode(self, lease: Lease, path: str) -> None:
         """Add a new znode that is deleted when the lease ends."""
         assert path not in lease.znodes, "a znode is created once"
-        lease.znodes[path] = lease.znodes_made
-        lease.znodes_made += 1
+        lease.znodes[path] = lease.znodes_created
+        lease.znodes_created += 1
         self._znodes += 1
 
     def undo_add_znode(self, lease: Lease, path: str) -> None:
         """Undo the latest `add_znode`."""
-        assert lease.znodes[path] == lease.znodes_made - 1, "a multi is undone from its last operation to its first"
+        assert lease.znodes[path] == lease.znodes_created - 1, "a multi is undone from its last operation to its first"
         del lease.znodes[path]
         compact(lease.znodes)
-        lease.znodes_made -= 1
+        lease.znodes_created -= 1
         self._znodes -= 1
 
     def remove_znode(self, lease: Lease, path: str) -> None:
@@ -375,12 +378,12 @@ class Leases:
         An address alone is always accepted, so that a client can reconnect. An address followed by `SUPER` is also
         always accepted, so that an operator with a session can authenticate at the limit.
         """
-        more = _size_of_identities(identities) - _size_of_identities(session.identities)
+        added_bytes = _size_of_identities(identities) - _size_of_identities(session.identities)
         if identities[1:] in ((), (SUPER,)):
             # The kind is not always "session": a faulty member can name a plain lease, with epoch 0, as a command's
             # session.
-            self.bytes_by_kind[session.kind] += more
-        elif len(identities) > MAX_IDENTITIES or not self._reserve(session, more):
+            self.bytes_by_kind[session.kind] += added_bytes
+        elif len(identities) > MAX_IDENTITIES or not self._reserve(session, added_bytes):
             return False
         session.identities = identities
         session.identification = None
@@ -392,8 +395,10 @@ class Leases:
         assert not lease.span_ms, "a restored lease has not been added or renewed before"
         lease.span_ms = lease.ttl_ms + grace_ms(lease.ttl_ms)
         lease.deadline_ms = deadline_ms
-        orders = lease.znodes.values()
-        lease.is_shuffled = not all(map(lt, orders, islice(orders, 1, None)))
+        creation_numbers = lease.znodes.values()
+        is_ascending = all(map(lt, creation_numbers, islice(creation_numbers, 1, None)))
+        lease.is_shuffled = not is_ascending
+
         self.table[lease.id] = lease
         self._ids[lease.kind].add(lease.id)
         self.bytes_by_kind[lease.kind] += lease.size
@@ -426,15 +431,19 @@ class Leases:
             self._push_deadline(lease)
         self.bound_ms = min(self.bound_ms, lease.deadline_ms)
         if self._needs_rebuild():
-            self.bound_ms = min(self.bound_ms, clock_ms)  # a batch with a later clock calls `overdue`, which can pause
+            # This method cannot pause. The lower bound makes the next batch with a later clock call `collect_expired`,
+            # which rebuilds the heap with pauses.
+            self.bound_ms = min(self.bound_ms, clock_ms)
 
-    def overdue(self, clock_ms: int) -> Generator[None, None, Iterator[Lease]]:
-        """Find the leases whose deadline has passed, with pauses, and update `bound_ms`.
+    def collect_expired(self, clock_ms: int) -> Generator[None, None, Iterator[Lease]]:
+        """Take the leases whose deadline has passed off the heap, with pauses, and update `bound_ms`.
 
-        Return an iterator over these leases, in the order of (deadline, id). The caller must remove them.
+        Return an iterator over these leases, in the order of (deadline, id). The caller must `remove` them from the
+        table.
         """
         if self._needs_rebuild():
             yield from self._rebuild()
+
         heap = self._deadlines
         ended: dict[int, Lease] = {}
         handled = 0
@@ -445,10 +454,11 @@ class Leases:
                 if heap_deadline_ms >= clock_ms:
                     break  # no other lease is overdue; more work would only raise `bound_ms`
                 yield
+
             lease = self.table.get(id_)
-            if lease is None or lease.heap_deadline_ms != heap_deadline_ms:
+            if lease is None or lease.heap_deadline_ms != heap_deadline_ms:  # an obsolete entry
                 heappop(heap)
-            elif lease.deadline_ms != heap_deadline_ms:
+            elif lease.deadline_ms != heap_deadline_ms:  # renewed since the entry was pushed
                 lease.heap_deadline_ms = lease.deadline_ms
                 heapreplace(heap, (lease.deadline_ms, id_))
             elif heap_deadline_ms < clock_ms:
@@ -456,6 +466,7 @@ class Leases:
                 ended[id_] = lease
             else:
                 break
+
         self.bound_ms = heap[0][0] if heap else NEVER_MS
         assert self.bound_ms >= clock_ms, "no remaining lease has a deadline in the past"
         return _drain(list(reversed(ended.values())))
@@ -469,6 +480,7 @@ class Leases:
         return len(self._deadlines) > 2 * len(self.table) + SPARE_DEADLINES
 
     def _rebuild(self) -> Iterator[None]:
+        """Empty the heap of deadlines and refill it with one entry per lease, with pauses."""
         heap = self._deadlines
         while heap:
             del heap[-MAX_HEAP_ENTRIES_PER_STEP:]
@@ -478,16 +490,18 @@ class Leases:
             if len(heap) % MAX_HEAP_ENTRIES_PER_STEP == 0:
                 yield
 
-    def _reserve(self, lease: Lease, more: int) -> bool:
-        """Reserve `more` bytes for a lease. Return False if the sessions, or the plain leases, would exceed their
-        memory limit. A negative `more` always succeeds."""
-        size = self.bytes_by_kind[lease.kind] + more
+    def _reserve(self, lease: Lease, added_bytes: int) -> bool:
+        """Reserve `added_bytes` bytes for a lease. Return False if the sessions, or the plain leases, would exceed
+        their memory limit. A negative `added_bytes` always succeeds."""
+        total_bytes = self.bytes_by_kind[lease.kind] + added_bytes
         limit = MAX_SESSIONS_BYTES if lease.is_session else MAX_LEASES_BYTES
-        own_size = lease.size + more if lease.id in self.table else more
-        if more > 0 and size > (limit if own_size <= SMALL_BYTES else limit // 2):
+        lease_bytes = lease.size + added_bytes if lease.id in self.table else added_bytes
+        if lease_bytes > SMALL_BYTES:
+            limit //= 2  # the other half is kept for small sessions or leases
+        if added_bytes > 0 and total_bytes > limit:
             return False
-        assert size >= 0, "a lease's memory is released only once"
-        self.bytes_by_kind[lease.kind] = size
+        assert total_bytes >= 0, "a lease's memory is released only once"
+        self.bytes_by_kind[lease.kind] = total_bytes
         return True
 
 

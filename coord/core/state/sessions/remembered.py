@@ -54,7 +54,7 @@ class SessionOutcomes(msgspec.Struct, gc=False):
     size: int = 0
     """Memory of the outcomes in bytes."""
 
-    def is_overtaken(self, number: int) -> bool:
+    def has_number_or_later(self, number: int) -> bool:
         """Return whether the write with this number, or a later write, has an outcome."""
         return bool(self.kept) and self.kept[-1].number >= number
 
@@ -77,7 +77,7 @@ class OutcomeMemory:
         is_within_own_limits = outcomes.size < MAX_SESSION_BYTES and len(outcomes.kept) < MAX_SESSION_OUTCOMES
         return is_within_own_limits and self.size < MAX_TOTAL_BYTES / 2
 
-    def scarce_room(self, outcomes: SessionOutcomes) -> int:
+    def max_body_bytes_when_scarce(self, outcomes: SessionOutcomes) -> int:
         """Return the length of the longest body that a session without `has_room` may still add."""
         shares = (share for fraction, share in _SHRINKING_SHARES if self.size < fraction * MAX_TOTAL_BYTES)
         share = next(shares, SMALL_OUTCOMES_BYTES) if len(outcomes.kept) < MAX_SESSION_OUTCOMES else 0
@@ -90,7 +90,7 @@ class OutcomeMemory:
         self.size += size
 
     def acknowledge(self, outcomes: SessionOutcomes, number: int) -> None:
-        """Forget the oldest outcomes, as far as their numbers are below `number`."""
+        """Forget the outcomes with numbers below `number`, which the client has received."""
         count = size = 0
         for outcome in outcomes.kept:
             if outcome.number >= number:

@@ -71,7 +71,7 @@ class Chain(msgspec.Struct, array_like=True):
         self.version += 1
 
     def renew(self, request: LeaseRequest, clock_ms: int) -> bool:
-        """Remove the expired leases, and return whether the request is granted.
+        """Remove the expired leases, and grant or extend the member's lease. Return False if the member is too slow.
 
         >>> chain = Chain()
         >>> chain.renew(LeaseRequest(1, 7, previous_ms=4900, duration_ms=1000), clock_ms=5000)
@@ -85,8 +85,10 @@ class Chain(msgspec.Struct, array_like=True):
         for member in expired:
             del self.leases[member]
         self.version += len(expired)
+
         if clock_ms - request.previous_ms > request.duration_ms:
             return False
+
         deadline_ms = clock_ms + request.duration_ms
         if request.member in self.leases:
             # The member may have been restarted with shorter timeouts.

@@ -11,8 +11,8 @@ A delta can only be merged while its subtrees have their policy. So a CRDT polic
 
 1. A client adds `writes=off` to the policy. Each member refuses further writes as soon as it has applied that.
 2. Each member waits until the log contains all writes that it holds for the subtree, and then proposes a `HandOver`.
-3. When all members have handed over, a client can delete or change the policy (`Policies.conflict`). The znodes already
-   contain the data that clients read, so nothing is converted.
+3. When all members have handed over, a client can delete or change the policy (`Policies.find_conflict`). The znodes
+   already contain the data that clients read, so nothing is converted.
 
 A member that is to be removed hands over all its subtrees in the same way.
 """
@@ -47,7 +47,7 @@ class HandOver(NamedTuple):
 
     applied_index: int = 0
     """The statement covers the subtrees that were closed at this index. The member accepts no write before it has
-    applied this index, also after a restart."""
+    applied this index, even after a restart."""
     leaves_at: int = 0
     """Index of the change that removes the member, if the statement covers all subtrees; otherwise 0."""
 
@@ -110,32 +110,39 @@ class Merging:
         """Merge a delta into the tree, with pauses. A delta that is merged already has no effect."""
         if self.has(delta.id):
             return None
-        self._record(delta.id)
-        repeated = yield from self._take_additions(delta)
+        self._mark_merged(delta.id)
+        repeated_totals = yield from self._record_additions(delta)
         is_own = self.listener is not None and delta.id.writer == self.listener.own_writer
+
         work = 0
         for path, entry in delta.entries.items():
-            # An entry that does not fit the subtree's policy comes from a member that could not hand over: see
-            # coord/docs/guarantees/limits.md.
+            # An entry that does not fit the subtree's policy is skipped. It comes from a member that could not hand
+            # over: see coord/docs/guarantees/limits.md.
             if fits_policy(tree, path, entry) and is_valid_path(path):
-                is_repeated = path in repeated
-                counted = entry.without(repeated[path]) if is_repeated and isinstance(entry, Sum) else entry
+                is_repeated = path in repeated_totals
+                deduplicated = entry.without(repeated_totals[path]) if is_repeated and isinstance(entry, Sum) else entry
                 old = tree.znodes.get(path)
-                changes = self._merge(tree, leases, path, counted, zxid, recorder.time_ms)
-                for event_type, changed in changes:
-                    history.record(recorder.written(changed, zxid, tree.znodes[changed], old, None))
-                    watches.wake_resuming(event_type, changed, zxid)
+                changes = self._merge_entry(tree, leases, path, deduplicated, zxid, recorder.time_ms)
+                for event_type, changed_path in changes:
+                    history.record(recorder.written(changed_path, zxid, tree.znodes[changed_path], old, None))
+                    watches.wake_resuming(event_type, changed_path, zxid)
+                # This process fired the watches for its own writes when it accepted them. They fire again only if the
+                # merge has taken out a repeated addition.
                 if watches.connections and (is_repeated or not is_own):
-                    _fire(tree, watches, changes, counted, zxid)
+                    _fire(tree, watches, changes, deduplicated, zxid)
+
             work += work_for(tree.znodes.get(path))
             if work >= STEP or watches.events_since_pause > MAX_EVENTS_PER_STEP:
                 work = 0
                 yield from watches.pause_and_deliver()
+
         if self.listener is not None:
             yield from self.listener.on_merged(delta)
         return None
 
-    def _record(self, id_: DeltaId) -> None:
+    def _mark_merged(self, id_: DeltaId) -> None:
+        """Add a delta to its writer's row in `numbers`, and advance the row's first number as far as there is no
+        gap."""
         complete, *later = self.numbers.get(id_.writer, (0,))
         assert id_.number > complete, "a new delta is not among the writer's completely merged deltas"
         later = sorted([*later, id_.number])
@@ -144,7 +151,7 @@ class Merging:
         self.numbers[id_.writer] = complete, *later
         assert self.has(id_), "a delta is merged once"
 
-    def _take_additions(self, delta: Delta) -> Generator[None, None, Counter[str]]:
+    def _record_additions(self, delta: Delta) -> Generator[None, None, Counter[str]]:
         """Record the additions of a delta as merged. Return, by path, the total of the additions that an earlier delta
         has contained too, because the client sent them again."""
         repeated = Counter[str]()
@@ -162,7 +169,7 @@ class Merging:
                 yield
         return repeated
 
-    def _merge(
+    def _merge_entry(
         self, tree: Tree, leases: Leases, path: str, entry: Entry, zxid: int, time_ms: int
     ) -> list[tuple[EventType, str]]:
         """Merge one entry. Return the type and the path of each change, parents first."""
@@ -218,7 +225,7 @@ def _create(tree: Tree, leases: Leases, path: str, acl_bytes: int, zxid: int, ti
 
 
 def _fire(tree: Tree, watches: Watches, changes: list[tuple[EventType, str]], entry: Entry, zxid: int) -> None:
-    """Fire the watches for the changes that `Merging._merge` has made for `entry`."""
+    """Fire the watches for the changes that `Merging._merge_entry` has made for `entry`."""
     last_type, last_path = changes[-1]
     znodes = tree.znodes
     if last_type is EventType.CREATED:

@@ -60,7 +60,7 @@ class Policies:
         zxid owes another hand-over."""
         self._below: defaultdict[str, Counter[Policy]] = defaultdict(Counter)
         """For each path that has subtrees with a policy below it: how many of these subtrees have each policy."""
-        self._last_asked = "", False
+        self._last_chain_lookup = "", False
         """Argument and result of the last call of `is_in_chain`. A watch event asks once for each of its clients."""
         self.version = 0
         """Number of changes of policies since this index was created, for caches that depend on them."""
@@ -69,54 +69,64 @@ class Policies:
         while paths:
             path = paths.pop()
             paths += znodes[path].children or ()
-            self.changed(path, znodes[path].data)
+            self.on_changed(path, znodes[path].data)
 
-    def conflict(self, subtree: str, policy: Policy, handed_over: int) -> Code | None:
+    def find_conflict(self, subtree: str, policy: Policy, handed_over: int) -> Code | None:
         """Return the error if the subtree cannot get this policy; otherwise None.
 
         `handed_over` is the index up to which all members have handed over their CRDT writes.
         """
         root = self._znodes.get(subtree)
         old_type = self.types.get(subtree)
-        if old_type not in (None, policy.type) and self.closed.get(subtree, inf) > handed_over:
+
+        ends_crdt_policy = old_type is not None and old_type != policy.type
+        is_handed_over = self.closed.get(subtree, inf) <= handed_over
+        if ends_crdt_policy and not is_handed_over:
             return Code.NOT_EMPTY  # even if it looks empty: another server may have accepted writes
         if policy.type is None:
-            return None if self._nests(subtree, policy) else Code.BAD_ARGUMENTS
+            return None if self._may_nest(subtree, policy) else Code.BAD_ARGUMENTS
+
+        # The policy has a CRDT type. Unless the subtree already has that type, it must be one empty, persistent znode.
         if root is None:
             return Code.NO_NODE
         if old_type == policy.type:
             return None
-        # Claims create and delete items and their children, whatever the policies of these znodes are.
-        if not self._nests(subtree, policy) or any(map(is_item_name, subtree.split("/")[-2:])):
+        # Claims create and delete queue items and their children regardless of policies, so neither can be a CRDT root.
+        is_item_or_its_child = any(map(is_item_name, subtree.split("/")[-2:]))
+        if not self._may_nest(subtree, policy) or is_item_or_its_child:
             return Code.BAD_ARGUMENTS
         return None if _is_empty(root) and not root.owner and not root.expiry else Code.NOT_EMPTY
 
-    def _nests(self, subtree: str, policy: Policy) -> bool:
+    def _may_nest(self, subtree: str, policy: Policy) -> bool:
         """Return whether the policies above and below a subtree allow it to have `policy` (`Policy.may_contain`)."""
         above = [self.policy_of(outer) for outer in _nearest_first(self.reads, parent_of(subtree))]
-        # A CRDT subtree below a new CRDT subtree is left to `conflict`, whose error for it is NOT_EMPTY.
+        # A CRDT subtree below a new CRDT subtree is left to `find_conflict`, whose error for it is NOT_EMPTY.
         below = [inner for inner in self._below.get(subtree, ()) if inner.type is None or policy.type is None]
         return all(outer.may_contain(policy) for outer in above) and all(map(policy.may_contain, below))
 
-    def changed(self, path: str, data: bytes | None) -> bool:
+    def on_changed(self, path: str, data: bytes | None) -> bool:
         """Update the index after a change of the znode `path`. `data` is None if it was deleted. Return whether the
         znode contains a chain policy, or has contained one before."""
         if not path.startswith(_BELOW):
             return False
         self.version += 1
-        self._last_asked = "", False
+        self._last_chain_lookup = "", False
         subtree = path[len(POLICY_PATH) :]
         was_chain = subtree in self.chains
+
+        # Remove the subtree's old policy.
         if subtree in self.reads:
-            self._count(subtree, self.policy_of(subtree), -1)
+            self._update_counts(subtree, self.policy_of(subtree), -1)
             del self.reads[subtree]
         self.types.pop(subtree, None)
         self.chains.pop(subtree, None)
         self.closed.pop(subtree, None)
+
+        # Add its new policy, if it has one.
         policy = policy_in(data)
         if policy is not None:
             self.reads[subtree] = policy.reads
-            self._count(subtree, policy, 1)
+            self._update_counts(subtree, policy, 1)
             if policy.type is not None:
                 self.types[subtree] = policy.type
             if policy.is_chain:
@@ -126,7 +136,7 @@ class Policies:
                 self.latest_close = max(self.latest_close, self.closed[subtree])
         return was_chain or subtree in self.chains
 
-    def _count(self, subtree: str, policy: Policy, change: int) -> None:
+    def _update_counts(self, subtree: str, policy: Policy, change: int) -> None:
         """Add a subtree's policy to the counts (`change` is 1), or remove it (-1)."""
         if policy.reads is SubtreeConsistency.ANY:
             self.stale_count += change
@@ -167,9 +177,9 @@ class Policies:
         """Return whether a znode belongs to a chain subtree. The path may be invalid, and of any length."""
         if not self.chains:
             return False
-        if path != self._last_asked[0]:
-            self._last_asked = path, not self.chains.keys().isdisjoint(subtrees_containing(path))
-        return self._last_asked[1]
+        if path != self._last_chain_lookup[0]:
+            self._last_chain_lookup = path, not self.chains.keys().isdisjoint(subtrees_containing(path))
+        return self._last_chain_lookup[1]
 
     def overlaps_chain(self, path: str) -> bool:
         """Return whether a znode or one of its descendants may belong to a chain subtree."""
@@ -198,7 +208,7 @@ class Policies:
         return list(dict.fromkeys(islice(tables, 3 * count)))[:count]
 
     def type_of(self, path: str) -> DataType | None:
-        """Return the type of a znode's CRDT data, or None outside of CRDT subtrees."""
+        """Return the type of a znode's CRDT data, or None outside CRDT subtrees."""
         return _nearest(self.types, path)
 
 

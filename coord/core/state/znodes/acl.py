@@ -56,12 +56,12 @@ characters."""
 
 # Size of the caches of ACLs, which is more than a cluster normally uses at a time. Beyond this number, equal ACLs no
 # longer share one object.
-_REMEMBERED_ACLS: Final = 1024
+_CACHED_ACLS: Final = 1024
 
 # ACLs with more entries or longer ids than these limits are neither shared nor cached: the caches would hold memory for
 # ACLs that no znode has.
-_MAX_REMEMBERED_ENTRIES: Final[Annotated[int, Limit(smallest=1)]] = 8
-_MAX_REMEMBERED_LENGTH: Final[Annotated[int, Limit(smallest=1)]] = 256
+_MAX_CACHED_ENTRIES: Final[Annotated[int, Limit(smallest=1)]] = 8
+_MAX_CACHED_LENGTH: Final[Annotated[int, Limit(smallest=1)]] = 256
 
 ENTRY_BYTES: Final = 250
 """Memory of an ACL entry in bytes, without the characters of its id (measured)."""
@@ -81,7 +81,7 @@ def permits(acl: Acl, perms: int, identities: tuple[Identity, ...]) -> bool:
     if isinstance(acl, LongAcl):
         return acl.permits(perms, identities)
     for entry_perms, scheme, name in acl:
-        if entry_perms & perms and _is_for(scheme, name, identities):
+        if entry_perms & perms and _matches_identity(scheme, name, identities):
             return True
     return SUPER in identities
 
@@ -134,7 +134,7 @@ def fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
     if any(entry.scheme == "auth" for entry in acl):
         return _fix_up(acl, identities)  # not cached: the cache would keep the identities of ended sessions
     if _is_small(acl):
-        return _remembered_fix_up(acl, ())
+        return _cached_fix_up(acl, ())
     return _fix_up(acl, ())
 
 
@@ -178,8 +178,9 @@ def shown_to(acl: Acl, identities: tuple[Identity, ...]) -> Acl:
 
 
 def _fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
+    """Do the work of `fix_up`, without its shortcuts and its cache."""
     fixed: list[ACL] = []
-    for entry in dict.fromkeys(acl):
+    for entry in dict.fromkeys(acl):  # without duplicates, in order
         perms, scheme, name = entry
         if scheme == "auth":
             # An address does not prove an identity, and ACL entries cannot have the scheme `super`.
@@ -194,7 +195,7 @@ def _fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
     return shared(tuple(fixed)) if 0 < len(fixed) <= MAX_ACL_ENTRIES else None
 
 
-_remembered_fix_up: Final = lru_cache(maxsize=_REMEMBERED_ACLS)(_fix_up)
+_cached_fix_up: Final = lru_cache(maxsize=_CACHED_ACLS)(_fix_up)
 
 
 def shared(acl: Acl) -> Acl:
@@ -220,7 +221,7 @@ class LongAcl(tuple[ACL, ...]):
                 self._networks[key] = self._networks.get(key, 0) | perms
             else:
                 self._granted[scheme, name] = self._granted.get((scheme, name), 0) | perms
-        self._ignored = bytes({ignored for _, ignored, _ in self._networks})
+        self._host_bit_counts = bytes({host_bits for _, host_bits, _ in self._networks})
         """The distinct numbers of bits after the prefix. A client's address is looked up once for each number."""
 
     def permits(self, perms: int, identities: tuple[Identity, ...]) -> bool:
@@ -238,24 +239,26 @@ class LongAcl(tuple[ACL, ...]):
         if found is None:
             return False
         bits, number, _ = found
-        return any(self._networks.get((bits, ignored, number >> ignored), 0) & perms for ignored in self._ignored)
+        return any(
+            self._networks.get((bits, host_bits, number >> host_bits), 0) & perms for host_bits in self._host_bit_counts
+        )
 
 
-@lru_cache(maxsize=_REMEMBERED_ACLS)
+@lru_cache(maxsize=_CACHED_ACLS)
 def _shared(acl: Acl) -> Acl:
     return OPEN if acl == OPEN else acl
 
 
 def _is_small(acl: Acl) -> bool:
-    return len(acl) <= _MAX_REMEMBERED_ENTRIES and all(len(entry.id) <= _MAX_REMEMBERED_LENGTH for entry in acl)
+    return len(acl) <= _MAX_CACHED_ENTRIES and all(len(entry.id) <= _MAX_CACHED_LENGTH for entry in acl)
 
 
-def _is_for(scheme: str, name: str, identities: tuple[Identity, ...]) -> bool:
+def _matches_identity(scheme: str, name: str, identities: tuple[Identity, ...]) -> bool:
     if scheme == "world":
         return name == "anyone"
     if scheme != "ip":
         return (scheme, name) in identities
-    return any(_is_inside(its_name, name) for its_scheme, its_name in identities if its_scheme == "ip")
+    return any(_is_in_network(its_name, name) for its_scheme, its_name in identities if its_scheme == "ip")
 
 
 def _is_valid_id(scheme: str, name: str) -> bool:
@@ -370,15 +373,17 @@ _PART: Final = r"(?:[^/@\\]|\\.)+"
 _is_principal: Final = re.compile(f"{_PART}(?:/{_PART})?(?:@{_PART})?", re.DOTALL).fullmatch
 
 
-def _is_inside(address: str, network: str) -> bool:
+def _is_in_network(address: str, network: str) -> bool:
     """Return whether the address is in the network. False if one is IPv4 and the other IPv6."""
-    this = _network(address)
-    that = _network(network)
+    parsed_address = _network(address)
+    parsed_network = _network(network)
 
-    if this is None or that is None or this[0] != that[0]:
+    if parsed_address is None or parsed_network is None:
         return False
-    bits, number, _ = this
-    _, network_number, prefix = that
+    bits, number, _ = parsed_address
+    network_bits, network_number, prefix = parsed_network
+    if bits != network_bits:
+        return False
     return number >> (bits - prefix) == network_number >> (bits - prefix)
 
 
@@ -391,7 +396,7 @@ def _network(text: str) -> tuple[int, int, int] | None:
     return _parse_network(text) if len(text) <= _MAX_ADDRESS_LENGTH else None
 
 
-@lru_cache(maxsize=_REMEMBERED_ACLS)
+@lru_cache(maxsize=_CACHED_ACLS)
 def _parse_network(text: str) -> tuple[int, int, int] | None:
     host, slash, length = text.partition("/")
     try:

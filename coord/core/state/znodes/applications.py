@@ -51,8 +51,8 @@ def admit(znodes: Mapping[str, Znode], proven: Identity) -> Identity | None:
 
 
 def may_reach(znodes: Mapping[str, Znode], application: str, path: str, *, writes: bool = False) -> bool:
-    """Return whether a client that is no operator may use a path, which may be invalid. `application` is the name of
-    the client's application, or "".
+    """Return whether a client that is not an operator may use a path, which may be invalid. `application` is the name
+    of the client's application, or "".
 
     The quota, the policy and the record of a subtree count as its parts. An application may also read the root and the
     other system znodes, because ZooKeeper's clients check the parents of their paths, and read /zookeeper/config.

@@ -4,7 +4,7 @@ The queues are derived from the tree, so they include the contenders that other 
 takes logarithmic time, however many contenders, permits or other children a lock has.
 
 A waiting client gets its grant at the end of an entry batch. So a contender that is deleted together with its
-predecessor gets no grant, also if the machine pauses between the two deletions.
+predecessor gets no grant, even if the machine pauses between the two deletions.
 """
 
 from collections.abc import Iterator
@@ -42,14 +42,16 @@ class Contenders:
         self._waiting: SortedDict[QueuedContender, int] = SortedDict()
         """Connection of each contender that waits at this member. The connection may be closed. Not replicated."""
         self.removed: list[QueuedContender] = []
-        """Contenders removed since `take_grants`, if any client waits. A failed multi has restored some."""
+        """Contenders removed since `take_grants`, recorded only while a client waits. A failed multi may have restored
+        some of them."""
         self.changed: list[QueuedContender] = []
         """Contenders added or removed since `take_changed`, for the statistics. A contender may be repeated."""
 
     def add(self, path: str, owner: int) -> None:
         """Add a znode that was created, restored or loaded, if it is a contender."""
         if (parsed := parse_contender(path)) is not None:
-            contender = QueuedContender(parent_of(path), parsed[0], path, parsed[1])
+            number, permits = parsed
+            contender = QueuedContender(parent_of(path), number, path, permits)
             self._queues.add(contender)
             self.changed.append(contender)
             self._by_prefix.setdefault((owner, path[:-SEQUENCE_DIGITS]), {})[path] = contender
@@ -99,7 +101,8 @@ class Contenders:
         return changed
 
     def take_grants(self) -> Iterator[tuple[QueuedContender, int] | None]:
-        """Yield each waiting contender that has become a holder, with its connection. Yield None after other work.
+        """Yield each waiting contender that has become a holder, with its connection. Yield None after each other unit
+        of work, so that the caller can pause.
 
         The tree must not change before the iterator ends.
         """
@@ -107,10 +110,11 @@ class Contenders:
         self.removed = []
         locks: dict[str, None] = {}
         for contender in removed:
-            if contender not in self._queues:
+            if contender not in self._queues:  # otherwise a failed multi has restored it
                 self._waiting.pop(contender, None)
                 locks[contender.lock] = None
             yield None
+
         for lock in locks:
             # The holders are the beginning of the queue, so the search ends at the first contender that still waits.
             while (first := find_first(lock, self._waiting)) is not None and self.is_holder(first):
@@ -119,7 +123,7 @@ class Contenders:
 
 
 def _lower_bound(lock: str) -> QueuedContender:
-    """Return a place before all contenders of a lock."""
+    """Return a key that sorts before all contenders of a lock."""
     return QueuedContender(lock, -MAX_SEQUENCE, "", 0)
 
 

@@ -3,7 +3,7 @@
 `Tree` reports each change to `on_added`, `on_removed` or `on_changed`. A snapshot contains none of these values: each
 member derives them again when it loads the znodes.
 
-Most indexes concern few znodes. So a cheap test precedes each call of an index, and a plain znode costs no such call.
+Most indexes concern few znodes, so a cheap test guards each index update, and a plain znode skips these calls.
 """
 
 from collections import OrderedDict
@@ -38,7 +38,7 @@ MAX_CACHED_PARENT_LENGTH: Final = 200
 """Longest path of such a parent. The cache has a copy of each path, which no quota counts."""
 
 AncestorAcls = tuple[tuple[int, Acl], ...]
-"""The ACLs of the ancestors of a znode that not every client may list, each with the length of the ancestor's path."""
+"""The path length and the ACL of each ancestor of a znode, for the ancestors that not every client may list."""
 
 
 class Indexes:
@@ -48,6 +48,7 @@ class Indexes:
         """`znodes` are the system znodes of a new tree."""
         self.znodes = znodes
 
+        # Indexes and sums, derived from the znodes.
         self.expirable: OrderedDict[str, None] = OrderedDict()
         """Paths of containers and znodes with a TTL. The order differs between members, because the leader's search for
         expired znodes rotates it."""
@@ -83,22 +84,25 @@ class Indexes:
         self.lock_statistics = LockStatistics(self.contenders)
         """Holders, waiters and counters of the locks. They differ between members."""
 
+        # Effects of the current command, which the machine reads and resets after each command.
         self.touches_chain = False
         """Whether the current command names or changes a chain znode, or changes a chain policy. Its reply must then
         wait for the chain, or the client could still read the old data at another member. See `take_chain_access`."""
 
-        self.old_records: dict[str, bytes | None] = {}
-        """The data before the current command of each application's record that the command has written or deleted, by
-        path. The machine takes the entries after each command."""
+        self.old_application_records: dict[str, bytes | None] = {}
+        """Application records (/zookeeper/apps/NAME) that the current command has written or deleted. Maps each
+        record's path to the data that it had before the command."""
 
-        self.alerts: list[Alert] = []
-        """Alerts since the last call of `take_alerts`."""
-
+        # Caches, filled on demand.
         self._ancestor_acls: dict[str, AncestorAcls] = {}
         """Results of `ancestor_acls` by the path of the parent, with "" for the root."""
 
-        self._tenants: LongAcl | None = None
-        """The entries of all ACLs that `is_tenant` checks below the root; None until they are needed again."""
+        self._tenant_acl: LongAcl | None = None
+        """Union of the ACLs of the top-level znodes and the quota roots; None until `is_tenant` builds it."""
+
+        # Alerts for the operator.
+        self.alerts: list[Alert] = []
+        """Alerts since the last call of `take_alerts`."""
 
         self._reported_ms: dict[str, int] = {}
         """Lease clock at the latest `WritesRefused` of each kind: "state" and "quota"."""
@@ -108,51 +112,56 @@ class Indexes:
     def on_added(self, path: str, znode: Znode, parent_path: str) -> None:
         """Record a znode that the tree has just added."""
         length = len(znode.data or b"")
-        self._count(parent_path, 1, length, count_overhead(path, znode.acl))
+        self._add_size(parent_path, 1, length, count_overhead(path, znode.acl))
         if length > self.longest_data:
             self.longest_data = length
-        if self._tenants is not None:
-            self._forget_tenants(path, parent_path)
+
+        if self._tenant_acl is not None:
+            self._invalidate_tenant_acl(path, parent_path)
         if parent_path in self.child_indexes.by_parent:
             self.child_indexes.on_added(parent_path, path)
-        if path[MARKER_END] in MARKER_ENDS:
+        if path[MARKER_END] in MARKER_ENDS:  # may be a lock's contender
             self.contenders.add(path, znode.owner)
-        if ITEM_MARK in path:
+        if ITEM_MARK in path:  # may be a queue item, or its child
             self.queues.update(self.znodes, path)
         if znode.expiry:
             self.expirable[path] = None
+
+        # The quota index and the policy index are created with their first znode.
         if self.quotas is not None:
-            self.quotas.changed(path)
+            self.quotas.on_changed(path)
         elif parent_path == QUOTA_PATH:
             self.quotas = Quotas(self.znodes, self.sizes)
         if self.policies is not None:
-            self.touches_chain |= self.policies.changed(path, znode.data)
+            self.touches_chain |= self.policies.on_changed(path, znode.data)
         elif path == POLICY_PATH:
             self.policies = Policies(self.znodes)
 
     def on_removed(self, path: str, znode: Znode, parent_path: str) -> None:
         """Forget a znode that the tree has just removed."""
-        self._count(parent_path, -1, -len(znode.data or b""), -count_overhead(path, znode.acl))
+        self._add_size(parent_path, -1, -len(znode.data or b""), -count_overhead(path, znode.acl))
         self._ancestor_acls.pop(path, None)
         self.near_overflow.pop(path, None)
         if parent_path == APPS_PATH:
-            self.old_records.setdefault(path, znode.data)
-        if self._tenants is not None:
-            self._forget_tenants(path, parent_path)
+            self.old_application_records.setdefault(path, znode.data)
+
+        if self._tenant_acl is not None:
+            self._invalidate_tenant_acl(path, parent_path)
         if parent_path in self.child_indexes.by_parent:
             self.child_indexes.on_removed(parent_path, path)
-        if path[MARKER_END] in MARKER_ENDS:
+        if path[MARKER_END] in MARKER_ENDS:  # may be a lock's contender
             self.contenders.remove(path, znode.owner)
-        if ITEM_MARK in path:
+        if ITEM_MARK in path:  # may be a queue item, or its child
             self.queues.update(self.znodes, path)
         if znode.expiry:
             del self.expirable[path]
+
         if self.quotas is not None:
-            self.quotas.changed(path)
+            self.quotas.on_changed(path)
         if path == POLICY_PATH:
             self.policies = None
         elif self.policies is not None:
-            self.touches_chain |= self.policies.changed(path, None)
+            self.touches_chain |= self.policies.on_changed(path, None)
 
     def on_changed(self, path: str, old: Znode, znode: Znode) -> None:
         """Update the derived values after a write of data or of an ACL. The caller may skip this after a write of data
@@ -162,19 +171,22 @@ class Indexes:
         length = len(znode.data or b"")
         if znode.acl is not old.acl:
             self._ancestor_acls.clear()
-            self._forget_tenants(path, parent_of(path))
+            self._invalidate_tenant_acl(path, parent_of(path))
+
         if path != ROOT:  # the root is not below any znode
             overhead = 0 if znode.acl is old.acl else count_overhead(path, znode.acl) - count_overhead(path, old.acl)
-            self._count(parent_path := parent_of(path), 0, length - len(old.data or b""), overhead)
+            parent_path = parent_of(path)
+            self._add_size(parent_path, 0, length - len(old.data or b""), overhead)
             if parent_path == APPS_PATH:
-                self.old_records.setdefault(path, old.data)
+                self.old_application_records.setdefault(path, old.data)
+
         self.longest_data = max(self.longest_data, length)
         if znode.version == NEAR_OVERFLOW and old.version < NEAR_OVERFLOW:  # not again for a new ACL or an undo
             self.report_near_overflow(path, "versions")
         if self.quotas is not None:
-            self.quotas.changed(path)
+            self.quotas.on_changed(path)
         if self.policies is not None:
-            self.touches_chain |= self.policies.changed(path, znode.data)
+            self.touches_chain |= self.policies.on_changed(path, znode.data)
 
     def update_stats(self) -> None:
         """Write the usage of the quotas into their stats znodes. The machine calls this after each command, so that a
@@ -183,9 +195,9 @@ class Indexes:
             for path, data in self.quotas.take_stats(self.alerts):
                 old = self.znodes[path]
                 self.znodes[path] = replace(old, data=data, body=None)
-                self._count(parent_of(path), 0, len(data) - len(old.data or b""), 0)
+                self._add_size(parent_of(path), znodes=0, data_bytes=len(data) - len(old.data or b""), overhead_bytes=0)
 
-    def _count(self, parent_path: str, znodes: int, data_bytes: int, overhead_bytes: int) -> None:
+    def _add_size(self, parent_path: str, znodes: int, data_bytes: int, overhead_bytes: int) -> None:
         self.sizes.pending[parent_path] += ZNODE * znodes + DATA_BYTE * data_bytes + overhead_bytes
         self.memory += data_bytes + overhead_bytes
 
@@ -206,8 +218,8 @@ class Indexes:
         The loader fills the other indexes piece by piece, because they need a visit of each znode.
         """
         self.memory = self._count_memory()
-        self._tenants = None
-        self.old_records = {}
+        self._tenant_acl = None
+        self.old_application_records = {}
         self.quotas = Quotas(self.znodes, self.sizes) if self.znodes[QUOTA_PATH].children else None
         self.policies = Policies(self.znodes) if POLICY_PATH in self.znodes else None
 
@@ -237,38 +249,40 @@ class Indexes:
     # ACLs
 
     def ancestor_acls(self, path: str) -> AncestorAcls:
-        """Return the ACLs that hide a valid path from clients. The path's parent must exist."""
-        above = path.rpartition("/")[0]
-        acls = self._ancestor_acls.get(above)
+        """Return the ACLs of those ancestors of `path` that not every client may list. The path must be valid, and its
+        parent must exist."""
+        parent_path = path.rpartition("/")[0]
+        acls = self._ancestor_acls.get(parent_path)
         if acls is None:
-            acls = self.ancestor_acls(above) if above else ()
-            acl = self.znodes[above or ROOT].acl
+            acls = self.ancestor_acls(parent_path) if parent_path else ()
+            acl = self.znodes[parent_path or ROOT].acl
             if not permits(acl, READ, ()):
-                acls = (*acls, (len(above or ROOT), acl))
+                acls = (*acls, (len(parent_path or ROOT), acl))
+
             if len(self._ancestor_acls) >= MAX_CACHED_PARENTS:
                 self._ancestor_acls.clear()
-            if len(above) <= MAX_CACHED_PARENT_LENGTH:
-                self._ancestor_acls[above] = acls
+            if len(parent_path) <= MAX_CACHED_PARENT_LENGTH:
+                self._ancestor_acls[parent_path] = acls
         return acls
 
     def is_tenant(self, identities: tuple[Identity, ...]) -> bool:
-        """Return whether a client may create children of the root, of a child of the root, or of the root of a subtree
-        with a quota. These are the places that an operator gives to applications."""
+        """Return whether a client may create children under the root, a top-level znode, or a quota's root. These are
+        the places that an operator gives to applications."""
         znodes = self.znodes
         if permits(znodes[ROOT].acl, CREATE, identities):
             return True
-        if self._tenants is None:  # cached, so that the requests of a stranger cause no scan
+        if self._tenant_acl is None:  # cached, so that an unauthorized client cannot cause repeated scans
             paths = list(znodes[ROOT].children or ())
             if self.quotas is not None:
                 paths += self.quotas.limits
             acls = (znodes[path].acl for path in paths if path in znodes and path != SYSTEM_ROOT)
-            self._tenants = LongAcl(tuple({entry for acl in acls for entry in acl}))
-        return self._tenants.permits(CREATE, identities)
+            self._tenant_acl = LongAcl(tuple({entry for acl in acls for entry in acl}))
+        return self._tenant_acl.permits(CREATE, identities)
 
-    def _forget_tenants(self, path: str, parent_path: str) -> None:
+    def _invalidate_tenant_acl(self, path: str, parent_path: str) -> None:
         """Clear the cache of `is_tenant` if it depends on a znode that was created or deleted, or has a new ACL."""
         if parent_path == ROOT or (self.quotas is not None and (path in self.quotas.limits or path.endswith(LIMITS))):
-            self._tenants = None
+            self._tenant_acl = None
 
     # Alerts
 

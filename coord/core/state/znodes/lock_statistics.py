@@ -1,7 +1,7 @@
 """Statistics of the locks, for the metrics and the status. They are not replicated, and no grant depends on them.
 
-`Contenders` notes the places that change, and `LockStatistics.update` compares them with the tree at the end of each
-entry batch. So only net changes count: a contender that is created and deleted in one batch leaves no trace, and
+`Contenders` notes the contenders that change, and `LockStatistics.update` compares them with the tree at the end of
+each entry batch. So only net changes count: a contender that is created and deleted in one batch leaves no trace, and
 neither does a multi that fails. The work is logarithmic for each changed contender and each new holder.
 
 Elections and partitions are left out, because a long hold with waiters is their normal state.
@@ -66,7 +66,7 @@ class LockStatistics:
         """
         locks: dict[str, None] = {}
         for contender in self._contenders.take_changed():
-            self._compare(contender, znodes.get(contender.path), quotas, first_zxid)
+            self._update_tracked(contender, znodes.get(contender.path), quotas, first_zxid)
             locks[contender.lock] = None
             yield
 
@@ -92,8 +92,13 @@ class LockStatistics:
         self.total.acquisitions += 1
         self._find_counters(contender.lock, quotas).acquisitions += 1
 
-    def _compare(self, contender: QueuedContender, znode: Znode | None, quotas: Quotas | None, first_zxid: int) -> None:
-        """Forget the contender that has left a place, and track the `znode` that is now in that place."""
+    def _update_tracked(
+        self, contender: QueuedContender, znode: Znode | None, quotas: Quotas | None, first_zxid: int
+    ) -> None:
+        """Bring `tracked` up to date with `znode`, which is now at the contender's path; None if it was deleted.
+
+        A waiter that has left counts as a timeout, and a new holder counts as an acquisition.
+        """
         known = self.tracked.get(contender.path)
         if known is not None:
             if znode is not None and znode.czxid == known.czxid:

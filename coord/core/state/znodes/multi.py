@@ -40,9 +40,9 @@ from coord_protocol.requests import ANY_VERSION
 
 
 def apply_multi(transaction: Transaction, multi: bodies.Multi, decode: BodyDecoders) -> Steps:
-    """Decode and apply the operations one by one, with pauses."""
+    """Decode and apply the operations one by one, with pauses. The first error reverts all of them."""
     results: list[tuple[int, Outcome]] = []
-    step_bytes = paused_size = 0
+    step_bytes = size_at_last_pause = 0
     for encoded in multi.operations:
         outcome: Outcome
         try:
@@ -55,11 +55,12 @@ def apply_multi(transaction: Transaction, multi: bodies.Multi, decode: BodyDecod
             yield from transaction.revert()
             return MultiFailed(len(results), outcome, len(multi.operations))
         results.append((opcode, outcome))
+
         step_bytes += len(encoded)
-        # Long ACLs take long, and one operation may make many changes.
-        if len(results) % STEP == 0 or step_bytes > STEP_BYTES or transaction.size > paused_size + 2 * STEP:
+        # Counting operations is not enough: long ACLs are slow to check, and one operation may make many changes.
+        if len(results) % STEP == 0 or step_bytes > STEP_BYTES or transaction.size > size_at_last_pause + 2 * STEP:
             step_bytes = 0
-            paused_size = transaction.size
+            size_at_last_pause = transaction.size
             yield
     yield from transaction.commit()
     return MultiDone(results)
@@ -78,11 +79,13 @@ def apply_contend(transaction: Transaction, body: bodies.Contend) -> Steps:
         yield from transaction.commit()
         return Created(contender.path, znode)
 
+    # A try-lock has found the lock taken.
     outcome = GaveUp(_read_holder_name(transaction, contender.lock))
     if znode.czxid == transaction.zxid:  # a failed try-lock leaves no trace in the state
         tree.indexes.lock_statistics.count_timeout(contender, tree.indexes.quotas)
         yield from transaction.revert()
         return outcome
+    # An earlier command created the contender, so reverting would not remove it.
     if refusal := transaction.delete(contender.path):
         return refusal
     yield from transaction.commit()
@@ -97,6 +100,7 @@ def _join_queue(transaction: Transaction, body: bodies.Contend) -> QueuedContend
 
     if body.root and not is_within(lock, body.root):
         return Code.BAD_ARGUMENTS
+
     if tree.indexes.contenders.find(session.id, body.path) is None:
         for path, mode in (body.root or "/", PERSISTENT), (lock, AUTOMATIC):
             if refusal := _ensure_path(transaction, bodies.EnsurePath(path, b"", body.acl, mode, 0)):
@@ -104,8 +108,10 @@ def _join_queue(transaction: Transaction, body: bodies.Contend) -> QueuedContend
         created = transaction.create(body.path, body.data, requested_acl(body.acl), EPHEMERAL | SEQUENTIAL)
         if type(created) is Code:
             return created
+
     if (contender := tree.indexes.contenders.find(session.id, body.path)) is None or contender.number < 0:
-        return Code.BAD_ARGUMENTS  # the path does not end with a marker, or has a minus sign behind it
+        return Code.BAD_ARGUMENTS  # the path does not end with a marker, or has a minus sign after the marker
+    # The session needs READ permission on both znodes.
     for path in lock, contender.path:
         if refusal := znode_operations.check(tree, session, path, ANY_VERSION):
             return refusal
@@ -162,14 +168,19 @@ def _ensure_path(transaction: Transaction, body: bodies.EnsurePath) -> Code | No
         return None
     if mode not in (PERSISTENT, AUTOMATIC, TTL_MODES[0]) or not is_valid_path(path):
         return Code.BAD_ARGUMENTS
+
     acl = requested_acl(body.acl)
     # Checking a long ACL takes up to 40 ms, which must not be repeated for each ancestor.
     if isinstance(fixed := fix_up(acl, transaction.session.identities), LongAcl):
         acl = fixed
-    missing = [parent_of(path)]
-    while missing[-1] not in znodes:
-        missing.append(parent_of(missing[-1]))
-    for ancestor in reversed(missing[:-1]):
+
+    missing_ancestors = []
+    ancestor = parent_of(path)
+    while ancestor not in znodes:
+        missing_ancestors.append(ancestor)
+        ancestor = parent_of(ancestor)
+
+    for ancestor in reversed(missing_ancestors):
         outcome = transaction.create(ancestor, b"", acl, AUTOMATIC if mode == AUTOMATIC else PERSISTENT)
         if type(outcome) is Code:
             return outcome
@@ -182,15 +193,19 @@ def _add(transaction: Transaction, addition: bodies.Add) -> Outcome:
     path = addition.path
     if refusal := znode_operations.check(transaction.tree, transaction.session, path, ANY_VERSION):
         return refusal
+
     previous = transaction.tree.znodes[path].data or addition.default.encode()
-    kind = float if addition.is_float else int
+    parse_number = float if addition.is_float else int
     if len(previous) > MAX_NUMBER_LENGTH:
         return Code.MARSHALLING_ERROR
     try:
-        total = repr(kind(previous) + kind(addition.amount.encode())).encode()
+        total = repr(parse_number(previous) + parse_number(addition.amount.encode())).encode()
     except ValueError:
         return Code.MARSHALLING_ERROR
-    outcome = transaction.set_data(path, total) if len(total) <= MAX_NUMBER_LENGTH else Code.BAD_ARGUMENTS
+    if len(total) > MAX_NUMBER_LENGTH:
+        return Code.BAD_ARGUMENTS
+
+    outcome = transaction.set_data(path, total)
     return outcome if type(outcome) is Code else previous.decode()
 
 

@@ -40,7 +40,7 @@ LIMITS: Final = "/zookeeper_limits"
 STATS: Final = "/zookeeper_stats"
 _BELOW_QUOTAS: Final = f"{QUOTA_PATH}/"
 
-_NONE: Final = -1
+_NOT_SET: Final = -1
 
 MAX_LIMIT: Final = 2**63 - 1
 """Largest number in a quota. ZooKeeper and the reply to `readQuotas` use signed 64-bit integers."""
@@ -150,7 +150,7 @@ class QuotaUse(NamedTuple):
     def limits(self) -> list[LimitUse]:
         """The hard limits that are set."""
         quota = self.quota
-        max_overhead_bytes = quota.max_overhead_bytes if quota.is_hard else _NONE
+        max_overhead_bytes = quota.max_overhead_bytes if quota.is_hard else _NOT_SET
         limits = (quota.hard_znodes, quota.hard_data_bytes, max_overhead_bytes)
         return [
             LimitUse(resource, used, limit)
@@ -193,11 +193,14 @@ class QuotaUse(NamedTuple):
             quota = quota._replace(hard_znodes=max(quota.hard_znodes, 2 * used.znodes))
         if quota.hard_data_bytes >= 0:
             quota = quota._replace(hard_data_bytes=max(quota.hard_data_bytes, 2 * used.data_bytes))
-        missing = max(0, 2 * used.overhead_bytes - quota.max_overhead_bytes)
+
+        # The overhead limit has no option of its own: it grows with the hard limits.
+        missing_overhead = max(0, 2 * used.overhead_bytes - quota.max_overhead_bytes)
         if quota.hard_znodes >= 0:
-            quota = quota._replace(hard_znodes=quota.hard_znodes + ceil(missing / OVERHEAD_BYTES_PER_ZNODE))
+            quota = quota._replace(hard_znodes=quota.hard_znodes + ceil(missing_overhead / OVERHEAD_BYTES_PER_ZNODE))
         else:
-            quota = quota._replace(hard_data_bytes=quota.hard_data_bytes + missing)
+            quota = quota._replace(hard_data_bytes=quota.hard_data_bytes + missing_overhead)
+
         names = "--warn-znodes", "--warn-bytes", "--max-znodes", "--max-bytes"
         options = [f"{name} {limit}" for name, limit in zip(names, quota, strict=True) if limit >= 0]
         return " ".join(["coord quota set", shlex.quote(self.path), *options])
@@ -221,7 +224,7 @@ def parse_quota(data: bytes | None) -> Quota:
     Quota(znodes=5, data_bytes=-1, hard_znodes=-1, hard_data_bytes=10)
     """
     found = dict(_find_pairs(data)) if data and len(data) <= MAX_QUOTA_TEXT_BYTES else {}
-    return Quota(*[int(found.get(key, _NONE)) for key in (b"count", b"bytes", b"countHardLimit", b"byteHardLimit")])
+    return Quota(*[int(found.get(key, _NOT_SET)) for key in (b"count", b"bytes", b"countHardLimit", b"byteHardLimit")])
 
 
 class Quotas:
@@ -260,7 +263,7 @@ class Quotas:
         """Return the quota of a subtree in `limits`, and its use without unmerged CRDT writes."""
         return QuotaUse(subtree, self.limits[subtree], self.usage(subtree))
 
-    def changed(self, path: str) -> None:
+    def on_changed(self, path: str) -> None:
         """Update the index after the znode `path` was created, written or deleted."""
         if not path.startswith(_BELOW_QUOTAS):
             self.outdated.update(dict.fromkeys(self.containing(path)))
@@ -283,12 +286,14 @@ class Quotas:
             limits = self.limits.get(subtree)
             if stats is None or limits is None:
                 continue
+
             before = parse_quota(stats.data)
             used = self.usage(subtree)
             if limits.znodes >= 0 and before.znodes <= limits.znodes < used.znodes:
                 alerts.append(SoftQuotaPassed(subtree, "znodes", used.znodes, limits.znodes))
             if limits.data_bytes >= 0 and before.data_bytes <= limits.data_bytes < used.data_bytes:
                 alerts.append(SoftQuotaPassed(subtree, "bytes", used.data_bytes, limits.data_bytes))
+
             data = b"count=%d,bytes=%d" % (used.znodes, used.data_bytes)
             if data != stats.data:
                 yield path, data

@@ -98,16 +98,18 @@ class Sizes:
         """Add the recorded changes to all ancestors."""
         pending = self.pending
         self.pending = defaultdict(int)
-        emptied: list[str] = []
+        shrunk: list[str] = []
         for parent, change in pending.items():
             if change:
                 ancestor: _Sum | None = self._ensure_sum(parent)
                 if change < 0:
-                    emptied.append(parent)
+                    shrunk.append(parent)
                 while ancestor is not None:
                     ancestor.total += change
                     ancestor = ancestor.above
-        for parent in emptied:  # after all changes, because another change may have added children again
+
+        # Drop the sums of znodes that have no children left.
+        for parent in shrunk:  # after all changes, because another change may have added children again
             assert self._below[parent].total >= 0, f"more was deleted below {parent} than was there"
             if not self._below[parent].total:
                 del self._below[parent]

@@ -1,6 +1,6 @@
 """The children of a znode in the order of their names, for readChildren. Not replicated.
 
-A client reads a long list in many pages. So a znode with many children gets an index when the first page is
+A client reads a long list in many pages, so a znode with many children gets an index when the first page is
 requested, and the tree updates that index. Other znodes cost nothing.
 
 The order of creation cannot replace the index. A migration, an import and a failed multi all change that order.
@@ -63,7 +63,11 @@ class ChildIndexes:
         self.by_parent: dict[str, SortedChildren] = {}
 
     def find(self, parent: str, children: Collection[str]) -> SortedChildren | None:
-        """Return the sorted `children` of the znode `parent`; None if they need another call in a later step."""
+        """Return the sorted `children` of the znode `parent`.
+
+        For a znode with many children, each call builds a part of its index, and returns None until the index is
+        complete.
+        """
         if (index := self.by_parent.get(parent)) is None:
             index = SortedChildren(children)
             if len(children) <= MAX_UNINDEXED:

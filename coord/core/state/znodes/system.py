@@ -10,7 +10,7 @@ delete, and allows only znodes that have a meaning. For the subtree /app, these 
 
 A client needs ADMIN permission on /app to change them, or on the nearest ancestor if /app does not exist. The ACLs of
 the system znodes apply in addition. Only the administrators of the root can choose the ACL of a system znode. A system
-znode that another client creates gets the ACL of its parent. So no tenant can lock out the administrator of a subtree.
+znode that another client creates gets the ACL of its parent, so no tenant can lock out the administrator of a subtree.
 
 The administrator of /app/jobs may have no permission on /app, and then cannot create /zookeeper/policy/app. Therefore a
 create also creates the missing parents (`missing_parents`). The cluster deletes these parents when they are empty.
@@ -60,6 +60,7 @@ def parse_subtree(path: str) -> str | None:
         subtree = path.removeprefix(POLICY_PATH)
     elif path.startswith(f"{QUOTA_PATH}/"):
         subtree = (parent_of(path) if path.endswith((LIMITS, STATS)) else path).removeprefix(QUOTA_PATH)
+        # A limits or stats znode cannot have children.
         if f"{LIMITS}/" in f"{subtree}/" or f"{STATS}/" in f"{subtree}/":
             return None
     else:
@@ -102,13 +103,17 @@ def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -
     assert subtree is not None, "a znode with a meaning belongs to a subtree"
     if subtree == ROOT:
         return None
+
     if path not in tree.znodes:
         count = tree.descendants(POLICY_PATH if is_policy_path(path) else QUOTA_PATH)
-        if count >= (MAX_SYSTEM_ZNODES if administers(tree.znodes, ROOT, identities) else MAX_SYSTEM_ZNODES // 2):
+        is_root_administrator = administers(tree.znodes, ROOT, identities)
+        max_count = MAX_SYSTEM_ZNODES if is_root_administrator else MAX_SYSTEM_ZNODES // 2
+        if count >= max_count:
             return tree.refuse("there are too many policies or quotas; see `coord policy list` and `coord quota list`")
+
     if is_policy_path(path):
         assert tree.indexes.policies is not None, "the parent of all policies exists"
-        return tree.indexes.policies.conflict(subtree, policy_in(data) or Policy(), tree.handed_over)
+        return tree.indexes.policies.find_conflict(subtree, policy_in(data) or Policy(), tree.handed_over)
     return None
 
 

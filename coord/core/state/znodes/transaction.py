@@ -28,7 +28,7 @@ from coord_protocol.requests import ANY_VERSION
 Call = tuple[Callable[..., object], tuple[Any, ...]]
 """A function and its arguments."""
 
-_BYTES_LIKE_A_CHANGE: Final = 512
+_BYTES_PER_CHANGE: Final = 512
 """Bytes of written data that count as one change between two pauses. A short command can move an item with long data,
 which the history records twice. So a count of the changes alone would allow a long step."""
 
@@ -58,30 +58,31 @@ class Transaction:
         self._added_bytes = 0
         self._checked_children = 0
 
-        self._undo: list[Call] = []
+        self._on_revert: list[Call] = []
         """Calls that revert the changes."""
 
-        self._events: list[Call] = []
+        self._on_commit: list[Call] = []
         """Calls that record the changes, and that fire their watch events with the ACLs at the time of each change."""
 
     @property
     def size(self) -> int:
-        """A measure for the work that was done: about the number of changes and checks, plus a share for long data."""
-        return len(self._undo) + self._checked_children + self._added_bytes // _BYTES_LIKE_A_CHANGE
+        """Estimate of the work done so far: about the number of changes and checks, plus a share for long data."""
+        return len(self._on_revert) + self._checked_children + self._added_bytes // _BYTES_PER_CHANGE
 
-    # The end
+    # Commit and revert
 
     def commit(self) -> Iterator[None]:
         """Record the changes in the history, and fire their watches, with pauses."""
-        return self._call_all(self._events)
+        return self._call_all(self._on_commit)
 
     def revert(self) -> Iterator[None]:
         """Revert all changes, with pauses."""
-        return self._call_all(self._undo[::-1])
+        return self._call_all(self._on_revert[::-1])
 
     def finish(self, outcome: Outcome) -> Outcome:
         """Revert the changes if `outcome` is an error, and commit them otherwise. This does not pause."""
-        for function, arguments in self._undo[::-1] if type(outcome) is Code else self._events:
+        calls = self._on_revert[::-1] if type(outcome) is Code else self._on_commit
+        for function, arguments in calls:
             function(*arguments)
         return outcome
 
@@ -135,10 +136,10 @@ class Transaction:
         if not isinstance(outcome, Znode):
             return outcome
         assert old is not None, "a znode existed before its set_data"
-        self._undo.append((tree.undo_set_data, (path, old)))
+        self._on_revert.append((tree.undo_set_data, (path, old)))
         self._record(self._recorder.written(path, zxid, outcome, old, self.session))
         if self._watches.connections:
-            self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
+            self._on_commit.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return outcome
 
     def raise_sequence(self, path: str, creates: int) -> Code | None:
@@ -148,11 +149,11 @@ class Transaction:
         outcome = znode_operations.raise_sequence(tree, self.session, path, creates, zxid)
         if not isinstance(outcome, Znode):
             return outcome
-        self._undo.append((tree.replace_counters, (path, old)))
+        self._on_revert.append((tree.replace_counters, (path, old)))
         assert old is not None, "a znode existed before its sequence was raised"
         self._record(self._recorder.sequence_raised(path, zxid, outcome, old, self.session))
         if self._watches.connections:
-            self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
+            self._on_commit.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return None
 
     def check_children(self, path: str, pzxid: int, mzxids: Mapping[str, int]) -> Code | None:
@@ -192,11 +193,12 @@ class Transaction:
         tree.remove(path, parent_path, parent, self.zxid)
         self._on_deleted(path, znode, parent_path, parent, order)
 
-    def schedule(self, path: str, attempts: int, due_ms: int, standing: int) -> None:
-        """Set the fields that only items and their claims use. Clients see no change of the znode."""
+    def set_queue_fields(self, path: str, attempts: int, due_ms: int, availability: int) -> None:
+        """Set the three `Znode` fields that only queue items and their claims use. Clients see no change of the
+        znode."""
         old = self.tree.znodes[path]
-        self.tree.replace_schedule(path, replace(old, attempts=attempts, due_ms=due_ms, standing=standing))
-        self._undo.append((self.tree.replace_schedule, (path, old)))
+        self.tree.replace_queue_fields(path, replace(old, attempts=attempts, due_ms=due_ms, availability=availability))
+        self._on_revert.append((self.tree.replace_queue_fields, (path, old)))
 
     def _find_creation_number(self, path: str, znode: Znode | None) -> int:
         """Return the creation number of a znode among the znodes of its owner; 0 without an owner."""
@@ -204,22 +206,22 @@ class Transaction:
 
     def _on_created(self, path: str, znode: Znode, parent_path: str, parent: Znode) -> None:
         """Record how to undo a create, and its watch events. `parent` is the parent before the create."""
-        self._undo.append((self.tree.undo_add, (path, parent_path, parent)))
+        self._on_revert.append((self.tree.undo_add, (path, parent_path, parent)))
         if znode.owner:
-            self._undo.append((self.leases.undo_add_znode, (self.leases.table[znode.owner], path)))
+            self._on_revert.append((self.leases.undo_add_znode, (self.leases.table[znode.owner], path)))
         self._record(self._recorder.written(path, self.zxid, znode, None, self.session))
         if self._watches.connections:
-            self._events.append((self._watches.fire_created, (path, parent_path, self.zxid, znode.acl, parent.acl)))
+            self._on_commit.append((self._watches.fire_created, (path, parent_path, self.zxid, znode.acl, parent.acl)))
 
     def _on_deleted(self, path: str, znode: Znode, parent_path: str, parent: Znode, order: int) -> None:
         """Record how to undo a delete, and its watch events. `parent` is the parent before the delete."""
-        self._undo.append((self.tree.undo_remove, (path, znode, parent_path, parent)))
+        self._on_revert.append((self.tree.undo_remove, (path, znode, parent_path, parent)))
         if znode.owner:
-            self._undo.append((self.leases.undo_remove_znode, (self.leases.table[znode.owner], path, order)))
+            self._on_revert.append((self.leases.undo_remove_znode, (self.leases.table[znode.owner], path, order)))
         self._record(self._recorder.deleted(path, self.zxid, znode, self.session))
         if self._watches.connections:
-            self._events.append((self._watches.fire_deleted, (path, parent_path, self.zxid, znode.acl, parent.acl)))
+            self._on_commit.append((self._watches.fire_deleted, (path, parent_path, self.zxid, znode.acl, parent.acl)))
 
     def _record(self, change: RecordedChange) -> None:
         """Let a change enter the history if the transaction is committed."""
-        self._events.append((self._history.record, (change,)))
+        self._on_commit.append((self._history.record, (change,)))

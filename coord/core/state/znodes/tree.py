@@ -107,27 +107,32 @@ class Tree:
         unmerged: Mapping[str, int] | None = None,
         replaced_bytes: int = 0,
     ) -> bool:
-        """Return whether the limit of the state or a hard quota forbids a change at `path`. If so, set `refusal`.
+        """Return whether the limit of the state or a hard quota forbids a change at `path`. If so, set `refusal`, and
+        report an alert if the state or a quota's overhead is full.
 
         `znodes`, `data_bytes` and `overhead_bytes` are the amounts that the change adds. `leases_bytes` is the memory
         of the plain leases. `unmerged` is the size that unmerged deltas add to each subtree, as a sum of
         `measure_znode`. `replaced_bytes` is data that the change frees. The change must fit even if it frees more than
         it adds.
         """
-        more_bytes = data_bytes + overhead_bytes
-        if more_bytes <= 0:
+        added_bytes = data_bytes + overhead_bytes
+        if added_bytes <= 0:
             return False
+
+        # Check the limit of the state.
         if unmerged:
-            waiting = Size.unpack(unmerged[ROOT])
-            more_bytes += waiting.data_bytes + waiting.overhead_bytes
+            unmerged_size = Size.unpack(unmerged[ROOT])
+            added_bytes += unmerged_size.data_bytes + unmerged_size.overhead_bytes
         indexes = self.indexes
-        if indexes.memory + leases_bytes + more_bytes - replaced_bytes > self.max_bytes:
+        if indexes.memory + leases_bytes + added_bytes - replaced_bytes > self.max_bytes:
             indexes.report_refusal(ROOT, self.max_bytes, self.clock_ms)
             self.refusal = (
                 f"the state is full: all znodes and leases may take {self.max_bytes:,} bytes; delete znodes, or let an"
                 " operator raise limits.max_state_bytes on all members"
             )
             return True
+
+        # Check each hard quota that contains the path.
         quotas = indexes.quotas
         if quotas is None:
             return False
@@ -185,8 +190,8 @@ class Tree:
         self.znodes[path] = znode
         self.indexes.track(path, znode)
 
-    def replace_schedule(self, path: str, znode: Znode) -> None:
-        """Replace an item or a claim by a znode that differs only in `attempts`, `due_ms` and `standing`."""
+    def replace_queue_fields(self, path: str, znode: Znode) -> None:
+        """Replace an item or a claim by a znode that differs only in `attempts`, `due_ms` and `availability`."""
         self.znodes[path] = znode
         self.indexes.queues.update(self.znodes, path)
 

@@ -83,8 +83,12 @@ RESERVED_WATCH_BYTES: Final = 16 * 1024
 watches. So one client cannot block the locks of all other clients. An equal share for each connection would not bound
 the total, because earlier connections keep their larger shares."""
 
-MAX_DROPPED: Final[Annotated[int, Limit(smallest=1)]] = 1000
-"""Maximum number of watches of closed connections that one call of `drop_some` removes: a millisecond of work."""
+MAX_PURGED: Final[Annotated[int, Limit(smallest=1)]] = 1000
+"""Maximum number of watches of closed connections that one call of `purge_closed` removes: a millisecond of work."""
+
+
+_PURGED_PER_ATTEMPT: Final = 10
+"""Number of watches of closed connections that are removed at a time to make room for a new watch."""
 
 
 class TooManyWatches(Exception):
@@ -101,7 +105,7 @@ class ConnectionWatches:
     """The watches of one connection."""
 
     keys: dict[tuple[WatchTable, str], None] = field(default_factory=dict)
-    """Table number and path of each watch, in the order in which the watches were added."""
+    """Table and path of each watch, in the order in which the watches were added."""
 
     size: int = 0
     """Memory of these watches in bytes."""
@@ -151,8 +155,8 @@ class Watches:
         """Watches by connection; empty if there are no watches. The dict is never replaced, because the machine keeps a
         reference to it."""
 
-        self.dropped: OrderedDict[int, ConnectionWatches] = OrderedDict()
-        """Watches of closed connections that are still in the tables. They do not fire; `drop_some` removes them."""
+        self.closed_connections: OrderedDict[int, ConnectionWatches] = OrderedDict()
+        """Watches of closed connections that are still in the tables. They do not fire; `purge_closed` removes them."""
 
     def add_data(self, connection: int, path: str) -> None:
         """Add a watch for getData or exists."""
@@ -177,8 +181,8 @@ class Watches:
         if is_recursive:
             self._add(_RESUMING_RECURSIVE, connection, path)  # first, so that a refusal keeps the other watch
             if (_RESUMING, path) in keys:
-                self._forget(_RESUMING, connection, path)
-                self._remove(_RESUMING, connection, path)
+                self._remove_from_connection(_RESUMING, connection, path)
+                self._remove_from_table(_RESUMING, connection, path)
         elif (_RESUMING_RECURSIVE, path) not in keys:
             self._add(_RESUMING, connection, path)
 
@@ -192,12 +196,14 @@ class Watches:
     def wake_consumers(self, directory: str, count: int, zxid: int, acl: Acl) -> None:
         """Fire the watches of up to `count` consumers, the oldest first."""
         waiting = (
-            connection for connection in self._tables[_CONSUMERS].get(directory, ()) if connection not in self.dropped
+            connection
+            for connection in self._tables[_CONSUMERS].get(directory, ())
+            if connection not in self.closed_connections
         )
         woken = list(islice(waiting, count))
         for connection in woken:
-            self._forget(_CONSUMERS, connection, directory)
-            self._remove(_CONSUMERS, connection, directory)
+            self._remove_from_connection(_CONSUMERS, connection, directory)
+            self._remove_from_table(_CONSUMERS, connection, directory)
         for connection in woken:
             self._deliver(connection, EventType.ITEM_FREE, directory, zxid, acl)
 
@@ -209,31 +215,31 @@ class Watches:
         """Remove a watch (removeWatches). Return False if the connection has no such watch."""
         found = [table for table in _TABLES_OF[watcher_type] if (table, path) in self._find_keys(connection)]
         for table in found:
-            self._forget(table, connection, path)
-            self._remove(table, connection, path)
+            self._remove_from_connection(table, connection, path)
+            self._remove_from_table(table, connection, path)
         return bool(found)
 
     def drop(self, connection: int) -> None:
-        """Disable all watches of a closed connection at once. `drop_some` frees their memory."""
+        """Disable all watches of a closed connection at once. `purge_closed` frees their memory."""
         own = self.connections.pop(connection, None)
         if own is not None:
             assert own.keys, "a connection without watches is not in the table"
-            assert connection not in self.dropped, "connection ids never repeat"
-            self.dropped[connection] = own
+            assert connection not in self.closed_connections, "connection ids never repeat"
+            self.closed_connections[connection] = own
             self._count -= len(own.keys)
 
-    def drop_some(self, max_watches: int | None = None) -> None:
-        """Remove up to `max_watches` watches of closed connections from the tables; by default `MAX_DROPPED`."""
-        remaining = MAX_DROPPED if max_watches is None else max_watches
-        while self.dropped and remaining:
-            connection, own = next(iter(self.dropped.items()))
+    def purge_closed(self, max_watches: int | None = None) -> None:
+        """Remove up to `max_watches` watches of closed connections from the tables; by default `MAX_PURGED`."""
+        remaining = MAX_PURGED if max_watches is None else max_watches
+        while self.closed_connections and remaining:
+            connection, own = next(iter(self.closed_connections.items()))
             while own.keys and remaining:
                 (table, path), _ = own.keys.popitem()
-                self._remove(table, connection, path)
+                self._remove_from_table(table, connection, path)
                 self._size -= _watch_bytes(path)
                 remaining -= 1
             if not own.keys:
-                del self.dropped[connection]
+                del self.closed_connections[connection]
         assert self._size >= 0, "a watch is removed once"
 
     def fire_created(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
@@ -271,7 +277,7 @@ class Watches:
 
     def _wake(self, table: WatchTable, path: str, zxid: int) -> None:
         if path in self._tables[table]:
-            self._emit(self._without_dropped(self._take(table, path)), EventType.HISTORY_GREW, path, zxid, OPEN)
+            self._emit(self._without_closed(self._take(table, path)), EventType.HISTORY_GREW, path, zxid, OPEN)
 
     def deliver_waiting(self) -> None:
         """Deliver all waiting events, without pauses."""
@@ -285,10 +291,10 @@ class Watches:
         yield
         while self._waiting:
             connections, event_type, path, zxid, acl = self._waiting[0]
-            some = list(islice(connections, MAX_EVENTS_PER_STEP))
-            for connection in some:
+            receivers = list(islice(connections, MAX_EVENTS_PER_STEP))
+            for connection in receivers:
                 self._deliver(connection, event_type, path, zxid, acl)
-            if len(some) < MAX_EVENTS_PER_STEP:
+            if len(receivers) < MAX_EVENTS_PER_STEP:
                 self._waiting.popleft()
             yield
         self.events_since_pause = 0  # last, so that the next caller delivers the rest if this one stops early
@@ -319,11 +325,13 @@ class Watches:
                 missed.append((EventType.DATA_CHANGED, path))
             else:
                 self.add_data(connection, path)
+
         for path in exist:
             if find(path) is not None:
                 missed.append((EventType.CREATED, path))
             else:
                 self.add_data(connection, path)
+
         for path in child:
             znode = find(path)
             if znode is None:
@@ -332,6 +340,7 @@ class Watches:
                 missed.append((EventType.CHILDREN_CHANGED, path))
             else:
                 self.add_child(connection, path)
+
         for path in persistent:
             self.add_persistent(connection, path)
         for path in recursive:
@@ -351,20 +360,25 @@ class Watches:
                 yield path
 
     def _add(self, table: WatchTable, connection: int, path: str) -> None:
-        """Add a watch to the table with this number. All other methods that add watches call this method. Raises
-        `TooManyWatches`."""
+        """Add a watch to `table`, unless the connection already has it. Raises `TooManyWatches`."""
         own = self.connections.get(connection)
         if own is None:
             own = ConnectionWatches()
         elif (table, path) in own.keys:
             return
+
         size = _watch_bytes(path)
-        while self._size + size > self._max_bytes and self.dropped:
-            self.drop_some(10)
-        if self._size + size > self._max_bytes:
+        while self._size + size > self._max_bytes:
+            if self.closed_connections:
+                self.purge_closed(_PURGED_PER_ATTEMPT)
+                continue
+            # No more memory can be freed. Each connection still has a small reserve beyond the limit, so that one
+            # client with many watches cannot block the locks of all other clients.
             equal_share = self._max_bytes // (len(self.connections) or 1)
             if own.size + size > min(RESERVED_WATCH_BYTES, equal_share):
                 raise TooManyWatches(self._max_bytes)
+            break
+
         self._size += size
         own.size += size
         assert own.size <= self._size, "the total memory of watches includes this connection's watches"
@@ -377,30 +391,32 @@ class Watches:
         own = self.connections.get(connection)
         return () if own is None else own.keys
 
-    def _remove(self, table: WatchTable, connection: int, path: str) -> None:
+    def _remove_from_table(self, table: WatchTable, connection: int, path: str) -> None:
         """Remove a watch from its table."""
         watchers = self._tables[table][path]
         del watchers[connection]
         if not watchers:
             del self._tables[table][path]
 
-    def _forget(self, table: WatchTable, connection: int, path: str) -> None:
+    def _remove_from_connection(self, table: WatchTable, connection: int, path: str) -> None:
         """Remove a watch from its connection's watches, and release its memory."""
         own = self.connections.get(connection)
-        is_dropped = own is None
+        is_closed = own is None
         if own is None:
-            own = self.dropped[connection]
+            own = self.closed_connections[connection]
         del own.keys[table, path]
-        self._count -= not is_dropped
+        if not is_closed:  # `drop` has already subtracted the watches of a closed connection
+            self._count -= 1
+
         size = _watch_bytes(path)
         self._size -= size
         own.size -= size
         assert min(self._size, own.size) >= 0, "a watch is removed once"
-        if not own.keys and not is_dropped:
+        if not own.keys and not is_closed:
             del self.connections[connection]
 
-    def _without_dropped(self, watchers: dict[int, None]) -> dict[int, None]:
-        return {connection: None for connection in watchers if connection not in self.dropped}
+    def _without_closed(self, watchers: dict[int, None]) -> dict[int, None]:
+        return {connection: None for connection in watchers if connection not in self.closed_connections}
 
     def _take(self, table: WatchTable, path: str) -> dict[int, None]:
         """Remove the watches of `path` from a one-shot table and return their connections."""
@@ -408,10 +424,11 @@ class Watches:
         if watchers is None:
             return _NO_WATCHERS
         for connection in watchers:
-            self._forget(table, connection, path)
+            self._remove_from_connection(table, connection, path)
         return watchers
 
     def _emit(self, connections: dict[int, None], event_type: int, path: str, zxid: int, acl: Acl) -> None:
+        """Deliver an event now, or queue it for `pause_and_deliver` if it has many receivers or earlier events wait."""
         self.events_since_pause += len(connections)
         if self._waiting or len(connections) > MAX_EVENTS_PER_STEP:
             assert self.events_since_pause > MAX_EVENTS_PER_STEP, "an event waits only if the machine is due to pause"
@@ -431,16 +448,16 @@ class Watches:
         if persistent:
             watchers = watchers | persistent
         if self._recursive:
-            above = path
+            ancestor = path
             while True:
-                recursive = self._recursive.get(above)
+                recursive = self._recursive.get(ancestor)
                 if recursive:
                     watchers = watchers | recursive
-                if above == "/":
+                if ancestor == "/":
                     break
-                above = parent_of(above)
-        if self.dropped:
-            watchers = self._without_dropped(watchers)
+                ancestor = parent_of(ancestor)
+        if self.closed_connections:
+            watchers = self._without_closed(watchers)
         return watchers
 
     def _take_child_watchers(self, path: str) -> dict[int, None]:
@@ -450,8 +467,8 @@ class Watches:
         persistent = self._persistent.get(path)
         if persistent:
             watchers = watchers | persistent
-        if self.dropped:
-            watchers = self._without_dropped(watchers)
+        if self.closed_connections:
+            watchers = self._without_closed(watchers)
         return watchers
 
     def _fire_children_changed(self, path: str, zxid: int, acl: Acl) -> None:

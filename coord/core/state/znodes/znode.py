@@ -1,6 +1,6 @@
 """A node of the tree: an immutable value that is replaced, never changed.
 
-A write puts a new `Znode` into the tree in place of the old one. So a reference to a znode keeps its state at one
+A write puts a new `Znode` into the tree in place of the old one, so a reference to a znode keeps its state at one
 moment. This has several uses: a multi reports the Stat after each operation, and is undone by putting the old znodes
 back; a snapshot can refer to the znodes while the tree changes; and a cached reply cannot become stale, because it is
 part of its znode.
@@ -59,7 +59,7 @@ MAX_ZNODE_TTL_MS: Final = 2**40 - 1  # about 34 years, as in ZooKeeper
 MAX_CACHED_DATA_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 4096
 
 
-class Standing(IntEnum):
+class Availability(IntEnum):
     """Which consumers may claim a free item of a queue (`coord_protocol.queues`)."""
 
     OPEN = 0
@@ -132,8 +132,8 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     attempts: int = 0
     """For an item of a queue: the number of its claims (`coord_protocol.queues`). It is not part of the Stat."""
 
-    standing: int = 0
-    """For an item: its `Standing` while it is free. For a claim: the item's standing before the claim."""
+    availability: int = 0
+    """For an item: its `Availability` while it is free. For a claim: the item's availability before the claim."""
 
     body: bytes | None = None
     """Cached result of `get_data_body`; None before the first getData, and for long data."""
@@ -167,7 +167,9 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         if self.expiry == NO_EXPIRY or self.child_count:
             return False
         if self.expiry == AUTOMATIC_EXPIRY:
-            return self.creates > 0 and not self.aversion and not (self.version and self.data)
+            has_written_data = self.version != 0 and self.data
+            has_written_acl = self.aversion != 0
+            return self.creates > 0 and not has_written_acl and not has_written_data
         if self.expiry == CONTAINER_EXPIRY:
             return self.creates > 0
         return clock_ms - self.renewed_ms > self.expiry

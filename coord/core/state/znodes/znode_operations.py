@@ -67,14 +67,16 @@ def create(
 ) -> Created | Code:
     """Apply create, create2, createContainer, createTTL or createWithLease.
 
-    If `lease_id` is not 0, that lease owns the znode, also if the mode is ephemeral. Containers and znodes with a TTL
+    If `lease_id` is not 0, that lease owns the znode, even if the mode is ephemeral. Containers and znodes with a TTL
     have no owner. `ttl_ms` is used only by the modes with a TTL.
     """
     if tree.indexes.policies is not None:
         tree.indexes.note_access(path)
+
+    # The mode and the lease decide the znode's expiry and owner.
     owner = renewed_ms = 0
     expiry = NO_EXPIRY
-    if not 0 <= mode <= _LAST_PLAIN_MODE:
+    if not 0 <= mode <= _LAST_PLAIN_MODE:  # a container, an automatic parent, or a znode with a TTL
         if mode not in tree.modes:
             return Code.BAD_ARGUMENTS
         expiry = _choose_expiry(mode, ttl_ms)
@@ -83,15 +85,19 @@ def create(
         renewed_ms = tree.clock_ms if mode in TTL_MODES else 0
         mode &= SEQUENTIAL
         lease_id = 0
-    holder: Lease | None = session if mode & EPHEMERAL else None
+    owning_lease: Lease | None = session if mode & EPHEMERAL else None
     if lease_id:
-        holder = leases.lease(lease_id)
+        owning_lease = leases.lease(lease_id)
         # A rekey ends only the application's own leases. Another lease would keep an intruder's znodes.
-        if holder is None or (holder.application != session.application and SUPER not in session.identities):
+        if owning_lease is None or (
+            owning_lease.application != session.application and SUPER not in session.identities
+        ):
             return Code.NO_LEASE
-    above, slash, _ = path.rpartition("/")
-    is_plain = path.isascii() and path.isprintable()
-    if not slash or (not is_plain and "\0" in path):
+
+    # Check the request, and the permission on the parent.
+    before_slash, slash, _ = path.rpartition("/")
+    is_printable_ascii = path.isascii() and path.isprintable()
+    if not slash or (not is_printable_ascii and "\0" in path):
         return Code.BAD_ARGUMENTS
     if acl is not OPEN:
         fixed = fix_up(acl, session.identities)
@@ -99,12 +105,14 @@ def create(
             return Code.INVALID_ACL
         acl = fixed
     znodes = tree.znodes
-    parent_path = above or "/"
+    parent_path = before_slash or "/"
     parent = znodes.get(parent_path)
     if parent is None:
         return Code.NO_NODE
     if parent.acl is not OPEN and not permits(parent.acl, CREATE, session.identities):
         return Code.NO_AUTH
+
+    # Append the sequence number, and check the final path.
     if mode & SEQUENTIAL:
         if (numbered := with_sequence(path, parent.creates)) is None:
             return Code.BAD_ARGUMENTS
@@ -112,31 +120,38 @@ def create(
         tree.indexes.note_access(path)
     # The frontend's check misses two cases: a sequence number turns /shop into /shop0000000007, and the subtree can be
     # adopted after the frontend has accepted the request.
-    if (mode & SEQUENTIAL or holder) and APPS_PATH in znodes and not session_may_write(znodes, session, path):
+    if (mode & SEQUENTIAL or owning_lease) and APPS_PATH in znodes and not session_may_write(znodes, session, path):
         return Code.NO_AUTH
     # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.6 µs less
     # than `is_valid_path`, about 5 % of a pipelined create; measured). The exceptions are: names that end like "", "."
     # or ".."; "//name", whose parent seems to be the root; and paths that are long enough to be too deep.
-    if (not is_plain or above == "/" or path[-1] in "/." or len(path) > MAX_DEPTH) and not is_valid_path(path):
+    if (
+        not is_printable_ascii or before_slash == "/" or path[-1] in "/." or len(path) > MAX_DEPTH
+    ) and not is_valid_path(path):
         return Code.BAD_ARGUMENTS
     if path in znodes:
         return Code.NODE_EXISTS
     if parent.owner:
         return Code.NO_CHILDREN_FOR_EPHEMERALS
+
+    # System znodes have their own rules. Other znodes must fit the limits, and only merges write to CRDT subtrees.
     if SYSTEM_ROOT in path and is_system_path(path):
         if acl is OPEN or not system.administers(znodes, ROOT, session.identities):
             acl = parent.acl
         refusal = _system_refusal(tree, leases, session, path, data, acl)
-        if refusal or holder is not None or expiry:
+        if refusal or owning_lease is not None or expiry:
             return refusal or Code.BAD_ARGUMENTS
     elif tree.refuses(path, leases.plain_bytes, 1, len(data or b""), count_overhead(path, acl)):
         return Code.QUOTA_EXCEEDED
     elif tree.indexes.policies is not None and tree.indexes.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
-    if holder is not None:
-        owner = holder.id
-        leases.add_znode(holder, path)
-    znode = Znode.new(data, acl, zxid, time_ms, owner, expiry, renewed_ms, tree.clock_ms if ITEM_MARK in path else 0)
+
+    # All checks have passed.
+    if owning_lease is not None:
+        owner = owning_lease.id
+        leases.add_znode(owning_lease, path)
+    due_ms = tree.clock_ms if ITEM_MARK in path else 0  # a queue item is due from its creation
+    znode = Znode.new(data, acl, zxid, time_ms, owner, expiry, renewed_ms, due_ms)
     tree.add(path, znode, parent_path, parent, zxid)
     return Created(path, znode)
 
@@ -158,29 +173,29 @@ def _system_refusal(
         return refusal
     if parent_of(path) == APPS_PATH and has_holders(leases, path.removeprefix(APPS_PATH)):
         return Code.NOT_EMPTY
-    if SUPER in session.identities:  # an operator must be able to set a quota also at a limit
+    if SUPER in session.identities:  # an operator must be able to set a quota even at a limit
         return None
-    return (
-        Code.QUOTA_EXCEEDED
-        if tree.refuses(path, leases.plain_bytes, 1, len(data or b""), count_overhead(path, acl))
-        else None
-    )
+    if tree.refuses(path, leases.plain_bytes, 1, len(data or b""), count_overhead(path, acl)):
+        return Code.QUOTA_EXCEEDED
+    return None
 
 
 def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int, zxid: int) -> Znode | Code:
     """Apply delete. Return the deleted znode."""
     if tree.indexes.policies is not None:
         tree.indexes.note_access(path)
-    above, slash, _ = path.rpartition("/")
+    before_slash, slash, _ = path.rpartition("/")
     if not slash or "\0" in path or path in SYSTEM_PATHS:
         return Code.BAD_ARGUMENTS
+
     znodes = tree.znodes
-    parent_path = above or "/"
+    parent_path = before_slash or "/"
     parent = znodes.get(parent_path)
     if parent is None:
         return Code.NO_NODE
     if parent.acl is not OPEN and not permits(parent.acl, DELETE, session.identities):
         return Code.NO_AUTH
+
     znode = znodes.get(path)
     if znode is None:
         return Code.NO_NODE
@@ -193,6 +208,7 @@ def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int
             return refusal
     elif tree.indexes.policies is not None and tree.indexes.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
+
     if znode.owner:
         leases.remove_znode(leases.table[znode.owner], path)
     tree.remove(path, parent_path, parent, zxid)
@@ -211,6 +227,7 @@ def set_data(
     acl = old.acl
     if acl is not OPEN and not permits(acl, WRITE, session.identities):
         return Code.NO_AUTH
+
     growth = len(data or b"") - len(old.data or b"")
     is_system = SYSTEM_ROOT in path and is_system_path(path)
     if is_system:
@@ -222,6 +239,7 @@ def set_data(
         return Code.BAD_ARGUMENTS
     if ANY_VERSION != version != old.version:
         return Code.BAD_VERSION
+
     version = old.version + 1 if old.version != MAX_INT32 else MIN_INT32
     renewed_ms = tree.clock_ms if old.expiry else 0
     znode = replace(
@@ -246,16 +264,18 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
         return Code.INVALID_ACL
     if old is None:
         return Code.NO_NODE
+
     if not permits(old.acl, ADMIN, session.identities):
         return Code.NO_AUTH
     if is_system_path(path) and not system.administers(znodes, ROOT, session.identities):
         return Code.NO_AUTH
     growth = count_overhead(path, fixed) - count_overhead(path, old.acl)
-    # An operator must be able to repair an ACL also at a limit.
+    # An operator must be able to repair an ACL even at a limit.
     if SUPER not in session.identities and tree.refuses(path, leases.plain_bytes, overhead_bytes=growth):
         return Code.QUOTA_EXCEEDED
     if ANY_VERSION != version != old.aversion:
         return Code.BAD_VERSION
+
     aversion = wrap32(old.aversion + 1)
     znode = replace(old, acl=fixed, aversion=aversion, body=None)
     znodes[path] = znode
@@ -269,7 +289,9 @@ def raise_sequence(tree: Tree, session: Session, path: str, creates: int, zxid: 
     old = tree.znodes.get(path)
     if old is None:
         return Code.NO_NODE if is_valid_path(path) else Code.BAD_ARGUMENTS
-    if old.czxid != zxid and not permits(old.acl, ADMIN, session.identities):
+
+    is_created_by_this_multi = old.czxid == zxid
+    if not is_created_by_this_multi and not permits(old.acl, ADMIN, session.identities):
         return Code.NO_AUTH
     if path == ROOT and SUPER not in session.identities:  # a root without sequence numbers cannot be replaced
         return Code.NO_AUTH
@@ -281,6 +303,7 @@ def raise_sequence(tree: Tree, session: Session, path: str, creates: int, zxid: 
         return Code.BAD_ARGUMENTS
     if creates < old.creates:
         return Code.BAD_VERSION
+
     znode = replace(old, creates=creates, mzxid=zxid, body=None)
     tree.replace_counters(path, znode)
     return znode
@@ -300,17 +323,20 @@ def check(tree: Tree, session: Session, path: str, version: int) -> Code | None:
 
 
 def check_children(tree: Tree, session: Session, path: str, pzxid: int, mzxids: Mapping[str, int]) -> Code | None:
-    """Apply checkChildren, inside a multi: see `CheckChildrenRequest`."""
+    """Apply checkChildren, inside a multi: see `CheckChildrenRequest`. A missing znode counts as having zxid 0."""
     if (refusal := check(tree, session, path, ANY_VERSION)) not in (None, Code.NO_NODE):
         return refusal
-    if pzxid not in (ANY_ZXID, tree.znodes[path].pzxid if refusal is None else 0):
+    actual_pzxid = 0 if refusal is Code.NO_NODE else tree.znodes[path].pzxid
+    if pzxid not in (ANY_ZXID, actual_pzxid):
         return Code.BAD_VERSION
+
     for name, mzxid in mzxids.items():
         if "/" in name:
             return Code.BAD_ARGUMENTS
         child = join(path, name)
         if (refusal := check(tree, session, child, ANY_VERSION)) not in (None, Code.NO_NODE):
             return refusal
-        if mzxid != (tree.znodes[child].mzxid if refusal is None else 0):
+        actual_mzxid = 0 if refusal is Code.NO_NODE else tree.znodes[child].mzxid
+        if mzxid != actual_mzxid:
             return Code.BAD_VERSION
     return None

@@ -185,26 +185,36 @@ class Text(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
             raise Unsupported("a CRDT register contains text in UTF-8") from None
         if "\n" in text:
             raise Unsupported("a CRDT register contains one line of text: each further line is another value")
+
+        # The new text replaces the texts that the client has seen. The writer's later texts stay as siblings.
         old = before if isinstance(before, Text) else cls(0, write.writer, {}, {})
-        own = write.seen.get(write.writer, 0)
-        texts = {serial: text for serial, text in old.texts.items() if serial > own}
-        return cls(old.writes + 1, write.writer, {**texts, write.serial: text}, _highest(old.replaced, write.seen))
+        last_seen_serial = write.seen.get(write.writer, 0)
+        texts = {serial: text for serial, text in old.texts.items() if serial > last_seen_serial}
+        return cls(
+            old.writes + 1, write.writer, {**texts, write.serial: text}, _max_by_writer(old.replaced, write.seen)
+        )
 
     def merge(self, value: Value, is_merged: IsMerged) -> Value:
         register = Texts.of(value)
+
+        # Remove the texts that this entry replaces.
         for writer, last in self.replaced.items():
             texts = register.current.pop(writer, {})
             if later := {serial: text for serial, text in texts.items() if serial > last}:
                 register.current[writer] = later
-        replaced = _highest(register.replaced, self.replaced)
+
+        # Add this entry's texts, except those that are already replaced.
+        replaced = _max_by_writer(register.replaced, self.replaced)
         first = replaced.get(self.writer, 0) + 1
         if texts := {serial: text.encode() for serial, text in self.texts.items() if serial >= first}:
             register.current.setdefault(self.writer, {}).update(texts)
+
+        # Remember a replacement only while the replaced texts can still arrive.
         register.replaced = {writer: last for writer, last in replaced.items() if not is_merged(writer, last)}
         return register.value()
 
 
-def _highest(left: dict[str, int], right: dict[str, int]) -> dict[str, int]:
+def _max_by_writer(left: dict[str, int], right: dict[str, int]) -> dict[str, int]:
     return {writer: max(left.get(writer, 0), right.get(writer, 0)) for writer in {**left, **right}}
 
 
