@@ -48,3 +48,15 @@ def test_bar_prints_nothing_without_a_terminal(capsys: pytest.CaptureFixture[str
         pass
 
     assert capsys.readouterr() == ("", "")
+
+
+def test_bar_prints_nothing_on_a_dumb_terminal(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    monkeypatch.setenv("TERM", "dumb")
+
+    with progress_bar("copying", lambda: (1, 2)):
+        pass
+
+    assert capsys.readouterr() == ("", "")

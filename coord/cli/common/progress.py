@@ -1,4 +1,4 @@
-"""The progress bar of long operations. It appears on stderr, and only if stderr is a terminal."""
+"""The progress bar of long operations. It appears on stderr, and only if stderr is an interactive terminal."""
 
 import sys
 from collections.abc import Callable, Iterator
@@ -35,5 +35,10 @@ def progress_bar(activity: str, read: Callable[[], tuple[int, int]] = lambda: (0
 
     from coord.cli.common.polled_progress import PolledProgress  # noqa: PLC0415 - rich takes 20 ms to import
 
-    with PolledProgress(activity, read):
+    bar = PolledProgress(activity, read)
+    if not bar.console.is_interactive:  # as with TERM=dumb, where rich draws no bar but prints a blank line
+        yield
+        return
+
+    with bar:
         yield
