@@ -59,7 +59,7 @@ async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) ->
         except (NoAuth, QuotaExceeded):
             if not _may_use_socket(client.session):
                 raise
-            operator = await _find_operator_session(client.session, stack)
+            operator = await _connect_as_operator(client.session, stack)
             if operator is None:
                 raise
         return await work(Client(session=operator, default_acl=OPEN_ACL_UNSAFE))
@@ -85,10 +85,14 @@ def _may_use_socket(session: Session) -> bool:
     return session.may_use_operator_socket and not is_application
 
 
-async def _find_operator_session(refused: Session, stack: AsyncExitStack) -> Session | None:
-    """Open a session at the operator socket of a server in the list of `refused`, or return None. `stack` closes it."""
+async def _connect_as_operator(refused: Session, stack: AsyncExitStack) -> Session | None:
+    """Open an operator session to replace the `refused` session; return None if no server allows that.
+
+    The connected server is tried first, and then each server in the session's list. `stack` closes the new sessions.
+    """
     with suppress(CoordError, OSError):
         return await stack.enter_async_context(_open_operator_session(refused, refused))
+
     options = SessionOptions(
         connect_timeout=OTHER_SERVER_TIMEOUT,
         is_status_only=refused.options.is_status_only,
@@ -116,7 +120,7 @@ async def _open_session(
 
 @asynccontextmanager
 async def _open_operator_session(session: Session, refused: Session) -> AsyncIterator[Session]:
-    """Open a session at the operator socket of the server of `session`, with the chroot of the `refused` session.
+    """Open an operator session at the server that `session` is connected to. It gets the chroot of `refused`.
 
     Raises `OSError` or `CoordError` if this process cannot use that socket.
     """
@@ -126,7 +130,7 @@ async def _open_operator_session(session: Session, refused: Session) -> AsyncIte
         nonlocal operator_socket
         try:
             return await _dial_socket(operator_socket)
-        except OSError:  # a server has another socket after each restart
+        except OSError:  # a server gets a new socket each time it restarts
             _, operator_socket = await _find_verified_socket(session)
             return await _dial_socket(operator_socket)
 
@@ -157,6 +161,7 @@ async def _find_verified_socket(session: Session) -> tuple[Address, OperatorSock
         stream = await _dial_socket(claimed_socket)
         await stream.aclose()
 
+        # A hostile server could name another server's socket, so ask the server behind the socket.
         options = SessionOptions(
             connect_timeout=session.options.connect_timeout,
             is_status_only=True,

@@ -83,12 +83,14 @@ async def set_policy(
     new = parse_policy(str(policy))
     if server_path == "/":
         raise ValueError("the root has no policy: set one for each subtree below it")
+
     with _time_limit(client, server_path, timeout) as deadline:
         await require_policies(client.session, server_path)
         path = client.session.chroot.to_client(server_path)
         await client.sync()  # another client may have cleared a conflicting policy at another server
         with suppress(NoAuth):  # the cluster checks the same rule, but cannot name the other policy
             await _require_no_conflict(client.session, server_path, new)
+
         if _is_crdt_or_chain(new) and await client.exists(path) is None:
             await client.ensure_path(path, acl=acl)
         await _replace_policy(client, server_path, new, deadline)
@@ -120,6 +122,7 @@ async def clear_policy(client: Client, server_path: str, timeout: float) -> bool
             return False
         await _replace_policy(client, server_path, None, deadline)
 
+        # Clearing has only emptied the policy znode. Delete it too, unless another client has set a new policy.
         policy, version = await read_policy(session, server_path)
         if policy is None and version is not None:
             with suppress(NotEmpty, NoNode, BadVersion):  # an empty policy znode has no effect, and may have children
@@ -168,12 +171,16 @@ async def _read_policies_below(session: Session, server_path: str) -> dict[str, 
 
 
 async def _replace_policy(client: Client, server_path: str, new: Policy | None, deadline: float) -> None:
-    """Write the policy `new`, or clear the policy if `new` is None."""
+    """Write the policy `new`, or clear the policy if `new` is None.
+
+    Replacing a CRDT policy waits for all members, and raises `WaitTimeout` at `deadline`.
+    """
     session = client.session
     try:
         await _put_policy(session, server_path, new)
         return
     except NotEmpty:
+        # Either the subtree has data that a new CRDT policy forbids, or its old CRDT policy must be ended first.
         old, _ = await read_policy(session, server_path)
         await _require_empty(client, server_path, old, new)
         if old is None or old.type is None:
@@ -199,8 +206,10 @@ async def _end_crdt_policy(client: Client, server_path: str, old: Policy, new: P
                 closed_version = version + 1
                 with suppress(BadVersion):  # another client has changed the policy
                     await _set_policy_data(session, server_path, closed, version)
-            with suppress(NotEmpty):
+
+            with suppress(NotEmpty):  # refused until all members have merged their writes
                 return await _put_policy(session, server_path, new)
+
             await _require_empty(client, server_path, old, new)  # the last deltas may have created znodes
             if anyio.current_time() >= deadline:
                 reason = await _explain_unmerged(client)
@@ -253,7 +262,7 @@ async def _put_policy(session: Session, server_path: str, policy: Policy | None)
     request = CreateRequest(policy_path(server_path), _encode_policy(policy), OPEN_ACL_UNSAFE, 0)
     try:
         await _write(session, OpCode.CREATE, server_path, request)
-    except NodeExists:
+    except NodeExists:  # another client has just created it
         await _set_policy_data(session, server_path, policy, ANY_VERSION)
     except NoNode:  # the server creates the parents only for an administrator of the subtree
         raise NoAuth(

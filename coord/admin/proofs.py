@@ -27,6 +27,7 @@ async def prove(client: Client, old: LogHead | None, zxid: int) -> LogHead:
     require_type("zxid", zxid, int)
     if zxid < 0:
         raise ValueError(f"zxid is {zxid}; pass the `Stat.mzxid` of a write, or 0")
+
     await client.sync()  # otherwise the server may not have the write or the old head yet
     old_size = old.size if old else 0
     answer = await call_extension(client.session, OpCode.PROVE, ProveRequest(old_size, zxid).encode())
@@ -39,6 +40,7 @@ async def prove(client: Client, old: LogHead | None, zxid: int) -> LogHead:
         _check_extension(old, head, _split_hashes(proof.consistency))
     if zxid:
         _check_write(zxid, head, proof)
+        # A write whose zxid the old head covers must also be among the old head's batches.
         if old is not None and zxid <= old.zxid and proof.leaf >= old.size:
             raise ClusterReset(f"the write of zxid {zxid} was added to the log after zxid {old.zxid}")
     return head

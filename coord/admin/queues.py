@@ -31,7 +31,9 @@ from coord_protocol.queues import (
 from coord_protocol.requests import OpCode
 
 _START: Final = ItemPosition(0, 0, 0, "")
-_NO_ITEMS: Final = ListItemsResponse(0, 0, 0, 0, 0, [], _START, has_more=False)
+_NO_ITEMS: Final = ListItemsResponse(
+    due=0, delayed=0, held=0, children=0, longest_due_ms=0, items=[], last=_START, has_more=False
+)
 
 
 Section = Literal["held", "dead", "delayed", "due"]
@@ -70,16 +72,17 @@ async def read_queue(client: Client, path: str, limits: Mapping[Section, int]) -
 
     With empty `limits`, the call sends two requests.
 
-    Raises `NoNode` if `path` is no queue, and `NoAuth` if the client may not list one of the queue's directories.
+    Raises `NoNode` if `path` is not a queue, and `NoAuth` if the client may not list one of the queue's directories.
     """
     # An empty page of a directory still has the counts of its items.
-    queued = await _read_page(client, join(path, ITEMS), ListedState.HELD, _START, 0)
-    dead = await _read_page(client, join(path, DEAD), ListedState.HELD, _START, 0)
+    queued = await _read_page(client, join(path, ITEMS), ListedState.HELD, _START, limit=0)
+    dead = await _read_page(client, join(path, DEAD), ListedState.HELD, _START, limit=0)
     if not _is_directory(queued) and not _is_directory(dead):
         raise await _build_no_queue_error(client, path)
     queued = queued or _NO_ITEMS
     dead = dead or _NO_ITEMS
 
+    # The section "dead" is a whole directory. Each other section is one state within the items directory.
     counts: dict[Section, int] = {}
     items: dict[str, ListedItem] = {}
     for section in SECTIONS:
@@ -92,6 +95,7 @@ async def read_queue(client: Client, path: str, limits: Mapping[Section, int]) -
             state_counts = {state: _count_items(queued, state)}
         counts[section] = sum(state_counts.values())
         for info in await _read_section(client, directory, state_counts, limits.get(section, 0)):
+            # An item that changes its state during the call can be read twice, but is listed once.
             items.setdefault(info.name, ListedItem(section, info))
 
     oldest_due_ms = queued.longest_due_ms if queued.due else None
@@ -158,7 +162,7 @@ async def _read_page(
 
 
 class FoundItem(NamedTuple):
-    """The place of an item, and the znodes that keep consumers from taking it."""
+    """The path of an item, and the znodes that keep consumers from taking it."""
 
     path: str
 
@@ -203,6 +207,7 @@ async def settle_items(client: Client, items: Sequence[FoundItem], how: Settleme
             except (NoNode, NotEmpty) as error:
                 if error.op_index is None:
                     raise
+                # One changed item fails the whole transaction, so retry the batch without it.
                 changed_item, _ = steps[error.op_index]
                 batch.remove(changed_item)
             else:

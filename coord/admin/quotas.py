@@ -23,7 +23,7 @@ class QuotaListing(NamedTuple):
 async def read_quotas(client: Client) -> QuotaListing:
     """Return the quotas at, above and below the client's chroot. Raises `ExtensionUnavailable` on ZooKeeper.
 
-    This takes one request for 200 quotas. The paths are those on the server, so they include the chroot.
+    This takes one request per 200 quotas. The paths are those on the server, so they include the chroot.
     """
     found: dict[str, QuotaUse] = {}
     root = client.session.chroot.to_server("/")
@@ -37,6 +37,8 @@ async def read_quotas(client: Client) -> QuotaListing:
             used = Size(record.znodes, record.data_bytes, record.overhead_bytes)
             found[record.path] = QuotaUse(record.path, quota, used)
         is_filtered |= page.is_filtered
-        if page.next <= skip:
+
+        is_last_page = page.next <= skip
+        if is_last_page:
             return QuotaListing(sorted(found.values()), is_filtered)
         skip = page.next

@@ -30,7 +30,7 @@ INNER_NAMES: Final = (ITEMS, DEAD, "assignment", "clock")
 
 _ITEM_NUMBER: Final = rf"[0-9]{{3}}-[0-9]{{{SEQUENCE_DIGITS}}}"
 
-is_entry = re.compile(rf"entry-{_ITEM_NUMBER}").fullmatch
+is_kazoo_queue_entry = re.compile(rf"entry-{_ITEM_NUMBER}").fullmatch
 _is_job_record = re.compile(rb'\{"last_run": ".*"period_start_ms": [0-9]+\}').fullmatch
 _match_item = re.compile(rf"(.*)/(?:{ITEMS}|{DEAD})/(item-{_ITEM_NUMBER})").fullmatch
 
@@ -81,7 +81,7 @@ class Recipe(NamedTuple):
 
 
 class RecipePart(NamedTuple):
-    """The part of a recipe for which an ephemeral znode stands."""
+    """The part of a recipe that an ephemeral znode represents."""
 
     recipe: Recipe
 
@@ -112,7 +112,7 @@ def split_item(znode: str) -> ItemId | None:
 
 
 def recognize_ephemeral(znode: str) -> RecipePart | None:
-    """Return the part of a recipe for which an ephemeral znode stands; None if it belongs to no recipe."""
+    """Return the recipe part that an ephemeral znode represents, or None if it does not belong to a recipe."""
     parent, name = split(znode)
     if name.startswith(CLAIM_PREFIX) and (item := split_item(parent)):
         return RecipePart(Recipe(item.queue, RecipeKind.QUEUE), item.name)
@@ -143,15 +143,18 @@ def recognize_persistent(znode: str, change: EventType, data: bytes) -> Recipe |
 
     `data` is the znode's data after the change, or before its deletion.
     """
-    if change is EventType.NONE:
+    if change is EventType.NONE:  # an ACL change
         return None
     parent, name = split(znode)
 
+    # Queues are recognized by the names of the znodes that they create and delete.
     if change is not EventType.DATA_CHANGED:
         if item := split_item(parent if name == ERROR else znode):
             return Recipe(item.queue, RecipeKind.QUEUE)
-        if is_entry(name):
+        if is_kazoo_queue_entry(name):
             return Recipe(parent, RecipeKind.QUEUE)
+
+    # The other recipes use common names, so the data has to match.
     if name == "assignment" and data.startswith(b'{"' + Mark.PARTITION.encode()):
         return Recipe(parent, RecipeKind.PARTITIONS)
     if name == "clock" and data == CLOCK_DATA:
@@ -175,7 +178,7 @@ def plain_kind(owner_kind: str) -> RecipeKind:
 
 
 def describe_part(recipe: Recipe, part: str) -> str:
-    """Return the words for a recipe, or for one of its items or partitions.
+    """Return the display name of a recipe, or of one of its items or partitions.
 
     >>> describe_part(Recipe("/shards", RecipeKind.PARTITIONS), "7")
     '/shards partition 7'

@@ -31,6 +31,7 @@ async def commit_operations(client: Client, operations: Sequence[Operation], pat
     if request.opcode != OpCode.MULTI:
         return
 
+    # A failed multi raises nothing by itself: its error is in the results of the operations.
     results = decode_multi_response(answer.frame, ANSWER_OFFSET)
     if failure := find_failure(results):
         index, code = failure
@@ -41,7 +42,7 @@ async def commit_operations(client: Client, operations: Sequence[Operation], pat
 
 
 def request_size(operations: Sequence[Operation]) -> int:
-    """Return the bytes of the request that `commit_operations` sends."""
+    """Return the size in bytes of the request that `commit_operations` sends."""
     return _build_request(operations).size
 
 

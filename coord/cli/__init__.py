@@ -174,6 +174,7 @@ class LazyGroup(click.Group):
 
         Options that the command lacks are dropped, so that an alias such as `coord --timeout 9` fits all commands.
         """
+        # Consume the leading options and command names, down to the command that will run.
         command: click.Command = self
         command_names: list[str] = []
         options: list[tuple[str, list[str]]] = []  # the name of each option, and its one or two words
@@ -195,6 +196,7 @@ class LazyGroup(click.Group):
             first_option, _ = options[0]
             ctx.fail(f"{first_option} before `serve` is an option of clients; see `coord serve --help`")
 
+        # Put back the options that this command accepts.
         accepted_options = {name for parameter in command.params for name in parameter.opts}
         is_client_command = "--servers" in accepted_options
         moved_words = []

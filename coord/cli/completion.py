@@ -103,7 +103,7 @@ def answer(command: click.Command, shell: str, words: Sequence[str]) -> str:
 
     items = _find_completions(command, args, incomplete)
     kinds = {item.type for item in items} or {"plain"}
-    if kinds != {"plain"}:
+    if kinds != {"plain"}:  # "file" or "dir": the shell completes local paths itself
         return kinds.pop()
 
     candidates = _describe_candidates(items, incomplete)

@@ -86,6 +86,7 @@ def _set_up_editing(readline: ModuleType, commands: click.Group, history_file: P
     candidates: list[str] = []
 
     def complete(word: str, index: int) -> str | None:
+        """Return one candidate. readline calls this with the indexes 0, 1, … until it returns None."""
         if index == 0:
             line = readline.get_line_buffer()[: readline.get_endidx()]
             reply = answer(commands, "bash", [f"coord {line}", word])

@@ -16,7 +16,7 @@ def test_unsent_request_after_a_write_has_an_unknown_outcome(coord_address: str)
         await client.set("/", b"")
 
     with pytest.raises(Failure) as caught:
-        ClusterOptions(coord_address).follow(write_twice, writes=True)
+        ClusterOptions(coord_address).run(write_twice, writes=True)
 
     assert caught.value.exit_code == ExitCode.UNREACHABLE
     assert "outcome unknown" in caught.value.message

@@ -1,4 +1,4 @@
-"""Find out which owners of past ephemeral znodes have held something, and since when. No I/O.
+"""Work out which past ephemeral znodes belonged to holders, and when each hold began. No I/O.
 
 The queue of each lock is replayed in the order of the log, with the servers' own rule (`coord_protocol.locks`). A
 contender that is deleted in the same transaction as its predecessor has never held the lock.
@@ -33,11 +33,11 @@ class EphemeralZnode:
     deletion: PastChange | None = None
 
     is_timed_out: bool = False
-    """Whether the owner has marked the znode as lost when it deleted the znode."""
+    """Whether the owner marked the znode as lost in the transaction that deleted it."""
 
     @property
     def part(self) -> RecipePart:
-        """The part of a recipe for which the znode stands. A znode of no recipe counts as a recipe of its own."""
+        """The recipe part that the znode represents. A znode outside any recipe counts as its own recipe."""
         return recognize_ephemeral(self.path) or RecipePart(Recipe(self.path, plain_kind(self.owner.kind)))
 
 
@@ -48,7 +48,7 @@ class PastHolder(NamedTuple):
     part: RecipePart
 
     grant: PastChange | None
-    """Change that has made the owner a holder; None if that change was not read."""
+    """Change that made the owner a holder; None if that change was not read."""
 
 
 class _Contender(NamedTuple):
@@ -65,7 +65,9 @@ class _Queue:
     def __init__(self) -> None:
         self._contenders: list[_Contender] = []
         self._by_permits: list[tuple[int, _Contender]] = []
+        """The same contenders, sorted by their permits first."""
         self._waiting: list[_Contender] = []
+        """Contenders that `take_new_holders` has not yielded yet."""
 
     def add(self, contender: _Contender) -> None:
         insort(self._contenders, contender)
@@ -75,6 +77,7 @@ class _Queue:
     def remove(self, contender: _Contender) -> None:
         del self._contenders[bisect_left(self._contenders, contender)]
         del self._by_permits[bisect_left(self._by_permits, (contender.permits, contender))]
+        # The slice is empty if the contender is already a holder.
         del self._waiting[bisect_left(self._waiting, contender) : bisect_right(self._waiting, contender)]
 
     def take_new_holders(self) -> Iterator[_Contender]:
@@ -84,8 +87,8 @@ class _Queue:
 
     def _is_holder(self, contender: _Contender) -> bool:
         ahead = bisect_left(self._contenders, contender)
-        first = bisect_left(self._by_permits, (contender.permits,))
-        same_permits = bisect_left(self._by_permits, (contender.permits, contender)) - first
+        group_start = bisect_left(self._by_permits, (contender.permits,))
+        same_permits = bisect_left(self._by_permits, (contender.permits, contender)) - group_start
         return holds_lock(contender.permits, ahead=ahead, ahead_with_same_permits=same_permits)
 
 
@@ -106,16 +109,18 @@ def find_holders(znodes: Iterable[EphemeralZnode]) -> list[PastHolder]:
 
 
 def _replay_queue(znodes: Iterable[EphemeralZnode]) -> Iterator[tuple[EphemeralZnode, PastChange | None]]:
-    """Yield each contender of one lock that has become a holder, with the change that has granted the lock."""
+    """Yield each contender that acquired one lock, with the change that granted it the lock."""
+    # Group the creations and deletions by transaction.
     created: defaultdict[int, list[EphemeralZnode]] = defaultdict(list)
     deleted: defaultdict[int, list[EphemeralZnode]] = defaultdict(list)
     for znode in znodes:
         if znode.deletion is not None and znode.deletion.zxid == znode.token:
-            continue  # no client has seen a znode that one transaction has created and deleted
+            continue  # created and deleted in one transaction, so no client ever saw it
         created[znode.token].append(znode)
         if znode.deletion is not None:
             deleted[znode.deletion.zxid].append(znode)
 
+    # Apply one whole transaction at a time, and then look for new holders.
     queue = _Queue()
     by_path: dict[str, EphemeralZnode] = {}
     for zxid in sorted({*created, *deleted}):
@@ -127,7 +132,7 @@ def _replay_queue(znodes: Iterable[EphemeralZnode]) -> Iterator[tuple[EphemeralZ
 
         for contender in queue.take_new_holders():
             holder = by_path[contender.path]
-            if holder.token == zxid:
+            if holder.token == zxid:  # it acquired the lock without waiting
                 yield holder, holder.creation
             else:
                 yield holder, deleted[zxid][0].deletion

@@ -95,12 +95,14 @@ def _classify_changes(item: ItemId, changes: _ItemChanges) -> Iterator[ItemEvent
     if error_creation and error_creation.new and error_creation.new.data:
         error = error_creation.new.data.decode(errors="replace")
 
+    # A claim that ended without a release is an event of its own.
     release = None
     if claim_deletion and claim_deletion.reason is DeletionReason.RELEASED:
         release = claim_deletion
     elif claim_deletion:
         yield ItemEvent(ItemEventKind.LOST, item, claim_deletion, claim)
 
+    # At most one event describes what happened to the item itself.
     if item_creation and item_deletion:  # the item was moved
         _, directory_name = split(parent_of(item_creation.path))
         if directory_name == DEAD:

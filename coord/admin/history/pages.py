@@ -36,15 +36,21 @@ CLOCK_TOLERANCE: Final = timedelta(seconds=2)
 
 
 class Bound(NamedTuple):
-    """A moment as the server takes it: a zxid, or a time in ms."""
+    """A moment in the form that the server accepts: a zxid, or a time in ms."""
 
     zxid: int = 0
     """For a time, the last zxid before the latest jump of the cluster's time. Earlier changes have no usable times."""
 
     ms: int = 0
+    """The time in ms since 1970; 0 if the moment is a zxid."""
 
     jump: Gap | None = None
     """The latest jump of the cluster's time; None if there was no jump, or if the moment is a zxid."""
+
+    @property
+    def is_time(self) -> bool:
+        """Whether the moment is a time rather than a zxid."""
+        return self.ms != 0
 
     @property
     def gap(self) -> Gap | None:
@@ -55,11 +61,11 @@ class Bound(NamedTuple):
 
     def is_before(self, zxid: int, time: datetime) -> bool:
         """Return whether this moment is before the change with this zxid and time."""
-        return zxid > self.zxid and (not self.ms or time > from_epoch_ms(self.ms))
+        return zxid > self.zxid and (not self.is_time or time > from_epoch_ms(self.ms))
 
 
 class Selection(NamedTuple):
-    """The changes that a query reads. `path` is a path of the client."""
+    """The changes that a query reads. `path` is relative to the client's chroot."""
 
     path: str
     scope: HistoryScope
@@ -68,13 +74,13 @@ class Selection(NamedTuple):
 
 
 class Coverage(NamedTuple):
-    """The limits of a query's result. `History` describes the fields."""
+    """The ways in which a query's result is incomplete. `History` describes the fields."""
 
     gap: Gap | None = None
     is_filtered: bool = False
 
     def merged(self, other: Coverage) -> Coverage:
-        """Return the limits of a result that consists of both results."""
+        """Return the coverage of the two results combined."""
         gaps = [gap for gap in (self.gap, other.gap) if gap is not None]
         return Coverage(max(gaps, default=None), self.is_filtered or other.is_filtered)
 
@@ -86,7 +92,7 @@ class HistoryReader:
         self.client = client
         self._session = client.session
 
-    async def present(self, path: str) -> int:
+    async def read_current_zxid(self, path: str) -> int:
         """Return a zxid that covers all acknowledged writes, or without a quorum the server's last zxid."""
         await self._session.wait_connected()
         if not self._session.has_extensions:
@@ -97,7 +103,7 @@ class HistoryReader:
             await self.client.sync(path)
         return self._session.last_zxid
 
-    async def bound(self, path: str, name: str, moment: Moment, *, may_be_future: bool = False) -> Bound:
+    async def resolve_bound(self, path: str, name: str, moment: Moment, *, may_be_future: bool = False) -> Bound:
         """Convert a moment to a `Bound`. Raises `ValueError`, naming the argument `name`, if it is in the future."""
         if isinstance(moment, int):
             if moment < 0:
@@ -107,6 +113,7 @@ class HistoryReader:
         if not isinstance(moment, datetime | timedelta):
             raise wrong_type(name, moment, "a zxid (an int), a datetime or a timedelta")
 
+        # Times refer to the cluster's clock, which may differ from this machine's clock.
         status = await read_status(self._session)
         history = status.history
         now = from_epoch_ms(history.now_ms)
@@ -126,20 +133,20 @@ class HistoryReader:
         ms = max((time - EPOCH) // MILLISECOND, 1)  # 0 would mean that the bound is a zxid
         return Bound(history.jump_zxid, ms, jump)
 
-    async def period(
+    async def resolve_period(
         self, path: str, since: Moment | None, until: Moment | None
     ) -> tuple[int, Bound | None, Bound | None]:
-        """Return the present zxid, and the bounds of a period."""
-        present = await self.present(path)
-        start = None if since is None else await self.bound(path, "since", since)
-        end = None if until is None else await self.bound(path, "until", until, may_be_future=True)
+        """Return the current zxid, and the bounds for `since` and `until`. An open end has the bound None."""
+        current_zxid = await self.read_current_zxid(path)
+        start = None if since is None else await self.resolve_bound(path, "since", since)
+        end = None if until is None else await self.resolve_bound(path, "until", until, may_be_future=True)
 
         start_zxid = start.zxid if start else 0
         if end and end.jump and start_zxid < end.zxid:
             # `until` cannot be compared with the times before the jump, so the period starts at the jump.
             start = end._replace(ms=0)
             start_zxid = start.zxid
-        return max(present, start_zxid), start, end
+        return max(current_zxid, start_zxid), start, end
 
     async def read_period(
         self,
@@ -150,9 +157,9 @@ class HistoryReader:
         limit: float = inf,
     ) -> tuple[Coverage, int]:
         """Pass the changes of a period to `take`, the newest first. Return the coverage, and `History.zxid`."""
-        present, start, end = await self.period(selection.path, since, until)
+        current_zxid, start, end = await self.resolve_period(selection.path, since, until)
         until_ms = end.ms if end else 0
-        newest = end.zxid if end and not until_ms else present
+        newest = end.zxid if end and not end.is_time else current_zxid
         highest_zxid = start.zxid if start else 0
 
         def note_and_take(change: PastChange) -> None:
@@ -164,6 +171,8 @@ class HistoryReader:
             coverage = await self.read(
                 selection, note_and_take, newest=newest, since=start, until_ms=until_ms, limit=limit
             )
+
+        # The zxid at the time `until` is unknown, so the newest change that was read stands in for it.
         complete_until = highest_zxid if until_ms else newest
         return coverage, complete_until
 
@@ -186,7 +195,15 @@ class HistoryReader:
             return Coverage(since.gap)
 
         record = ReadHistoryRequest(
-            server_path, scope, only_ephemeral, newest, 0, since.zxid, since.ms, until_ms, max_data_bytes
+            server_path,
+            scope,
+            only_ephemeral,
+            before=newest,
+            skip=0,
+            since_zxid=since.zxid,
+            since_ms=since.ms,
+            until_ms=until_ms,
+            max_data_bytes=max_data_bytes,
         )
         is_filtered = False
         while True:
@@ -197,7 +214,7 @@ class HistoryReader:
                 take(_convert_change(change, session.chroot))
             limit -= len(page.changes)
 
-            if limit <= 0:
+            if limit <= 0:  # the caller wants no older changes, so a gap among them does not matter
                 return Coverage(None, is_filtered)
             if page.has_gap:
                 return Coverage(Gap(page.reaches_zxid, from_epoch_ms(page.reaches_ms)), is_filtered)
@@ -205,7 +222,7 @@ class HistoryReader:
                 return Coverage(since.gap, is_filtered)
 
             has_advanced = page.before != record.before or page.skip != record.skip
-            if not has_advanced:
+            if not has_advanced:  # the server is still reading these changes, or copying them from another member
                 await anyio.sleep(EMPTY_PAGE_PAUSE)
             record.before = page.before
             record.skip = page.skip

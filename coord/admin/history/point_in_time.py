@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
 from coord.admin.history.results import Moment, PastChange, PastZnode
-from coord.admin.history.scanning import OnStep, all_paths, is_left_out, scan
+from coord.admin.history.scanning import OnStep, all_paths, is_excluded_system_znode, scan
 from coord_protocol.errors import HistoryCompacted, NoAuth, NoNode
 from coord_protocol.extensions import HistoryScope
 from coord_protocol.paths import parent_of, split
@@ -23,20 +23,22 @@ class _Undo:
 
     def __init__(self, znodes: dict[str, PastZnode]) -> None:
         self.znodes = znodes
-        self._exact: set[str] = set()
+        self._paths_with_exact_stat: set[str] = set()
         """Paths whose `Stat` is known to count all changes of children that are still to be undone."""
 
     def undo(self, change: PastChange) -> None:
+        """Restore the znode, and its parent's child counters, to their state before `change`."""
         path = change.path
         old = change.old
-        if old is None:
+        if old is None:  # the change created the znode
             self.znodes.pop(path, None)
         elif change.type != EventType.NONE:
             self.znodes[path] = old
         elif later := self.znodes.get(path):  # the record of a new ACL has no data
             stat = old.stat._replace(data_length=later.stat.data_length)
             self.znodes[path] = PastZnode(later.data, stat, old.acl)
-        self._exact.add(path)
+        self._paths_with_exact_stat.add(path)
+
         if change.type in (EventType.CREATED, EventType.DELETED) and path != "/":
             self._undo_child_change(parent_of(path), change)
 
@@ -45,17 +47,18 @@ class _Undo:
         parent = self.znodes.get(path)
         if parent is None:
             return
-        was_missed_by_scan = path not in self._exact and change.zxid > parent.stat.pzxid
+        was_missed_by_scan = path not in self._paths_with_exact_stat and change.zxid > parent.stat.pzxid
         if was_missed_by_scan:
             return
 
         was_deletion = change.old is not None
         num_children = parent.stat.num_children + 1 if was_deletion else parent.stat.num_children - 1
         cversion = parent.stat.cversion - 1
+        # The zxid of the previous child change is unknown, so `pzxid` is only an upper bound.
         pzxid = change.zxid - 1 if cversion else parent.stat.czxid
         stat = parent.stat._replace(cversion=cversion, num_children=num_children, pzxid=pzxid)
         self.znodes[path] = parent._replace(stat=stat)
-        self._exact.add(path)
+        self._paths_with_exact_stat.add(path)
 
 
 class _Rewind:
@@ -71,7 +74,7 @@ class _Rewind:
         """Changes after `start`, the oldest first. They are undone whatever their times are."""
 
     async def fetch_recent(self) -> None:
-        """Fetch the latest changes. A long scan does this in between, because the history may be short."""
+        """Fetch the latest changes. A long scan calls this after each step, before the history drops them."""
         newest = self._reader.client.session.lineage.zxid
         changes: list[PastChange] = []
         await self._read(changes.append, newest, Bound(self._fetched_until))
@@ -115,8 +118,8 @@ async def read_znodes(
     If `needs_data` is false, a value that the history has dropped is not an error.
     """
     client = reader.client
-    present = await reader.present(path)
-    moment = Bound(present) if at is None else await reader.bound(path, "at", at)
+    present = await reader.read_current_zxid(path)
+    moment = Bound(present) if at is None else await reader.resolve_bound(path, "at", at)
     start = max(present, moment.zxid)
     scope = HistoryScope.SUBTREE if recursive else HistoryScope.ZNODE
     rewind = _Rewind(reader, Selection(path, scope), start, moment)
@@ -127,13 +130,16 @@ async def read_znodes(
             await on_step(count)
 
     with client.session.lineage.pinned(path):
+        # Scan the present, and undo the changes since the moment.
         follows = all_paths if recursive else None
         znodes = await scan(client, path, follows=follows, with_acls=with_acls, on_step=after_step)
         as_scanned = {} if recursive else dict(znodes)
         await rewind.run(_Undo(znodes).undo)
 
-        if not recursive and path in znodes and znodes[path].stat.cversion:
-            # The counters of a parent also depend on the changes of its children, whose data is not needed.
+        once_had_children = path in znodes and znodes[path].stat.cversion != 0
+        if not recursive and once_had_children:
+            # The first pass left out the children, but the znode's `Stat` counts their creations and deletions. A
+            # second pass undoes those too. It reads no data, so only its `Stat` is used.
             children = Selection(path, HistoryScope.CHILDREN, max_data_bytes=0)
             with_children = _Undo(as_scanned)
             with suppress(NoAuth):
@@ -144,7 +150,7 @@ async def read_znodes(
 
     result = {}
     for znode_path, znode in sorted(znodes.items()):
-        if not is_left_out(client, path, znode_path):
+        if not is_excluded_system_znode(client, path, znode_path):
             _require_not_dropped(znode_path, znode, needs_data=needs_data, needs_acl=with_acls)
             result[znode_path] = znode if with_acls else znode._replace(acl=None)
     return result
@@ -164,8 +170,8 @@ def _require_not_dropped(path: str, znode: PastZnode, *, needs_data: bool, needs
 async def read_children(reader: HistoryReader, path: str, at: Moment) -> list[str]:
     """Return the sorted names of a znode's children at a moment. Raises `NoNode`."""
     client = reader.client
-    present = await reader.present(path)
-    moment = await reader.bound(path, "at", at)
+    present = await reader.read_current_zxid(path)
+    moment = await reader.resolve_bound(path, "at", at)
     start = max(present, moment.zxid)
     rewind = _Rewind(reader, Selection(path, HistoryScope.CHILDREN, max_data_bytes=0), start, moment)
     names: set[str] = set()

@@ -115,9 +115,11 @@ class ClusterHistory:
         Returns one `Tenure` for each holder, with its real beginning and end even if they lie outside of the period.
         Contenders that only waited are left out.
         """
-        present, start, end = await self._reader.period(path, since, until)
+        current_zxid, start, end = await self._reader.resolve_period(path, since, until)
         with self._client.session.lineage.pinned(path):
-            return await read_tenures(self._reader, path, start=present, since=start, until=end, recursive=recursive)
+            return await read_tenures(
+                self._reader, path, current_zxid=current_zxid, since=start, until=end, recursive=recursive
+            )
 
     async def read(
         self, path: str, *, at: Moment, recursive: bool = False, with_acls: bool = False

@@ -34,11 +34,12 @@ async def scan(
 ) -> dict[str, PastZnode]:
     """Return `root` and its descendants by path; nothing if `root` does not exist.
 
-    `follows` selects descendants by their paths, and None selects no descendant. The servers' own znodes are left out,
-    unless `root` is one of them. An unreadable znode is added to `refused`, or without that list raises `NoAuth`.
+    `follows` selects descendants by path; with None, only `root` is read. The servers' own znodes are left out, unless
+    `root` is one of them. The path of an unreadable znode is appended to `refused`. If `refused` is None, the scan
+    raises `NoAuth` instead.
     """
     found: dict[str, PastZnode] = {}
-    waiting = [root]
+    unread_paths = [root]
 
     async def read(path: str) -> None:
         try:
@@ -49,19 +50,19 @@ async def scan(
             if follows and znode.stat.num_children:
                 for name in await client.get_children(path, in_pages=True):
                     child = join(path, name)
-                    if follows(child) and not is_left_out(client, root, child):
-                        waiting.append(child)
+                    if follows(child) and not is_excluded_system_znode(client, root, child):
+                        unread_paths.append(child)
             found[path] = PastZnode(znode.data, znode.stat, acl)
-        except NoNode:
+        except NoNode:  # the root does not exist, or a descendant was deleted during the scan
             return
         except NoAuth:
             if refused is None:
                 raise
             refused.append(path)
 
-    while waiting:
-        step = waiting[-STEP_ZNODES:]
-        del waiting[-STEP_ZNODES:]
+    while unread_paths:
+        step = unread_paths[-STEP_ZNODES:]
+        del unread_paths[-STEP_ZNODES:]
         await for_each(step, read)
         if on_step:
             await on_step(len(found))
@@ -73,7 +74,7 @@ def all_paths(_: str) -> bool:
     return True
 
 
-def is_left_out(client: Client, root: str, path: str) -> bool:
+def is_excluded_system_znode(client: Client, root: str, path: str) -> bool:
     """Return whether `path` is one of the servers' own znodes, and `root` is not."""
     return root == "/" and not client.session.chroot.path and is_within(path, SYSTEM_ROOT)
 

@@ -25,7 +25,7 @@ from coord_protocol.locks import parse_contender
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
 
-MAX_NAME_BYTES: Final = 4096  # of a znode's data, which is read only for the name of a contender
+MAX_NAME_BYTES: Final = 4096  # limit for a znode's data, which is read only to get the contender's name
 
 _NO_OWNER: Final = Actor(0, "", "", "")
 """Owner of a persistent znode with the name of a contender. Such a znode blocks its lock, but no client holds it."""
@@ -51,7 +51,8 @@ class EphemeralZnodes(dict[tuple[str, int], EphemeralZnode]):
         elif change.type == EventType.DELETED:
             znode.deletion = change
         elif znode.deletion and change.zxid == znode.deletion.zxid and change.new and not change.new.stat.data_length:
-            znode.is_timed_out = True  # see `loss_mark`
+            # Emptying the znode in the transaction that deletes it is how a holder reports a loss (`loss_mark`).
+            znode.is_timed_out = True
 
 
 class BusyPeriod(NamedTuple):
@@ -102,17 +103,21 @@ class BusyPeriodReader:
         self._unread_zxid = 0
         """Newest zxid whose changes have not been read."""
 
-    async def run(self, start: int) -> tuple[Coverage, int]:
-        """Return the coverage, and the zxid up to which the changes were read. `start` is the present zxid."""
+    async def run(self, current_zxid: int) -> tuple[Coverage, int]:
+        """Return the coverage, and the zxid up to which the changes were read.
+
+        `current_zxid` is the cluster's zxid just before the call.
+        """
         await self._scan()
         newest = self._client.session.lineage.zxid
-        self._unread_zxid = start
+        self._unread_zxid = current_zxid
 
-        # The changes during the scan are needed whatever their times are.
-        for zxid, since in ((newest, Bound(start)), (start, self._since)):
+        # First read all changes made during the scan, regardless of their times, and then go back to `since`.
+        for zxid, since in ((newest, Bound(current_zxid)), (current_zxid, self._since)):
             coverage = await self._reader.read(self._selection, self._add_change, newest=zxid, since=since)
             self._coverage = self._coverage.merged(coverage)
 
+        # The periods that are still open began before the oldest change that was read.
         for period in self._open.values():
             in_period = list(period.znodes.values())
             if self._since is not None:
@@ -131,6 +136,8 @@ class BusyPeriodReader:
         follows = all_paths if self._selection.scope is HistoryScope.SUBTREE else is_own_part
         present = await scan(self._client, root, follows=follows, refused=refused)
         self._coverage = self._coverage.merged(Coverage(is_filtered=bool(refused)))
+
+        # A `Stat` has only the owner's id, so look up each owner's name and address.
         owners: dict[int, Actor] = {}
 
         async def read_owner(lease_id: int) -> None:
@@ -139,6 +146,8 @@ class BusyPeriodReader:
                 owners[lease_id] = Actor(lease_id, info.kind, info.name, info.address)
 
         await for_each({znode.stat.ephemeral_owner for znode in present.values()} - {0}, read_owner)
+
+        # Each of these znodes belongs to a busy period that has not ended yet.
         for path, (data, stat, _) in present.items():
             owner = owners.get(stat.ephemeral_owner)
             if not stat.ephemeral_owner and parse_contender(path):
@@ -148,6 +157,7 @@ class BusyPeriodReader:
                 period.znodes[path, stat.czxid] = EphemeralZnode(path, owner, data or b"", stat.czxid, stat.ctime)
 
     def _add_change(self, change: PastChange) -> None:
+        """Add the next older change, and finish its busy period if the change began that period."""
         self._unread_zxid = min(self._unread_zxid, change.zxid - 1)
         if self._take_change is not None and not _is_after(change, self._until):
             self._take_change(change)
@@ -159,29 +169,35 @@ class BusyPeriodReader:
         period.znodes.add(change)
         if change.type is EventType.CREATED:
             period.creations += 1
-        if period.creations == len(period.znodes):
+
+        has_reached_beginning = period.creations == len(period.znodes)
+        if has_reached_beginning:
             del self._open[key]
             znodes = list(period.znodes.values())
             self._finish(znodes, znodes)
 
     async def _read_beginning(self, znodes: EphemeralZnodes) -> None:
         """Read the changes from before `since` that the tenures in an open period depend on."""
-        oldest: dict[Selection, int] = {}
+        oldest_tokens: dict[Selection, int] = {}
         for znode, part, grant in find_holders(znodes.values()):
             if part.recipe.kind in KINDS_WITH_CONTENDERS and not grant:
+                # The time of the grant depends on when the contenders ahead of this holder left.
                 selection = _select_ephemerals(parent_of(znode.path), HistoryScope.CHILDREN)
             elif _may_be_released(znode) and not znode.creation:
+                # The deletion was a release if its author also created the znode.
                 selection = _select_ephemerals(znode.path, HistoryScope.ZNODE)
             else:
                 continue
-            oldest[selection] = min(oldest.get(selection, znode.token), znode.token)
+            oldest_tokens[selection] = min(oldest_tokens.get(selection, znode.token), znode.token)
 
-        for selection, token in oldest.items():
+        for selection, token in oldest_tokens.items():
             coverage = await self._reader.read(selection, znodes.add, newest=self._unread_zxid, since=Bound(token - 1))
+            # These changes precede the requested period, so a gap among them is not reported.
             self._coverage = self._coverage.merged(coverage._replace(gap=None))
 
     def _finish(self, reported: list[EphemeralZnode], znodes: list[EphemeralZnode]) -> None:
         """Replay `znodes`, and pass on those that are in `reported`. The other znodes have ended before `since`."""
+        # Go back to the state at `until`: forget later deletions, and leave out later creations.
         for znode in znodes:
             if znode.deletion is not None and _is_after(znode.deletion, self._until):
                 znode.deletion = None
@@ -194,9 +210,9 @@ class BusyPeriodReader:
 
 
 async def read_tenures(
-    reader: HistoryReader, path: str, *, start: int, since: Bound | None, until: Bound | None, recursive: bool
+    reader: HistoryReader, path: str, *, current_zxid: int, since: Bound | None, until: Bound | None, recursive: bool
 ) -> History[Tenure]:
-    """Return the result of `ClusterHistory.holders`. `start` is the present zxid."""
+    """Return the result of `ClusterHistory.holders`."""
     holders: list[PastHolder] = []
 
     def take_period(period: BusyPeriod) -> None:
@@ -205,12 +221,12 @@ async def read_tenures(
                 holders.append(holder)
 
     selection = _select_ephemerals(path, HistoryScope.SUBTREE if recursive else HistoryScope.CHILDREN)
-    coverage, newest = await BusyPeriodReader(reader, selection, since=since, take_period=take_period).run(start)
+    coverage, newest = await BusyPeriodReader(reader, selection, since=since, take_period=take_period).run(current_zxid)
     holders.sort(key=lambda holder: (holder.grant.zxid if holder.grant else 0, holder.znode.token))
 
     if until is None:
         zxid = newest
-    elif until.ms:
+    elif until.is_time:  # see `History.zxid`
         zxid = max((holder.grant.zxid for holder in holders if holder.grant), default=0)
     else:
         zxid = until.zxid
@@ -232,7 +248,8 @@ def _is_holder_of(holder: PastHolder, path: str) -> bool:
     """Return whether `path` is the holder's recipe, or the item or partition that it holds."""
     if holder.part.recipe.path == path:
         return True
-    return holder.part.recipe.path != holder.znode.path and parent_of(holder.znode.path) == path
+    is_plain_znode = holder.part.recipe.path == holder.znode.path
+    return not is_plain_znode and parent_of(holder.znode.path) == path
 
 
 def _is_after(change: PastChange, until: Bound | None) -> bool:
@@ -250,7 +267,10 @@ def _begins_after(holder: PastHolder, until: Bound | None) -> bool:
 
 
 def _may_be_released(znode: EphemeralZnode) -> bool:
-    """Return whether a client has deleted a lease's znode. The server does not know which session holds a lease."""
+    """Return whether the deletion of a lease's znode may really have been a release.
+
+    The server does not know which session holds a lease, so it records a plain deletion even if the holder made it.
+    """
     deletion = znode.deletion
     return znode.owner.kind == "lease" and deletion is not None and deletion.reason == DeletionReason.DELETED
 
@@ -263,7 +283,7 @@ def make_tenure(holder: PastHolder) -> Tenure:
     if grant is not None:
         since = grant.time
     elif part.recipe.kind in KINDS_WITH_CONTENDERS:
-        since = None
+        since = None  # it may have waited, and its grant is unknown
     else:
         since = joined
 
@@ -286,7 +306,11 @@ def make_tenure(holder: PastHolder) -> Tenure:
 
 
 def _find_reason(znode: EphemeralZnode, *, is_plain: bool) -> DeletionReason | None:
-    """Return why a tenure has ended, which the server's reason for the deletion tells only in part."""
+    """Return why a tenure ended, or None while it lasts.
+
+    This refines the server's reason in two cases. A lease's znode that its creator deleted was released, and a recipe's
+    znode that was released with a loss mark timed out.
+    """
     if znode.deletion is None:
         return None
     reason = znode.deletion.reason

@@ -138,7 +138,7 @@ class LoadSession:
 
     batches: deque[SentBatch] = field(default_factory=deque)
     """Outstanding operations, in the order in which they were sent."""
-    rest: bytes = b""
+    partial_reply: bytes = b""
     """The first part of a reply that is not complete yet."""
     unsent: bytes = b""
     """Bytes of requests that the socket has not accepted yet."""
@@ -198,15 +198,15 @@ class Load:
             LoadSession(number, workload.requests(number), number % len(addresses)) for number in range(sessions)
         ]
         self._requests_per_operation = workload.requests_per_operation
-        self._is_single = outstanding == 1 and workload.requests_per_operation == 1
+        self._has_one_outstanding = outstanding == 1 and workload.requests_per_operation == 1
         """Whether each session has at most one outstanding request, so that `_poll` can use its fast path."""
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         """Receive buffer shared by all sessions: allocating one for each recv would cost more than the recv."""
         self._by_file: dict[int, LoadSession] = {}
         self._poller = open_poller()
-        self._starting = 0
+        self._connecting_count = 0
         """Number of sessions in the states CONNECTING, SECURING and GREETING."""
-        self._ready = 0
+        self._ready_count = 0
         """Number of sessions in the state READY."""
         self._is_issuing = False
         self._last_success = 0
@@ -241,9 +241,9 @@ class Load:
             self._poller.close()
 
     def _run(self, warmup: float, duration: float, meter: Meter, actions: Sequence[Action]) -> LoadResult:
-        while self._ready < len(self._sessions):
-            next_tick = self._tick(time.perf_counter_ns())
-            self._poll(next_tick)
+        while self._ready_count < len(self._sessions):
+            next_check = self._advance_connections(time.perf_counter_ns())
+            self._poll(next_check)
 
         self._is_issuing = True
         for session in self._sessions:
@@ -289,8 +289,8 @@ class Load:
     def _poll_until(self, deadline: int) -> None:
         now = time.perf_counter_ns()
         while now < deadline:
-            next_tick = self._tick(now)
-            self._poll(min(deadline, next_tick))
+            next_check = self._advance_connections(now)
+            self._poll(min(deadline, next_check))
             now = time.perf_counter_ns()
 
     def _poll(self, deadline: int) -> None:
@@ -309,14 +309,14 @@ class Load:
         measured = self._measured
         fine = measured.latencies.fine
         ready = LoadSessionState.READY
-        fast_path_event = READ if self._is_single and self._is_issuing else 0
+        fast_path_event = READ if self._has_one_outstanding and self._is_issuing else 0
 
         for file, event in self._poller.poll(max(0.0, (deadline - clock()) / SECOND_NS)):
             session = by_file.get(file)
             if session is None or (connection := session.connection) is None:
                 continue
             try:
-                if event != fast_path_event or session.state is not ready or session.rest or session.unsent:
+                if event != fast_path_event or session.state is not ready or session.partial_reply or session.unsent:
                     self._on_event(session, event)
                     continue
 
@@ -359,22 +359,22 @@ class Load:
             except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
                 continue  # a TLS record is not complete; the poller reports the socket again
             except (OSError, EOFError) as error:
-                self._on_loss(session, error)
+                self._on_connection_lost(session, error)
 
     def _on_event(self, session: LoadSession, event: int) -> None:
         if session.state is LoadSessionState.READY:
             if event & WRITE:
-                self._send_rest(session)
+                self._send_unsent(session)
             if event != WRITE:
                 assert session.connection is not None
                 # An incomplete reply goes to the start of the buffer, and the new bytes follow it.
                 free_space = self._buffer
-                rest_size = len(session.rest)
-                if rest_size:
-                    free_space[:rest_size] = session.rest
-                    free_space = free_space[rest_size:]
+                partial_size = len(session.partial_reply)
+                if partial_size:
+                    free_space[:partial_size] = session.partial_reply
+                    free_space = free_space[partial_size:]
                 received = session.connection.recv_into(free_space)
-                self._on_replies(session, rest_size + received, time.perf_counter_ns())
+                self._on_replies(session, partial_size + received, time.perf_counter_ns())
         elif session.state is LoadSessionState.CONNECTING:
             self._on_connected(session)
         elif session.state is LoadSessionState.SECURING:
@@ -384,9 +384,10 @@ class Load:
 
     def _on_replies(self, session: LoadSession, size: int, now: int) -> None:
         """Check and count the replies in the first `size` bytes of the buffer, and send as many new requests."""
-        if size == len(session.rest):  # nothing was received, so the server has closed the connection
+        if size == len(session.partial_reply):  # nothing was received, so the server has closed the connection
             raise EOFError
 
+        # Check each complete reply, and keep a partial one for the next call.
         data = self._buffer
         offset = 0
         last_zxid = session.zxid
@@ -409,9 +410,10 @@ class Load:
             if code:
                 failed += 1
                 self._measured.errors[code] += 1
-        session.rest = bytes(data[offset:size]) if offset < size else b""
+        session.partial_reply = bytes(data[offset:size]) if offset < size else b""
         session.zxid = last_zxid
 
+        # An operation may consist of several requests, and is done when the last one is answered.
         done_before = session.awaited_xid // self._requests_per_operation
         done = awaited_xid // self._requests_per_operation - done_before
         session.awaited_xid = awaited_xid
@@ -426,6 +428,9 @@ class Load:
         if failed < done:
             self._note_gap(now)
             self._last_success = now
+
+        # Match the operations to their batches, oldest first. Failures are assigned to the oldest operations, and get
+        # no latency.
         while done:
             batch = session.batches[0]
             answered = min(batch.unanswered, done)
@@ -464,7 +469,7 @@ class Load:
             session.unsent = data[sent:]
             self._poller.modify(session.connection, READ | WRITE)
 
-    def _send_rest(self, session: LoadSession) -> None:
+    def _send_unsent(self, session: LoadSession) -> None:
         assert session.connection is not None
         sent = session.connection.send(session.unsent)
         session.unsent = session.unsent[sent:]
@@ -477,9 +482,9 @@ class Load:
             self._measured.longest_gap_ns = now - self._last_success
             self._gap_started_ns = self._last_success
 
-    def _tick(self, now: int) -> int:
+    def _advance_connections(self, now: int) -> int:
         """Connect waiting sessions, abort connection attempts that have timed out, and return when to call again."""
-        if self._ready == len(self._sessions):
+        if self._ready_count == len(self._sessions):
             return now + SECOND_NS
         for session in self._sessions:
             if session.state is LoadSessionState.READY or now < session.deadline:
@@ -487,10 +492,10 @@ class Load:
             try:
                 if session.state is not LoadSessionState.WAITING:
                     raise TimeoutError(errno.ETIMEDOUT, os.strerror(errno.ETIMEDOUT))
-                if self._starting < CONNECTS_AT_ONCE:
+                if self._connecting_count < CONNECTS_AT_ONCE:
                     self._connect(session, now)
             except OSError as error:
-                self._on_loss(session, error)
+                self._on_connection_lost(session, error)
         return now + RECONNECT_NS // 10
 
     def _connect(self, session: LoadSession, now: int) -> None:
@@ -502,7 +507,7 @@ class Load:
         timeout = FAILOVER_TIMEOUT_NS if self._survives_loss else CONNECT_TIMEOUT_NS
         session.state = LoadSessionState.CONNECTING
         session.deadline = now + timeout
-        self._starting += 1
+        self._connecting_count += 1
         self._by_file[session.connection.fileno()] = session
         self._poller.register(session.connection, READ | WRITE)
 
@@ -539,22 +544,23 @@ class Load:
         session.connection.send(frame(hello.encode()))
 
     def _on_greeting(self, session: LoadSession) -> None:
+        """Read the reply to the session handshake. Once it is complete, send the credentials and join the load."""
         assert session.connection is not None
         data = session.connection.recv(GREETING_BYTES)
         if not data:
             raise EOFError
-        session.rest += data
-        if len(session.rest) < LENGTH.size:
+        session.partial_reply += data
+        if len(session.partial_reply) < LENGTH.size:
             return
-        (length,) = LENGTH.unpack_from(session.rest)
-        if len(session.rest) < LENGTH.size + length:
+        (length,) = LENGTH.unpack_from(session.partial_reply)
+        if len(session.partial_reply) < LENGTH.size + length:
             return
 
         try:
-            answer = ConnectResponse.decode(session.rest, LENGTH.size)
+            answer = ConnectResponse.decode(session.partial_reply, LENGTH.size)
         except CoordError:
             raise OSError(errno.EPROTO, "it does not speak ZooKeeper's protocol") from None
-        session.rest = b""
+        session.partial_reply = b""
         if answer.timeout_ms <= 0:  # the session has expired, so the next connection asks for a new one
             self._measured.expired += 1
             session.session_id = 0
@@ -565,8 +571,8 @@ class Load:
         session.session_id = answer.session_id
         session.password = answer.password or b""
         session.state = LoadSessionState.READY
-        self._starting -= 1
-        self._ready += 1
+        self._connecting_count -= 1
+        self._ready_count += 1
 
         for scheme, secret in self._access.credentials:
             header = REQUEST_HEADER.pack(AUTH_XID, OpCode.AUTH)
@@ -575,7 +581,7 @@ class Load:
         if self._is_issuing:
             self._issue(session, self._outstanding)
 
-    def _on_loss(self, session: LoadSession, error: OSError | EOFError) -> None:
+    def _on_connection_lost(self, session: LoadSession, error: OSError | EOFError) -> None:
         """Close the connection. Raises `LoadError`, or schedules a reconnect if the load survives losses."""
         if not self._survives_loss:
             raise LoadError(self._explain(session, error)) from None
@@ -589,15 +595,15 @@ class Load:
             session.connection = None
 
         if session.state is LoadSessionState.READY:
-            self._ready -= 1
+            self._ready_count -= 1
             self._measured.reconnects += 1
         elif session.state is not LoadSessionState.WAITING:
-            self._starting -= 1
+            self._connecting_count -= 1
 
         # Give up the outstanding operations, and continue with the first xid of the next operation.
         self._measured.lost += sum(batch.unanswered for batch in session.batches)
         session.batches.clear()
-        session.rest = b""
+        session.partial_reply = b""
         session.unsent = b""
         started = math.ceil(session.next_xid / self._requests_per_operation)
         session.next_xid = started * self._requests_per_operation
@@ -641,6 +647,7 @@ class Load:
                 except OSError:
                     continue  # the session will expire
 
+        # Give the servers a moment to close the connections.
         deadline = time.perf_counter_ns() + SECOND_NS
         for connection in waiting:
             try:

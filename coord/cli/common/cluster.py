@@ -56,7 +56,7 @@ DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short en
 ELECTION_POLL: Final = 0.05  # seconds; one heartbeat
 STATUS_TIMEOUT: Final = 2.0  # seconds to connect to one server, again for an election, and again for its status
 DIAGNOSIS_TIMEOUT: Final = 1.0  # seconds to wait for a status that explains an error; it takes a few milliseconds
-PATIENCE: Final = 10.0  # seconds between the checks of the cluster while a command runs; an election takes far less
+WAIT_REPORT_INTERVAL: Final = 10.0  # seconds between checks of why a command waits; an election takes far less
 
 T = TypeVar("T")
 Work = Callable[[Client], Awaitable[T]]
@@ -136,7 +136,7 @@ class ClusterOptions:
     because other clients decide how long a list is."""
 
     needs_quorum: bool = field(default=True, kw_only=True)
-    """Whether `read`, `write` and `follow` use only servers that have a quorum."""
+    """Whether `read`, `write` and `run` use only servers that have a quorum."""
 
     default_acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
     tls: Renewable[SSLContext] | None = None
@@ -145,14 +145,14 @@ class ClusterOptions:
     password."""
 
     session: SharedSession | None = None
-    """Open session that `read`, `write` and `follow` use; None outside of `coord shell`."""
+    """Open session that `read`, `write` and `run` use; None outside of `coord shell`."""
 
-    named: tuple[Address, ...] = ()
+    named_addresses: tuple[Address, ...] = ()
     """In the result of `at`: the addresses that the user has given. Any other address was learned from a server, and is
     not trusted without a check. Empty in the original options."""
 
     cluster_ids: set[str] = field(default_factory=set, compare=False)
-    """Cluster ids that the `named` servers have reported. All results of `at` share this set."""
+    """Cluster ids that the servers at `named_addresses` have reported. All results of `at` share this set."""
 
     @property
     def addresses(self) -> list[Address]:
@@ -162,6 +162,11 @@ class ClusterOptions:
     def chroot(self) -> str:
         """Path to which all znode paths are relative, or "" if `servers` has no chroot."""
         return parse_hosts(self.servers)[1]
+
+    @property
+    def is_in_shell(self) -> bool:
+        """Whether the command runs inside `coord shell`."""
+        return self.session is not None
 
     @property
     def logins(self) -> tuple[tuple[str, str], ...]:
@@ -174,21 +179,25 @@ class ClusterOptions:
 
     def at(self, *addresses: Address, chroot: str = "") -> "ClusterOptions":
         """Return the options for a separate session with one of these servers, by default without a chroot."""
-        named = self.named or tuple(self.addresses)
+        named = self.named_addresses or tuple(self.addresses)
         servers = ",".join(map(str, addresses)) + chroot
-        return replace(self, servers=servers, session=None, named=named)
+        return replace(self, servers=servers, session=None, named_addresses=named)
 
     @asynccontextmanager
     async def connect(self, **options: Any) -> AsyncIterator[Client]:
-        """Open a new session. `options` are passed to `open_client`."""
+        """Open a new session. `options` are passed to `open_client`.
+
+        A server whose address the user did not give gets the user's passwords only after `_trust_if_same_cluster` has
+        checked it. If connecting times out because the cluster has no leader, the `OperationTimeout` says so.
+        """
         options.setdefault("default_acl", self.default_acl)
         options.setdefault("prefer_near", False)  # a move would show as an interruption, for example in `watch`
         if self.list_timeout is None:  # the user's --timeout includes the look-ups
             options.setdefault("look_up_timeout", LOOK_UP_TIMEOUT)
-        if self.timeout > DEFAULT_TIMEOUT and not self.named:
+        if self.timeout > DEFAULT_TIMEOUT and not self.named_addresses:
             options.setdefault("observer", _report_search)
 
-        is_learned = bool(self.named) and not set(self.addresses).issubset(self.named)
+        is_learned = bool(self.named_addresses) and not set(self.addresses).issubset(self.named_addresses)
         # A server at a learned address gets only the SASL logins at first. They send no password, and the server may
         # require a login before it reports its cluster id.
         all_credentials = self.renewable_auth or self.auth
@@ -204,7 +213,8 @@ class ClusterOptions:
 
             if is_learned:
                 await self._trust_if_same_cluster(client)
-            elif (self.named and self.auth) or self.logins:
+            elif (self.named_addresses and self.auth) or self.logins:
+                # A later connection to a learned address needs this id to decide whether to use the credentials.
                 await self._remember_cluster_id(client)
             yield client
 
@@ -227,7 +237,7 @@ class ClusterOptions:
         """
         status = await Admin(client).status()
         advertised = {member.client for member in status.members.values()}
-        lists_named_server = any(str(address) in advertised for address in self.named)
+        lists_named_server = any(str(address) in advertised for address in self.named_addresses)
         client.session.may_use_operator_socket = lists_named_server
 
         if status.cluster_id in self.cluster_ids:
@@ -266,8 +276,8 @@ class ClusterOptions:
         """
         with errors_as_exit_codes():
             work = self._with_timeout(work, is_list=is_list)
-            work = partial(self._run_with_report, work)
-            return self._run(work, path=path)
+            work = partial(self._run_reporting_trouble, work)
+            return self._run_in_session(work, path=path)
 
     def write(self, work: Work[T], *, is_list: bool = False) -> T:
         """Like `read`, but for work that writes.
@@ -275,20 +285,20 @@ class ClusterOptions:
         The history names the user as the author, and the message of a connection error says whether the work may have
         had an effect.
         """
-        return self.follow(self._with_timeout(work, is_list=is_list), writes=True)
+        return self.run(self._with_timeout(work, is_list=is_list), writes=True)
 
-    def follow(self, work: Work[T], *, writes: bool = False, reports_waits: bool = False) -> T:
+    def run(self, work: Work[T], *, writes: bool = False, reports_waits: bool = False) -> T:
         """Like `read`, or with `writes` like `write`, but the work has no timeout. Finding a server still has one.
 
         `reports_waits`: the work itself tells the user what it waits for.
         """
         if not reports_waits:
-            work = partial(self._run_with_report, work)
+            work = partial(self._run_reporting_trouble, work)
 
         with errors_as_exit_codes(writes=writes):
             if not writes:
-                return self._run(work)
-            return self._run(partial(_run_with_unknown_outcome, work), author=_get_author_name())
+                return self._run_in_session(work)
+            return self._run_in_session(partial(_run_with_unknown_outcome, work), author=_get_author_name())
 
     def _with_timeout(self, work: Work[T], *, is_list: bool) -> Work[T]:
         async def work_with_timeout(client: Client) -> T:
@@ -298,7 +308,7 @@ class ClusterOptions:
 
         return work_with_timeout
 
-    async def _run_with_report(self, work: Work[T], client: Client) -> T:
+    async def _run_reporting_trouble(self, work: Work[T], client: Client) -> T:
         async with self.reporting_trouble(client):
             return await work(client)
 
@@ -312,7 +322,7 @@ class ClusterOptions:
         async def report() -> None:
             lines: list[str] = []
             while not lines:
-                await anyio.sleep(PATIENCE)
+                await anyio.sleep(WAIT_REPORT_INTERVAL)
                 lines = await self._describe_trouble(client, only_outages=only_outages)
             click.echo("waiting: " + "\n".join(map(printable, lines)), err=True)
 
@@ -339,7 +349,7 @@ class ClusterOptions:
             return []
         return diagnosis.lines()
 
-    def _run(self, work: Work[T], *, path: str | None = None, author: str | None = None) -> T:
+    def _run_in_session(self, work: Work[T], *, path: str | None = None, author: str | None = None) -> T:
         """Run `work` in the session of `coord shell`, or else in a new session."""
         work = partial(_run_with_suggestion, work)
         if self.session is not None:
@@ -347,9 +357,14 @@ class ClusterOptions:
         return anyio.run(self._run_in_new_session, work, path, author, backend="trio")
 
     async def _run_in_new_session(self, work: Work[T], path: str | None, author: str | None) -> T:
+        """Open a session, and run `work` in it.
+
+        If `path` is given, the first attempt accepts any server. A second session is opened only if that server has no
+        quorum and `path` is not in a CRDT subtree.
+        """
         if path is not None:
             async with self.connect(connect_timeout=self.timeout, read_only=True) as client:
-                if await _may_read(client, path, self.timeout):
+                if await _prepare_to_read(client, path, self.timeout):
                     return await work(client)
         async with self.connect(connect_timeout=self.timeout, read_only=not self.needs_quorum, name=author) as client:
             return await work(client)
@@ -431,8 +446,11 @@ async def _await_election(client: Client, timeout: float) -> None:
             await anyio.sleep(ELECTION_POLL)
 
 
-async def _may_read(client: Client, path: str, timeout: float) -> bool:
-    """Return whether the client's server may answer reads of `path`. Only CRDT subtrees need no quorum."""
+async def _prepare_to_read(client: Client, path: str, timeout: float) -> bool:
+    """Return whether the client's server may answer reads of `path`. Only CRDT subtrees need no quorum.
+
+    If the server has a quorum, this also restricts the session to such servers from now on.
+    """
     if not client.is_read_only:
         client.session.require_quorum()  # plain reads must not become stale after a reconnection
         return True
@@ -490,7 +508,7 @@ def connection_options(command: Callable[..., T]) -> Callable[..., T]:
 
 
 def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add the options of `connection_options` and --timeout to a command that reads, writes or follows."""
+    """Add the options of `connection_options` and --timeout to a command that uses `read`, `write` or `run`."""
 
     @connection_options
     @click.option(

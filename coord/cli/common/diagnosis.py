@@ -73,7 +73,7 @@ def diagnose(statuses: Sequence[ServerStatus]) -> Diagnosis:
             remedies=("check its --join, and announce it at the cluster with `coord member add`",),
         )
 
-    has_majority = cluster.margin(cluster.running) >= 0
+    has_majority = cluster.spare_votes(cluster.running) >= 0
     if has_majority and cluster.leader is not None:
         return _diagnose_with_leader(cluster)
     return _diagnose_without_leader(cluster)
@@ -107,7 +107,7 @@ def compute_lag(status: ServerStatus, statuses: Iterable[ServerStatus]) -> int:
     return max(other.commit_index for other in statuses) - status.applied_index
 
 
-def describe_avoiding(statuses: Collection[ServerStatus]) -> list[str]:
+def describe_leadership_avoidance(statuses: Collection[ServerStatus]) -> list[str]:
     """Return a line for each member that avoids the leadership, according to the most recent of `statuses`."""
     newest = max(statuses, key=lambda status: status.applied_index, default=None)
     if newest is None:
@@ -157,6 +157,8 @@ class _Cluster:
         self.hung = {status.member for status in statuses if status.hung_disk_s} & self.voters
         self.full = {status.member for status in statuses if status.is_disk_full}
 
+        # A member is running if it has answered this command, has a link to a server that has, or has refused such a
+        # link.
         reports = [report for status in statuses for report in status.members.items()]
         self.linked = {number for number, member in reports if member.is_linked}
         refusing = {number for number, member in reports if member.link_problem in _PROBLEMS_OF_RUNNING_MEMBERS}
@@ -174,13 +176,13 @@ class _Cluster:
         is_leader = status.member == self.leader
         return has_joined, is_leader, status.term, status.last_index
 
-    def margin(self, members: Collection[int]) -> int:
-        """Return by how many voters `members` exceed a quorum; a negative number if they are no quorum."""
-        return min(_margin(voters, members) for voters in self.voter_sets)
+    def spare_votes(self, members: Collection[int]) -> int:
+        """Return by how many voters `members` exceed a quorum; a negative number if they are not a quorum."""
+        return min(_spare_votes(voters, members) for voters in self.voter_sets)
 
     def describe_running(self) -> str:
-        """Return a text such as "1 of 3 members runs", for the set of voters that has the lowest margin."""
-        voters = min(self.voter_sets, key=lambda voters: _margin(voters, self.running))
+        """Return a text such as "1 of 3 members runs", for the set of voters that has the fewest spare votes."""
+        voters = min(self.voter_sets, key=lambda voters: _spare_votes(voters, self.running))
         count = len(voters & self.running)
         noun = "member" if len(voters) == 1 else "members"
         verb = "runs" if count == 1 else "run"
@@ -243,7 +245,7 @@ class _Cluster:
 def _diagnose_with_leader(cluster: _Cluster) -> Diagnosis:
     following = {member for member in cluster.voters if cluster.follows_leader(member)}
     healthy = following - cluster.recovering - cluster.hung - cluster.full
-    tolerated = max(cluster.margin(healthy), 0)
+    tolerated = max(cluster.spare_votes(healthy), 0)
 
     remedies = []
     if stopped := cluster.voters - cluster.running:
@@ -256,7 +258,7 @@ def _diagnose_with_leader(cluster: _Cluster) -> Diagnosis:
     if cluster.recovering:
         remedies.append(f"stop no other member until the leader has restored {_format_members(cluster.recovering)}")
 
-    if cluster.margin(cluster.voters - cluster.full) < 0:
+    if cluster.spare_votes(cluster.voters - cluster.full) < 0:
         outlook = "writes that need space are refused"
     elif tolerated == 0:
         outlook = "the cluster tolerates no further failure"
@@ -271,7 +273,7 @@ def _diagnose_with_leader(cluster: _Cluster) -> Diagnosis:
 
 
 def _diagnose_without_leader(cluster: _Cluster) -> Diagnosis:
-    if cluster.margin(cluster.running) < 0:
+    if cluster.spare_votes(cluster.running) < 0:
         summary = f"quorum lost: {cluster.describe_running()}"
     else:
         summary = f"no leader: {cluster.describe_running()}, but none is elected"
@@ -288,18 +290,20 @@ def _advise_on_election(cluster: _Cluster) -> list[str]:
     if any(describe_link_problems(status).keys() & cluster.running for status in statuses):
         remedies.append("repair the links between the running members; each line with 'has no link' has the reason")
 
+    # A new cluster needs all its members. An existing cluster needs only a quorum of members that have their data.
     stopped = cluster.voters - cluster.running
     intact = cluster.running - cluster.recovering
     is_new_cluster = not any(status.last_index for status in statuses)
     if stopped and is_new_cluster:
         remedies.append(f"start {_format_members(stopped)}: founding a cluster needs all initial members")
         remedies.append("in a new cluster, give each member the same --members, and its own --id")
-    elif stopped and cluster.margin(intact) < 0:
+    elif stopped and cluster.spare_votes(intact) < 0:
         remedies.append(_advise_on_starting(cluster, stopped))
         remedies.append(f"only if a majority is permanently lost: {_RECOVERY_ADVICE}")
     if remedies:
         return remedies
 
+    # Neither broken links nor stopped members explain why there is no leader.
     if 2 * len(cluster.recovering) > len(cluster.voters):
         return [f"most members have lost data: restore a backup with `coord restore`, or {_RECOVERY_ADVICE}"]
     return [
@@ -310,14 +314,14 @@ def _advise_on_election(cluster: _Cluster) -> list[str]:
 
 def _advise_on_starting(cluster: _Cluster, stopped: set[int]) -> str:
     """Return the advice to start the `stopped` voters, or only as many of them as a quorum needs."""
-    missing_votes = -cluster.margin(cluster.running)
+    missing_votes = -cluster.spare_votes(cluster.running)
     are_interchangeable = not cluster.recovering and not cluster.newest.outgoing_voters
     if are_interchangeable and 0 < missing_votes < len(stopped):
         return f"start at least {missing_votes} of {_format_members(stopped)}"
     return f"start {_format_members(stopped)}"
 
 
-def _margin(voters: set[int], members: Collection[int]) -> int:
+def _spare_votes(voters: set[int], members: Collection[int]) -> int:
     quorum_size = len(voters) // 2 + 1
     return len(voters.intersection(members)) - quorum_size
 

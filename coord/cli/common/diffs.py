@@ -9,7 +9,7 @@ from coord.admin import PastChange, PastZnode
 from coord_client import EventType
 
 MAX_COMPARISONS: Final = 1_000_000
-"""Comparisons of lines in one diff: about 0.2 s. The parts that remain are shown as removed and added as a whole."""
+"""Limit for line comparisons in one diff (about 0.2 s). Beyond it, whole blocks are shown as removed and added."""
 
 
 class _BoundedMatcher(SequenceMatcher[str]):
@@ -27,14 +27,14 @@ class _BoundedMatcher(SequenceMatcher[str]):
         total_cost = self._costs[-1] if ahi is None else self._costs[ahi]
         cost = total_cost - self._costs[alo]
         if cost > self._comparisons_left:
-            return Match(alo, blo, 0)
+            return Match(alo, blo, size=0)  # report that nothing matches, without searching
         self._comparisons_left -= cost
         return super().find_longest_match(alo, ahi, blo, bhi)
 
 
 def format_diff(change: PastChange, max_bytes: int, max_lines: int) -> Iterator[str]:
     """Yield up to `max_lines` lines of a past change's diff. For a value above `max_bytes`, yield only the sizes."""
-    if change.type is EventType.NONE:
+    if change.type is EventType.NONE:  # an ACL change has no data
         return
 
     old_size = change.old.stat.data_length if change.old else 0

@@ -22,7 +22,8 @@ def format_item_cells(item: ListedItem) -> tuple[str, ...]:
     ('item-100-0000000007', 'held for 1m15s', '1m30s', '2', 'w1', 'Oh\\n', '\\xff')
     """
     info = item.info
-    if info.is_hidden and not (info.age_ms or info.attempts):
+    has_metadata = bool(info.age_ms or info.attempts)
+    if info.is_hidden and not has_metadata:
         return info.name, item.state, "", "", "", "", "(hidden by its ACL)"
 
     data_start = info.data or b""

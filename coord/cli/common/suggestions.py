@@ -19,12 +19,15 @@ async def find_similar_path(client: Client, path: str) -> str | None:
     """Return an existing path that is similar to `path`, or to an ancestor of `path`; None if no name is similar."""
     if not is_valid_path(path):  # such as the prefix of a sequential znode
         return None
+
     similar = None
     with anyio.move_on_after(SUGGESTION_TIMEOUT), suppress(CoordError):
+        # Find the deepest ancestor that exists.
         parent = path
         while await client.exists(parent) is None and parent != "/":
             parent = parent_of(parent)
 
+        # From there, correct one path component at a time.
         missing_names = [name for name in path.removeprefix(parent).split("/") if name]
         for name in missing_names:
             child = await _find_similar_child(client, parent, name)

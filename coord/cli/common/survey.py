@@ -65,11 +65,11 @@ async def ask_cluster(addresses: Sequence[Address], read_status: StatusReader) -
     """Ask the servers at `addresses`, and then the other members that they know. Return the answers in that order."""
     first_answers = await _ask_servers(addresses, read_status)
     cluster_id = find_main_cluster_id(collect_statuses(first_answers))
-    answers = [check_cluster(answer, cluster_id) for answer in first_answers]
+    answers = [flag_other_cluster(answer, cluster_id) for answer in first_answers]
 
     other_addresses = find_members_to_ask(collect_statuses(answers), addresses)
     other_answers = await _ask_servers(other_addresses, read_status)
-    answers += [check_cluster(answer, cluster_id) for answer in other_answers]
+    answers += [flag_other_cluster(answer, cluster_id) for answer in other_answers]
     return _mark_former_members(answers, addresses)
 
 
@@ -148,8 +148,8 @@ def find_main_cluster_id(statuses: Sequence[ServerStatus]) -> str | None:
     return winner.cluster_id
 
 
-def check_cluster(answer: StatusAnswer, cluster_id: str | None) -> StatusAnswer:
-    """Return `answer`, or a problem in its place if the server belongs to another cluster than `cluster_id`.
+def flag_other_cluster(answer: StatusAnswer, cluster_id: str | None) -> StatusAnswer:
+    """Return `answer`, or a problem in its place if the server does not belong to the cluster `cluster_id`.
 
     The terms, indexes and members of two clusters cannot be compared.
     """

@@ -34,12 +34,13 @@ def parse_moment(text: str) -> TypedMoment:
     """
     if is_zxid(text):
         return parse_zxid(text)
+
     iso = re.sub(" UTC$", "Z", text)
     with suppress(ValueError, OverflowError):
         if _is_time_of_day(iso):
             has_two_digit_hour = iso[2] == ":"
             return time.fromisoformat(iso if has_two_digit_hour else f"0{iso}")
-        if iso[-1:].isalpha():
+        if iso[-1:].isalpha():  # the unit of a duration, or the "Z" of a date and time
             with suppress(ValueError):
                 return timedelta(seconds=parse_duration(iso.removesuffix(" ago")))
         return datetime.fromisoformat(iso)
@@ -53,6 +54,7 @@ def resolve_time(moment: datetime | time | timedelta, now: datetime) -> datetime
     """
     if isinstance(moment, timedelta):
         return now - moment
+
     latest = now + CLOCK_TOLERANCE  # the time may have been printed from another member's estimate
     if isinstance(moment, time):
         today = latest.astimezone(moment.tzinfo).date()
@@ -75,10 +77,12 @@ at_option: Final = click.option("--at", type=moment_type, help=f"Read the state 
 
 
 @overload
-async def resolve(client: Client, path: str, option: str, moment: TypedMoment) -> int | datetime: ...
+async def resolve_moment(client: Client, path: str, option: str, moment: TypedMoment) -> int | datetime: ...
 @overload
-async def resolve(client: Client, path: str, option: str, moment: TypedMoment | None) -> int | datetime | None: ...
-async def resolve(client: Client, path: str, option: str, moment: TypedMoment | None) -> int | datetime | None:
+async def resolve_moment(
+    client: Client, path: str, option: str, moment: TypedMoment | None
+) -> int | datetime | None: ...
+async def resolve_moment(client: Client, path: str, option: str, moment: TypedMoment | None) -> int | datetime | None:
     """Return the zxid or the time for the value of an option. Print it on stderr if the user may have meant another.
 
     Raises `Failure` for a moment in the future. `path`: the znode whose past the command reads.
@@ -86,8 +90,9 @@ async def resolve(client: Client, path: str, option: str, moment: TypedMoment | 
     if moment is None:
         return None
     found = await _convert_to_zxid_or_time(client, option, moment)
+    # The bound itself is not needed; resolving it checks that the moment is valid.
     with checking_arguments():
-        await HistoryReader(client).bound(path, option, found, may_be_future=option == "--until")
+        await HistoryReader(client).resolve_bound(path, option, found, may_be_future=option == "--until")
     return found
 
 
@@ -126,7 +131,7 @@ async def read_past(
     client: Client, path: str, at: TypedMoment, *, recursive: bool = False, needs_data: bool = False
 ) -> dict[str, PastZnode]:
     """Return a znode or a subtree as it was at a moment. Raises `Failure` if `path` did not exist."""
-    moment = await resolve(client, path, "--at", at)
+    moment = await resolve_moment(client, path, "--at", at)
     znodes = await read_znodes(
         HistoryReader(client), path, moment, recursive=recursive, with_acls=False, needs_data=needs_data
     )

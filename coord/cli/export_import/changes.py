@@ -106,6 +106,7 @@ def find_deletions(stored: Mapping[str, StoredZnode], desired: Mapping[str, Cont
     """
     deletions = []
     in_use = set()
+    # Children come first, so each znode that stays can mark its parent as in use.
     for path in sorted(stored.keys() - desired.keys(), key=tree_order, reverse=True):
         if stored[path].stat.ephemeral_owner or path in in_use:
             in_use.add(parent_of(path))

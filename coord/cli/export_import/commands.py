@@ -11,7 +11,7 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, json_optio
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.progress import Tally, progress_bar
-from coord.cli.common.time_options import TypedMoment, at_option, did_not_exist, resolve
+from coord.cli.common.time_options import TypedMoment, at_option, did_not_exist, resolve_moment
 from coord.cli.common.znode_paths import path_argument, znode_path
 from coord.cli.export_import.changes import Difference, find_changes, find_deletions, format_change
 from coord.cli.export_import.crdts import add_crdt_writes
@@ -58,7 +58,7 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
     tally = Tally()
 
     async def read(client: Client) -> dict[str, StoredZnode]:
-        moment = await resolve(client, path, "--at", at)
+        moment = await resolve_moment(client, path, "--at", at)
         found = await read_moment(client, path, tally, with_acls=acls, at=moment)
         if not found:
             raise NoNode(path) if at is None else did_not_exist(path)
@@ -162,7 +162,7 @@ class _Comparison(NamedTuple):
 def _compare_and_write(
     cluster: ClusterOptions, root: str, desired: dict[str, Content], *, prune: bool, live: bool
 ) -> _Comparison:
-    """Find the changes and write them. With `live`, start again if another client's write gets in the way."""
+    """Find the changes and write them. With `live`, compare again and retry if the cluster rejects a write."""
     attempts_left = MAX_ATTEMPTS if live else 1
     while True:
         attempts_left -= 1
@@ -172,7 +172,10 @@ def _compare_and_write(
                 _write(cluster, comparison.changes, root)
             return comparison
         except Failure as error:
-            if attempts_left == 0 or error.exit_code != ExitCode.NO:
+            # A conflict with another client raises `NodeExists`, `NoNode` or `BadVersion`. These share their exit code
+            # with other rejections, such as a full quota, but not with connection or permission errors.
+            may_be_conflict = error.exit_code == ExitCode.NO
+            if attempts_left == 0 or not may_be_conflict:
                 raise
 
 
@@ -210,6 +213,7 @@ def _compare(
     with progress_bar("comparing", tally.read):
         stored, crdt_types, is_coord = cluster.read(read, is_list=True)
 
+    # Work out the changes.
     plan = plan_live(stored, desired) if live else LivePlan(desired)
     sequences = find_sequences(stored, plan.desired, prunes=prune, can_raise=is_coord)
     deletions = find_deletions(stored, desired)
@@ -220,6 +224,7 @@ def _compare(
         changes += deletions
     changes = list(add_crdt_writes(changes, desired, crdt_types))
 
+    # Catch invalid ACLs and oversized znodes before anything is written.
     async def check(client: Client) -> None:
         await check_changes(client, changes)
         for item in plan.items:

@@ -68,7 +68,9 @@ def _build_write(change: Difference, type_: DataType) -> bytes | None:
 
     if is_equal and change.old is not None:
         return None
-    ENTRY_OF[type_].after(None, Write(write, writer="", serial=0, seen={}))  # the server's own check
+
+    # Apply the write to an empty entry, which raises `Unsupported` if a server would refuse the data.
+    ENTRY_OF[type_].after(None, Write(write, writer="", serial=0, seen={}))
     return write
 
 
@@ -80,6 +82,7 @@ def _compute_growth(old: bytes, new: bytes, type_: DataType) -> int:
 
 
 def _check_acl(change: Difference, desired: Mapping[str, Content]) -> None:
+    """Raise `Failure` if the file gives a new CRDT znode an ACL that differs from its parent's ACL."""
     parent = desired.get(parent_of(change.path))
     is_inherited = parent is not None and parent.acl == change.new_acl
     if change.old is None and change.new_acl and not is_inherited:
@@ -93,6 +96,7 @@ async def check_default_acl(client: Client, changes: Sequence[Difference]) -> No
     """Raise `Failure` if a new CRDT znode should get the client's default ACL, and would inherit another ACL."""
     if client.default_acl == OPEN_ACL_UNSAFE:
         return
+
     new_acls = {change.path: change.new_acl for change in changes if change.new_acl}
     # All new children of a znode inherit the same ACL, so one child stands for all.
     children = {
@@ -101,6 +105,7 @@ async def check_default_acl(client: Client, changes: Sequence[Difference]) -> No
         if change.is_crdt and change.old is None and not change.new_acl
     }
     created = {change.path for change in changes if change.old is None}
+
     for parent, path in children.items():
         if parent in new_acls:
             is_inherited = set(new_acls[parent]) == set(client.default_acl)
@@ -113,11 +118,18 @@ async def check_default_acl(client: Client, changes: Sequence[Difference]) -> No
 
 
 async def _inherits_default_acl(client: Client, path: str) -> bool:
-    """Ask the server with a read, because only the server knows which identities the scheme `auth` stands for."""
+    """Return whether a new CRDT znode at `path` would inherit the client's default ACL.
+
+    Only the server knows which identities the scheme `auth` stands for, so this sends a read that the server refuses if
+    the ACLs differ.
+    """
     server_path = client.session.chroot.to_server(path)
+    read = CrdtRequest(
+        server_path, data=None, client=None, number=0, first=0, seen=None, type=None, default_acl=client.default_acl
+    )
     try:
         with suppress(NoNode):
-            await send(client.session, CrdtRequest(server_path, None, None, 0, 0, None, None, client.default_acl))
+            await send(client.session, read)
     except ExtensionError:
         return False
     return True

@@ -111,6 +111,7 @@ def _encode_content(content: Content) -> dict[str, Any]:
 
 
 def _format_entry(entry: ACL) -> str | dict[str, Any]:
+    """Return an ACL entry as text, or as a JSON object if the text would not parse back to the same entry."""
     with suppress(ValueError):
         text = format_acl(entry)
         if parse_acl(text) == entry:
@@ -138,6 +139,7 @@ def parse_document(text: bytes) -> Document:
         raise ValueError(str(error)) from None
     if "/" not in fields.znodes:
         raise ValueError('the znode "/" is missing, which is the root of the subtree')
+
     znodes = {}
     for path, znode in fields.znodes.items():
         try:

@@ -41,24 +41,25 @@ class LivePlan(NamedTuple):
 
 
 def plan_live(stored: Mapping[str, StoredZnode], desired: Mapping[str, Content]) -> LivePlan:
-    """Divide the file's znodes, given the znodes that exist."""
-    usual: dict[str, Content] = {}
+    """Split the file's znodes into queue items to append, and other znodes to import normally."""
+    other_znodes: dict[str, Content] = {}
     items: list[Item] = []
     for path in sorted(desired, key=tree_order):
         content = desired[path]
         recipe = recognize_persistent(path, EventType.CREATED, content.data or b"")
         is_queue_item = recipe is not None and recipe.kind is RecipeKind.QUEUE
-        if items and is_within(path, items[-1].path):
+        if items and is_within(path, items[-1].path):  # in tree order, descendants directly follow their item
             items[-1].descendants.append((path, content))
-        elif is_queue_item and parent_of(path) in usual:
+        elif is_queue_item and parent_of(path) in other_znodes:
             items.append(Item(path, content, []))
+            # Appended items get new numbers, so the directory keeps its current sequence number.
             directory = parent_of(path)
-            usual[directory] = usual[directory]._replace(next_sequence=None)
+            other_znodes[directory] = other_znodes[directory]._replace(next_sequence=None)
         elif recipe and path in stored:  # a running recipe keeps its current state
-            usual[path] = content._replace(data=stored[path].data)
+            other_znodes[path] = content._replace(data=stored[path].data)
         else:
-            usual[path] = content
-    return LivePlan(usual, items)
+            other_znodes[path] = content
+    return LivePlan(other_znodes, items)
 
 
 async def append_items(client: Client, items: Sequence[Item]) -> None:
@@ -79,7 +80,7 @@ async def _complete_item(client: Client, item: Item, created_path: str) -> None:
 
     for old_path, content in item.descendants:
         path = new_path + old_path.removeprefix(item.path)
-        with suppress(NoNode, NodeExists):
+        with suppress(NoNode, NodeExists):  # a consumer may already have processed the item
             await client.transaction(_build_create(path, content, sequence=False))
 
 

@@ -59,6 +59,8 @@ async def _start_progress(tally: Tally, client: Client, root: str) -> OnStep:
 
 
 async def _read_until_unchanged(client: Client, root: str, tally: Tally, *, with_acls: bool) -> dict[str, StoredZnode]:
+    """Scan until two consecutive scans agree on all persistent znodes. Raises `Failure` after `MAX_SCANS` scans."""
+
     def list_last_writes(znodes: Mapping[str, StoredZnode]) -> set[tuple[str, int]]:
         return {(path, znode.stat.mzxid) for path, znode in znodes.items() if not znode.stat.ephemeral_owner}
 

@@ -47,7 +47,11 @@ def build_exported_contents(stored: Mapping[str, StoredZnode]) -> dict[str, Cont
 def find_sequences(
     stored: Mapping[str, StoredZnode], desired: Mapping[str, Content], *, prunes: bool, can_raise: bool
 ) -> dict[str, int]:
-    """Return the counts of created children that an import must raise. Raises `Failure` if a queue would be wrong."""
+    """Return the sequence counters that an import must raise, as new values by path.
+
+    `can_raise` is false for ZooKeeper, which cannot set a counter. Raises `Failure` if a queue's items would be lost or
+    out of order.
+    """
     old_children = _group_by_parent(_list_persistent(stored))
     new_children = _group_by_parent(desired)
     raised = {}
@@ -55,6 +59,7 @@ def find_sequences(
         if new.next_sequence is None:
             continue
 
+        # An existing child that stays must not have a number in the range that the file has used.
         if not prunes and new_children[path]:
             foreign = [child for child in old_children[path] if not _matches_file(child, stored, desired)]
             if conflicts := _find_numbered(foreign, new.next_sequence):
@@ -62,6 +67,7 @@ def find_sequences(
                 remedy = "import into another path, or add --prune or --live"
                 raise Failure(f"{min(conflicts)}: {problem}; {remedy}", ExitCode.NO)
 
+        # Creating the missing children advances the counter too, and that may be enough.
         missing_count = len([child for child in new_children[path] if child not in stored])
         creates_before = _count_creates(stored[path].stat, old_children[path]) if path in stored else 0
         creates_after = creates_before + missing_count
@@ -71,6 +77,8 @@ def find_sequences(
             raised[path] = new.next_sequence - missing_count
             continue
 
+        # The counter stays too low. That matters only if a later child could sort before an imported one, or collide
+        # with it.
         used_numbers = _find_numbered(new_children[path], new.next_sequence).values()
         if any(number >= creates_after for number in used_numbers):
             problem = "needs its sequence numbers, which ZooKeeper cannot set"

@@ -79,15 +79,20 @@ async def write_changes(client: Client, changes: Sequence[Difference], tally: Ta
     for change in acl_changes:
         if change.is_crdt or not change.only_forbids_writes:
             await _set_acl(client, change, tally)
+
     for batch in _build_batches(client, changes):
         paths = [write.path for write in batch for _ in write.operations]  # one for each operation
         await commit_operations(client, _list_operations(batch), paths)
         finished = [write for write in batch if write.is_last]
         tally.done += len(finished)
+
+    # CRDT znodes cannot be part of a transaction.
     for change in changes:
         if change.crdt_write is not None:
             await _write_crdt(client, change, change.crdt_write)
             tally.done += 1
+
+    # Finally, set the ACLs that could have forbidden the writes above.
     for change in acl_changes:
         if change.only_forbids_writes and not change.is_crdt:
             await _set_acl(client, change, tally)
@@ -171,7 +176,7 @@ def _build_writes(client: Client, change: Difference) -> Iterator[_Write]:
         yield whole
         return
 
-    # The largest data fits only into a setData of its own.
+    # Data close to the size limit fits only in a plain setData request, so split the change into several writes.
     if old is None:
         empty_creation = build_creation(client, path, new._replace(data=b""))
         yield empty_creation._replace(is_last=False)

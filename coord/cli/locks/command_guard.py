@@ -19,7 +19,7 @@ stopped too, because they would run without the lock. Processes that left the gr
 Each message on the socket is one line. Times are values of `time.monotonic()`, which all processes of a machine share.
 
     to the guard      run {json}    deadline SECONDS    signal NUMBER    suspended NUMBER    stop
-    from the guard    started PID   ended EXITCODE ISLATE
+    from the guard    started PID   ended EXITCODE LOCKEXPIRING
 """
 
 import json
@@ -76,7 +76,7 @@ class CommandRun:
     kill_at: float | None = None
     """Time at which to send SIGKILL to the group; None until SIGTERM has been sent."""
 
-    is_late: bool = False
+    was_lock_expiring: bool = False
     """Whether the command was stopped because the lock would expire otherwise."""
 
     was_signalled: bool = False
@@ -191,10 +191,15 @@ class CommandGuard:
         self._send(f"started {pid}")
 
     def _start_sentinel(self, group: int) -> int:
-        """Add an idle process to the group, which is suspended whenever the terminal suspends the group.
+        """Start an idle process in the command's group, so that the guard notices when the group is suspended.
 
-        The guard learns only about its own children. The command may ignore the signal, as timeout(1) does, while its
-        child is suspended. The sentinel ends with the SIGTERM for the processes that the command leaves behind.
+        The terminal suspends a group by sending it one of the `SUSPENDING_SIGNALS`, but `waitpid` reports only the
+        guard's own children. If the command ignores that signal, as timeout(1) does, the command's child would be
+        suspended unnoticed. The sentinel is the guard's child and does not ignore the signal, so the guard always finds
+        out.
+
+        Returns the sentinel's process id. It needs no cleanup: like any process that the command leaves behind, it ends
+        when `_stop` sends SIGTERM to the group.
         """
         guard = os.getpid()
         signals = {*SUSPENDING_SIGNALS, signal.SIGTERM}
@@ -213,9 +218,10 @@ class CommandGuard:
                     signal.pause()
             finally:
                 os._exit(0)
+
         signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
         with suppress(OSError):
-            os.setpgid(pid, group)
+            os.setpgid(pid, group)  # the child does the same, because either may run first
         return pid
 
     def _become_command(self, environment: dict[str, str], guard: int) -> NoReturn:
@@ -243,7 +249,7 @@ class CommandGuard:
             os._exit(ExitCode.NOT_FOUND if is_missing else ExitCode.CANNOT_RUN)
 
     def _stop(self, run: CommandRun) -> None:
-        """Send SIGTERM to the group, and SIGKILL later."""
+        """Send SIGTERM to the group, and schedule the SIGKILL that `_advance` sends. Further calls do nothing."""
         if run.kill_at is None:
             run.kill_at = time.monotonic() + run.kill_after
             signal_group(run.pid, signal.SIGTERM)
@@ -254,32 +260,35 @@ class CommandGuard:
         self._jobs.advance(run.pid, now)
         if run.exit_code is not None and not has_processes(run.pid):
             self._finish(run, run.exit_code)
-        elif run.kill_at is not None:
+        elif run.kill_at is not None:  # SIGTERM has been sent
             if now >= min(run.kill_at, run.last_kill_at):
                 signal_group(run.pid, signal.SIGKILL)
         elif run.exit_code is not None:
             self._stop(run)  # the command has ended, but has left processes in its group
-        elif now >= run.deadline - run.margin:
-            run.is_late = True
+        elif now >= run.deadline - run.margin:  # the lock is about to expire
+            run.was_lock_expiring = True
             self._stop(run)
 
     def _finish(self, run: CommandRun, exit_code: int) -> None:
+        """Return the terminal to the caller, and report the command's exit code to `coord lock`."""
         had_terminal = self._jobs.finish(run.pid)
-        if had_terminal and exit_code == ExitCode.INTERRUPTED and not run.was_signalled:
+        ended_by_ctrl_c = had_terminal and exit_code == ExitCode.INTERRUPTED and not run.was_signalled
+        if ended_by_ctrl_c:
             # Only the command's group got this Ctrl-C. It is also meant for `coord elect`, or for a calling script.
             signal_group(self._jobs.caller, signal.SIGINT)
         self._run = None
-        self._send(f"ended {exit_code} {int(run.is_late)}")
+        self._send(f"ended {exit_code} {int(run.was_lock_expiring)}")
 
     def _reap(self) -> None:
         """Collect all child processes that have ended, and note whether the command is suspended."""
         while True:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG | os.WUNTRACED)
-            except ChildProcessError:
+            except ChildProcessError:  # no children are left
                 return
-            if pid == 0:
+            if pid == 0:  # no other child has changed its state
                 return
+
             run = self._run
             if run is None:
                 continue
@@ -310,6 +319,6 @@ def has_processes(group: int) -> bool:
         os.killpg(group, 0)
     except ProcessLookupError:
         return False
-    except PermissionError:
+    except PermissionError:  # its processes belong to another user
         return True
     return True

@@ -124,13 +124,15 @@ class ElectionCandidate:
         while True:
             started_at = trio.current_time()
             ended = await guarded.run(environment, remaining, kill_after=kill_after, margin=margin)
-            if ended.is_late:
+            if ended.was_lock_expiring:
                 self._log("the session could not be confirmed in time; the command was stopped")
                 return None
             if self._is_ending:
                 return None
             if self._once:
                 return ended
+
+            # Restart with exponential backoff, which a long run resets.
             if trio.current_time() - started_at >= STABLE_RUN_SECONDS:
                 delay = self._restart_delay
             self._log(f"the command ended with {ended.exit_code}; it starts again in {delay:g} s")

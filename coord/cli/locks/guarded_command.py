@@ -48,7 +48,7 @@ class CommandEnded:
     exit_code: int
     """Exit code of the command; 128 plus the signal's number if a signal ended it."""
 
-    is_late: bool
+    was_lock_expiring: bool
     """Whether the guard stopped the command because the lock was about to expire."""
 
 
@@ -116,6 +116,7 @@ class GuardedCommand:
             pid = int(pid_text)
             self.is_running = True
 
+        # Keep the guard's deadline up to date until the guard reports that the command has ended.
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_renewing_deadline, pid, remaining, margin)
             nursery.start_soon(self._report_suspensions)
@@ -136,8 +137,8 @@ class GuardedCommand:
                 self.is_running = False
             nursery.cancel_scope.cancel()
 
-        _, code, is_late = ended  # ended EXITCODE ISLATE
-        return CommandEnded(int(code), is_late == "1")
+        _, code, was_lock_expiring = ended  # ended EXITCODE LOCKEXPIRING
+        return CommandEnded(int(code), was_lock_expiring == "1")
 
     def signal(self, number: int) -> None:
         """Send a signal to the command's process group."""
@@ -148,7 +149,7 @@ class GuardedCommand:
         self._send("stop")
 
     async def _end_within(self, pid: int, seconds: float) -> None:
-        """Wait for the end of the command. Kill it after `seconds`, or if the guard dies."""
+        """Wait until the command ends. Kill it after `seconds`, or if the guard dies."""
         if seconds > 0:
             with trio.move_on_after(seconds), suppress(GuardDied):
                 await self._receive()

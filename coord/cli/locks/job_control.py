@@ -69,17 +69,19 @@ class JobControl:
             other_group = command if group == self.caller else self.caller
             if number == signal.SIGSTOP:
                 self._tell(f"the command is suspended and still holds the lock; resume it with `kill -CONT -{group}`")
-            elif number == signal.SIGTSTP:
+            elif number == signal.SIGTSTP:  # Ctrl-Z
                 self._tell("not suspended, because the lock would be lost")
                 signal_group(group, signal.SIGCONT)
-            elif self._pass_terminal(other_group, group):
+            elif self._pass_terminal(other_group, group):  # SIGTTIN or SIGTTOU: the group needs the terminal
                 self._has_told_to_use_fg = False
                 signal_group(group, signal.SIGCONT)
             else:
+                # Neither group has the terminal, so the job is in the background.
                 if not self._has_told_to_use_fg:
                     self._tell("the command waits for the terminal and still holds the lock; resume it with `fg`")
                 self._has_told_to_use_fg = True
-                self.on_suspended(group, number, now)  # a shell sends no SIGCONT to a job that it believes to run
+                # Check again later: the shell thinks that the job is running, so `fg` sends no SIGCONT.
+                self.on_suspended(group, number, now)
 
     def finish(self, command: int) -> bool:
         """Return the terminal to the caller after the command has ended. Returns whether the command had it."""

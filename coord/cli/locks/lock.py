@@ -114,14 +114,15 @@ def run_with_lock(
 async def _acquire_and_run(
     options: LockOptions, acquire: Acquire, conflict_exit_code: int, guarded: GuardedCommand, timeout: float | None
 ) -> int | None:
-    ended_by: Signals | None = None
+    """Implement `run_with_lock`. Signals go to the command while it runs; before that, they can cancel the wait."""
+    ending_signal: Signals | None = None
 
     def handle_signal(number: Signals) -> None:
-        nonlocal ended_by
+        nonlocal ending_signal
         if guarded.is_running:
             guarded.signal(number)
         elif number in ENDING_SIGNALS:  # still waiting for the lock
-            ended_by = number
+            ending_signal = number
             waiting.cancel()
 
     with trio.CancelScope() as waiting:
@@ -140,8 +141,8 @@ async def _acquire_and_run(
             except LockLost as error:
                 raise Failure(f"{error}; the command was killed", ExitCode.LOST) from None
 
-    if ended_by is not None:
-        return 128 + ended_by
-    if ended.is_late:
+    if ending_signal is not None:
+        return 128 + ending_signal  # as a shell reports it
+    if ended.was_lock_expiring:
         raise Failure(f"{path}: the session could not be confirmed in time; the command was stopped", ExitCode.LOST)
     return ended.exit_code

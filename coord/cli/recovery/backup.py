@@ -45,7 +45,7 @@ def backup(cluster: ClusterOptions, *, file: Path, as_json: bool) -> None:
     tally = Tally()
     with errors_as_exit_codes(*DATA_ERRORS), closing(Draft(file)) as draft, progress_bar("saving", tally.read):
         crdt_roots = read_crdt_roots(cluster)
-        saved = cluster.follow(partial(_save, cluster, draft, tally))
+        saved = cluster.run(partial(_save, cluster, draft, tally))
 
     for path in map(printable, crdt_roots):
         warning = f"warning: {path} is a CRDT subtree, and its unmerged writes are not in the backup"

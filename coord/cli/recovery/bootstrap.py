@@ -85,16 +85,18 @@ class BootstrapPlan:
     folder: Path | None = None
     """The `coord init` folder whose list of hosts names the members; None without --folder."""
 
-    def dry_run(self, machine: Machine) -> None:
-        """Raise the errors that `carry_out` would raise for invalid znodes or for an unusable directory.
+    def check_and_reserve(self, machine: Machine) -> None:
+        """Raise the errors that `create_member` would raise for invalid znodes or for an unusable directory.
 
-        This modifies `machine`, and reserves the directory: no server starts in it until `carry_out` has succeeded.
+        This modifies `machine`, and reserves the directory: no server starts in it until `create_member` has succeeded.
         """
         self._refuse_data_loss(validate(machine))
         with closing(RealFiles(str(self.data))) as files:
             reserve_directory(files)
 
-    def carry_out(self, machine: Machine, saved: LogEnd, command_line: Sequence[str], *, verifies: bool = True) -> None:
+    def create_member(
+        self, machine: Machine, saved: LogEnd, command_line: Sequence[str], *, verifies: bool = True
+    ) -> None:
         """Write the data directory, and print what to do next. Raises `StorageError` and `BootstrapError`.
 
         `machine` is the saved state, and `saved` is the end of the log that it came from. `command_line` is the running
@@ -288,6 +290,7 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         drop_invalid: bool,
         **kwargs: Any,
     ) -> T:
+        # --folder supplies the members and the default data directory.
         if folder is not None:
             if members is not None:
                 raise click.UsageError("give either --folder or --members")

@@ -169,14 +169,15 @@ def _prepare(plan: BootstrapPlan, ensemble: Ensemble, stop_file: Path) -> None:
             with suppress(*DATA_ERRORS):
                 ensemble.read()
             last_read_at = time.monotonic()
-    if not ensemble.servers:
+    has_last_read_failed = not ensemble.servers
+    if has_last_read_failed:
         _read_with_retries(ensemble)
 
 
 def _check_conversion(plan: BootstrapPlan, found: LoadedTree) -> None:
-    """Convert the tree on trial, to raise its errors early. The converted state is freed on return."""
+    """Do a trial conversion to raise its errors early, and reserve the new directory. The result is discarded."""
     machine, _ = convert(found.tree, found.zxid, b"")
-    plan.dry_run(machine)
+    plan.check_and_reserve(machine)
 
 
 def _finish(plan: BootstrapPlan, ensemble: Ensemble, command_line: Sequence[str], *, verifies: bool) -> None:
@@ -196,7 +197,7 @@ def _finish(plan: BootstrapPlan, ensemble: Ensemble, command_line: Sequence[str]
     summary = _format_summary(found, machine, digest_matches=found.recorded_digest == digest)
     click.echo(summary, err=plan.as_json)
 
-    plan.carry_out(machine, log_end, command_line, verifies=verifies)
+    plan.create_member(machine, log_end, command_line, verifies=verifies)
     _warn_of_policies(machine)
 
 

@@ -80,7 +80,7 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
             if not yes:
                 click.confirm("Create a new cluster from it?", abort=True, err=True)
 
-        plan.carry_out(machine, saved, ["coord", "restore", *map(str, sources)])
+        plan.create_member(machine, saved, ["coord", "restore", *map(str, sources)])
         click.echo(
             "note: all locks are free in the new cluster; before you start it, stop their old holders, or wait until"
             " their sessions and leases have timed out",

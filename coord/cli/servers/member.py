@@ -11,8 +11,19 @@ from rich.text import Text
 
 from coord.admin import Admin
 from coord.admin.four_letter_words import open_socket
-from coord.cli.common.cluster import PATIENCE, ClusterOptions, cluster_options, connection_options, json_option
-from coord.cli.common.diagnosis import describe_avoiding, describe_link_problems, diagnose, find_leader_status
+from coord.cli.common.cluster import (
+    WAIT_REPORT_INTERVAL,
+    ClusterOptions,
+    cluster_options,
+    connection_options,
+    json_option,
+)
+from coord.cli.common.diagnosis import (
+    describe_leadership_avoidance,
+    describe_link_problems,
+    diagnose,
+    find_leader_status,
+)
 from coord.cli.common.exit_codes import ExitCode, Failure, choose_exit_code
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
@@ -90,7 +101,7 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
         print_lines(diagnosis.lines())
     else:
         print_lines(describe_link_problems(status).values())
-    print_lines(describe_avoiding(statuses))
+    print_lines(describe_leadership_avoidance(statuses))
     if status.change.doing:
         print_lines([f"in progress: {status.change.doing}"])
     elif status.change.failure:
@@ -238,7 +249,9 @@ async def _transfer_leadership(leader: int, to: int | None, client: Client) -> i
     if status.member != leader:
         return None  # a load balancer has chosen another member this time
 
-    await Admin(client).transfer_leadership(to or 0)
+    await Admin(client).transfer_leadership(to or 0)  # 0 lets the leader choose
+
+    # Wait until another member leads, or until the old leader gives up the transfer.
     while True:
         status = await Admin(client).status()
         if status.leader not in (None, leader):
@@ -283,7 +296,7 @@ def _change(
     if no_wait:
         cluster.write(start_change)
         return
-    status = cluster.follow(complete_change, writes=True, reports_waits=True)
+    status = cluster.run(complete_change, writes=True, reports_waits=True)
     click.echo(done)
 
     if leaving:
@@ -332,6 +345,7 @@ async def await_history(number: int, answer: StatusAnswer | None, read: StatusRe
     `answer` is the member's latest answer, or None if its address is unknown.
     """
     is_announced = False
+    # Stop waiting if the member no longer answers at this address.
     while answer is not None and answer.status is not None and answer.status.member == number:
         copy = answer.status.history.copy
         if copy is HistoryCopy.DONE:
@@ -373,7 +387,7 @@ async def _wait_for_change(client: Client) -> ServerStatus:
 async def _show_progress(client: Client) -> ServerStatus:
     """Show the progress of the change, and return the first status after its end."""
     reported_problems: set[str] = set()
-    next_report_at = trio.current_time() + PATIENCE
+    next_report_at = trio.current_time() + WAIT_REPORT_INTERVAL
     console = Console(stderr=True)
     with console.status("") as spinner:
         while True:
@@ -381,6 +395,7 @@ async def _show_progress(client: Client) -> ServerStatus:
             if not status.change.doing:
                 return status
 
+            # A joining member is a learner, and cannot catch up while its link is broken.
             for number, problem in describe_link_problems(status).items():
                 if status.members[number].part is Part.LEARNER and problem not in reported_problems:
                     reported_problems.add(problem)
@@ -389,7 +404,7 @@ async def _show_progress(client: Client) -> ServerStatus:
             progress = _format_progress(status)
             spinner.update(Text(progress))
             if not console.is_terminal and trio.current_time() >= next_report_at:  # only a terminal shows the spinner
-                next_report_at += PATIENCE
+                next_report_at += WAIT_REPORT_INTERVAL
                 click.echo(f"waiting: {progress}", err=True)
             await trio.sleep(POLL_INTERVAL)
 

@@ -93,7 +93,7 @@ def top(
     state = UiState(Page(filter_text=filter_text), sort=Sort(sort), zone=None)
     rules = TroubleRules(slow, elections)
     if as_json:
-        view = _read_view(cluster, 0.0, rules)
+        view = _read_view(cluster, interval=0.0, rules=rules)  # the JSON has no rates, so there is no need to wait
         click.echo(json.dumps(_make_document(view, state)))
     elif once:
         view = _read_view(cluster, interval, rules)
@@ -114,7 +114,7 @@ def _watch(cluster: ClusterOptions, state: UiState, rules: TroubleRules, interva
 
 def _read_view(cluster: ClusterOptions, interval: float, rules: TroubleRules) -> ClusterView:
     view, answers = trio.run(read_snapshot, cluster, interval)
-    if not view.answering:
+    if not view.answering_count:
         summary = f"no server of {cluster.servers} reports its status; check --servers"
         raise Failure("\n".join([summary, *describe_problems(answers)]), exit_code_without_status(answers))
     return flag_trouble(view, rules)

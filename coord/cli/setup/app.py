@@ -127,6 +127,8 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
     async def create(files: Files, client: Client) -> None:
         await client.sync()  # the server must know the result of an earlier attempt
         admitted = await _read_admitted_subject(client, name)
+
+        # Refuse to take over an existing subtree, quota or application.
         if await client.exists(root):
             if pending.exists() and admitted == _read_subject(pending):
                 return  # an earlier attempt has changed the cluster, and was interrupted afterwards
@@ -141,6 +143,7 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
         if admitted:
             raise Failure(f"the application {name} exists already; {_how_to_undo(root)}; {start_anew}", ExitCode.NO)
 
+        # Store the certificate on disk before the cluster admits it.
         if not pending.exists():
             create_folder(pending, files)
         subject = _read_subject(pending)
@@ -198,6 +201,7 @@ def rekey(*, name: str, folder: Path, adopt: bool, via: str | None, timeout: flo
             remedy = "to give all its data to a new application, and to shut out its other clients, add --adopt"
             raise Failure(f"{root} belongs to no application, and was not changed; {remedy}", ExitCode.NO)
 
+        # Store the new certificate on disk before the cluster admits it.
         had_folder = app_folder.exists()
         if had_folder:
             for file, content in files.items():
@@ -209,6 +213,8 @@ def rekey(*, name: str, folder: Path, adopt: bool, via: str | None, timeout: flo
         if admitted is not None:
             await client.set(record_of(name), subject)
             return
+
+        # Adopt the subtree. The cluster refuses the new record while a session or lease has a znode there.
         try:
             await client.create(record_of(name), subject)
         except NotEmpty:

@@ -23,7 +23,7 @@ HTTP_OFFSET: Final = 200
 
 _FORMAT: Final = 'a line aliases = [...], and a line members.ID = "HOST:PORT" with the client address of each member'
 _LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
-_is_dns_name: Final = re.compile(rf"(?:{_LABEL}\.)*(?![0-9]+$){_LABEL}").fullmatch  # 10.0.0.256 is no name
+_is_dns_name: Final = re.compile(rf"(?:{_LABEL}\.)*(?![0-9]+$){_LABEL}").fullmatch  # 10.0.0.256 is invalid
 
 
 def parse_host(text: str) -> str:

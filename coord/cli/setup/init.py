@@ -105,6 +105,7 @@ def _assign_ports(hosts: Sequence[Address]) -> list[Address]:
 
 
 def _create_cluster(folder: Path, hosts: Hosts) -> None:
+    """Write the folder of a new cluster, and print the commands that start it."""
     refuse_existing(folder, "give another --folder, or add a member with --join and --id")
     clients_ca = Authority.create("clients-ca")
     members_ca = Authority.create("members-ca")
@@ -144,6 +145,7 @@ def _create_cluster(folder: Path, hosts: Hosts) -> None:
 def _create_member(
     folder: Path, member: int, host: Address, aliases: Sequence[str], join: Address, old: int | None
 ) -> None:
+    """Write a joining member's folder, update the list of hosts, and print the next steps. It replaces `old`."""
     member_folder = folder / f"member-{member}"
     refuse_existing(member_folder, "give an --id that no member has")
     clients_ca = load_authority(folder, "clients")

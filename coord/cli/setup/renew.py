@@ -50,14 +50,14 @@ def renew(*, folder: Path, valid_for: float) -> None:
             _update_client_profiles(folder, hosts)
 
     copy = f"copy these files to the hosts that use their folders; those in {folder / 'ca'} stay here"
-    restart = "restart only a member whose address has changed, and programs that use another client than coord's"
+    restart = "restart only a member whose address has changed, and programs that do not use coord's client"
     click.echo(f"next: {copy}\nnext: coord reloads certificates by itself; {restart}", err=True)
 
 
 def _renew_certificates(folder: Path, hosts: Hosts, authorities: Sequence[Authority], lifetime: timedelta) -> None:
     """Renew all certificates in the folder. Print the name of each renewed file, and warn about the others."""
     names_by_folder = {folder / f"member-{member}": hosts.certificate_names(member) for member in hosts.members}
-    files = [*folder.glob("[!.]*/*.pem"), *folder.glob("apps/[!.]*/*.pem")]
+    files = [*folder.glob("[!.]*/*.pem"), *folder.glob("apps/[!.]*/*.pem")]  # scratch folders start with a dot
     for file in sorted(files):
         host_names = names_by_folder.get(file.parent, [])
         belongs_to_member = file.parent.parent == folder and file.parent.name.startswith("member-")

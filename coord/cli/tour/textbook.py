@@ -36,10 +36,10 @@ async def replay(cluster: LocalCluster) -> AsyncIterator[tuple[str, list[str]]]:
         b = clients[follower]
 
         examples = {
-            "Sequential, but not linearizable": partial(stale_read, cluster, a, b, follower),
-            "A lost update": partial(lost_update, a, b),
-            "Concurrent increments": partial(concurrent_increments, a, b),
-            "A dirty read waits for the chain": partial(dirty_read, cluster, clients),
+            "Sequential, but not linearizable": partial(play_stale_read, cluster, a, b, follower),
+            "A lost update": partial(play_lost_update, a, b),
+            "Concurrent increments": partial(play_concurrent_increments, a, b),
+            "A dirty read waits for the chain": partial(play_dirty_read, cluster, clients),
         }
         for title, play in examples.items():
             with trio.fail_after(EXAMPLE_TIMEOUT):
@@ -47,7 +47,7 @@ async def replay(cluster: LocalCluster) -> AsyncIterator[tuple[str, list[str]]]:
             yield title, steps
 
 
-async def stale_read(cluster: LocalCluster, a: Client, b: Client, server_of_b: int) -> list[str]:
+async def play_stale_read(cluster: LocalCluster, a: Client, b: Client, server_of_b: int) -> list[str]:
     """B reads an old value after A's write was acknowledged."""
     await a.create("/limit", b"1")
     await b.sync()
@@ -65,7 +65,7 @@ async def stale_read(cluster: LocalCluster, a: Client, b: Client, server_of_b: i
     ]
 
 
-async def lost_update(a: Client, b: Client) -> list[str]:
+async def play_lost_update(a: Client, b: Client) -> list[str]:
     """Both clients replace the same text."""
     await a.create("/colour", b"green")
     await a.set("/colour", b"red")
@@ -95,7 +95,7 @@ async def lost_update(a: Client, b: Client) -> list[str]:
     ]
 
 
-async def concurrent_increments(a: Client, b: Client) -> list[str]:
+async def play_concurrent_increments(a: Client, b: Client) -> list[str]:
     """Both clients add 1 at the same time."""
     await a.create("/visits", b"0")
     await b.sync()
@@ -118,7 +118,7 @@ async def concurrent_increments(a: Client, b: Client) -> list[str]:
     ]
 
 
-async def dirty_read(cluster: LocalCluster, clients: Mapping[int, Client]) -> list[str]:
+async def play_dirty_read(cluster: LocalCluster, clients: Mapping[int, Client]) -> list[str]:
     """B reads at each server while A's write is on its way through the chain."""
     a = clients[min(clients)]
     await Admin(a).set_policy("/flags", "kind=chain")

@@ -46,7 +46,7 @@ BUSY_SHARE: Final = 0.1
 """Share of the time in which a server is asked for the history, or for the data of a page. After a slow query, such as
 the query for a lock with a thousand contenders, the next query comes later."""
 
-MAX_REST: Final = 5.0  # seconds; a query that has waited for a frozen server has caused no load
+MAX_QUERY_PAUSE: Final = 5.0  # seconds; a query that has waited for a frozen server has caused no load
 PAGE_TIMEOUT: Final = 60.0  # seconds to read the data of a page; a server may have to search a long history
 PREVIEW_DELAY: Final = 0.15  # seconds; the history of a znode is not read while the user scrolls past it
 
@@ -133,6 +133,7 @@ class App:
             opened = find_opened_row(self._view, self._state.page)
             urgent_znodes = set() if opened is None else {owner.znode for owner in opened.owners}
             view = samples.observe(await self._cluster.take_sample(urgent_znodes))
+
             if view.cluster_id != self._newest.cluster_id:  # another cluster has another history
                 self._follower = HistoryFollower()
                 self._view = replace(self._view, page=PageData())
@@ -150,7 +151,7 @@ class App:
             await self._follower.update(self._cluster.clients, self._newest, self._interval * BUSY_SHARE)
             if self._follower.is_filtered:
                 self._cluster.ask_for_operator_rights()
-            await trio.sleep(_compute_rest(started_at))
+            await trio.sleep(_compute_query_pause(started_at))
 
     # The data of the current page.
 
@@ -163,7 +164,7 @@ class App:
                 self._show_page_data(replace(self._view.page, problem=problem))
                 if self._state.is_paused:
                     await trio.sleep(math.inf)
-                await trio.sleep(max(self._interval, _compute_rest(started_at)))
+                await trio.sleep(max(self._interval, _compute_query_pause(started_at)))
 
     async def _try_reading_page(self, page: Page) -> str:
         """Read the data of a page. Return why that has failed, or ""."""
@@ -228,9 +229,11 @@ class App:
         self._set_state(replace(self._state, is_done=True))
 
     async def _handle_key(self, key: str, nursery: trio.Nursery) -> None:
+        """Apply a key to the state, and do the I/O that the new state calls for."""
         before = self._state
         state = press(self._view, before, key)
         if state.confirmation is not None and before.confirmation is None:
+            # The user wants to revoke something. Ask for confirmation only if the user has the rights to do so.
             problem = await explain_missing_rights(self._cluster.clients)
             # Other tasks may have changed the state during the check, so `state` is outdated.
             if problem:
@@ -242,6 +245,7 @@ class App:
             state = replace(state, confirmation=None, notice="waiting for the cluster")
         self._set_state(state)
 
+        # Reload the page's data now, instead of at the next interval.
         if state.page != before.page or state.is_paused != before.is_paused:
             self._show_page_data(replace(self._view.page, problem=""))
             self._page_scope.cancel()
@@ -271,7 +275,7 @@ class App:
                         self._set_state(replace(self._state, is_done=True))
 
 
-def _compute_rest(started_at: float) -> float:
+def _compute_query_pause(started_at: float) -> float:
     """Return the seconds to wait after queries that began at `started_at`, so that they keep to `BUSY_SHARE`."""
     busy_seconds = trio.current_time() - started_at
-    return min(busy_seconds / BUSY_SHARE - busy_seconds, MAX_REST)
+    return min(busy_seconds / BUSY_SHARE - busy_seconds, MAX_QUERY_PAUSE)

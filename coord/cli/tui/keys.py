@@ -36,8 +36,8 @@ NAMES: Final = {
 }
 
 # A complete sequence: O and one character, or [ with parameters and a final byte (ECMA-48, section 5.4).
-_sequence = re.compile(r"\x1b(?:O[ -~]|\[[0-?]*[ -/]*[@-~])").match
-_begins_one = re.compile(r"\x1b(?:O|\[[0-?]*[ -/]*)?$").match
+_match_sequence = re.compile(r"\x1b(?:O[ -~]|\[[0-?]*[ -/]*[@-~])").match
+_is_incomplete_sequence = re.compile(r"\x1b(?:O|\[[0-?]*[ -/]*)?$").match
 
 
 class Keys:
@@ -63,8 +63,8 @@ class Keys:
         self._rest = ""
         keys: list[str] = []
         while text:
-            whole = _sequence(text)
-            if whole is None and _begins_one(text):
+            whole = _match_sequence(text)
+            if whole is None and _is_incomplete_sequence(text):
                 self._rest = text
                 break
             piece = whole[0] if whole is not None else text[0]

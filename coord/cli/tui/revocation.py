@@ -39,6 +39,7 @@ async def revoke(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -
     what = f"{lease.kind} {lease.lease_id:#x}"
     if any(client.session_id == lease.lease_id for client in clients):
         return f"{what} belongs to this coord top; quit to close it"
+
     reason = "no server of its cluster answers; try again later"
     with trio.move_on_after(REVOKE_TIMEOUT):
         # Each client is connected to one server. Try them all, because only a server on this machine accepts an

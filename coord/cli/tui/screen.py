@@ -20,7 +20,7 @@ from coord.cli.tui.widgets.docked import Docked
 from coord.cli.tui.widgets.footer import Footer
 from coord.cli.tui.widgets.header import Header
 
-MIN_PAGE_HEIGHT: Final = 8  # lines; a lower screen leaves out the header's second line
+MIN_PAGE_HEIGHT: Final = 8  # lines; a shorter screen leaves out the header's second line
 
 PAGES: Final[Mapping[PageKind, Callable[[ClusterView, UiState], RenderableType]]] = {
     PageKind.HOLDERS: render_holders,

@@ -68,7 +68,7 @@ def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], versio
     async def write(client: Client) -> Stat:
         # The server replaces the scheme `auth` by the session's identities. A session on the operator socket has no
         # credentials, so this command makes the replacement itself.
-        # Only a server knows the name that it gives to a SASL login.
+        # That is impossible for a SASL login, because only the server knows the login's name.
         new_acl = entries
         if not client.session.handshake.credentials and not cluster.logins:
             new_acl = fix_up(entries, digests) or entries
@@ -95,12 +95,14 @@ def digest(*, user: str) -> None:
     """
     if not user or ":" in user or not user.isprintable():
         raise click.BadParameter("expected a name without a colon; the password is read from stdin", param_hint="USER")
+
     if sys.stdin.isatty():
         password = os.fsencode(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
-    elif click.get_current_context().find_object(ClusterOptions):
+    elif click.get_current_context().find_object(ClusterOptions):  # inside `coord shell`
         raise click.UsageError("commands in the shell cannot read stdin: run `coord acl digest` outside")
     else:
         password = sys.stdin.buffer.readline().rstrip(b"\r\n")
+
     if not password:
         raise click.UsageError("the password is empty; write it to stdin")
     click.echo(digest_of(user.encode() + b":" + password))

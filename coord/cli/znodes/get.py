@@ -65,6 +65,7 @@ def get(
         return
 
     async def read(client: Client) -> tuple[Znode, dict[str, object]]:
+        """Return the znode, and the JSON fields that say which server answered."""
         if at is not None:
             past_znodes = await read_past(client, path, at, needs_data=True)
             past = past_znodes[path]
@@ -78,6 +79,7 @@ def get(
         return answer.value, {"zxid": answer.zxid, "age_ms": answer.age_ms, "server": answer.server}
 
     async def read_or_zero(client: Client) -> tuple[bytes, dict[str, object]]:
+        """Return the data and the other JSON fields. A CRDT counter that was never written reads as 0."""
         try:
             (data, stat), source = await read(client)
         except NoNode:
@@ -95,7 +97,7 @@ def get(
 
     if as_json:
         click.echo(json.dumps({"path": path, **data_document(data), **details}))
-    elif sys.stdout.isatty() or cluster.session is not None:
+    elif sys.stdout.isatty() or cluster.is_in_shell:
         click.echo(format_for_terminal(data), nl=False)
     else:
         sys.stdout.buffer.write(data)

@@ -35,7 +35,7 @@ def parse_id(text: str) -> int:
     try:
         number = int(text, 16 if text.lower().startswith(("0x", "-0x")) else 10)
     except ValueError:
-        number = 0
+        number = 0  # rejected below
     if not 0 < abs(number) <= _MAX_ID:
         raise ValueError(f"{text!r} is not an id: expected a hexadecimal number like 0x1a2b, or a decimal one")
     return number
@@ -77,6 +77,7 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(_build_document(info)))
         return
+
     table = PlainTable("field", "value")
     table.add_row("id", format_id(info.lease_id))
     table.add_row("kind", info.kind)

@@ -13,7 +13,7 @@ from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.lines import print_lines
 from coord.cli.common.tables import PlainTable
-from coord.cli.common.time_options import TypedMoment, at_option, read_past, resolve
+from coord.cli.common.time_options import TypedMoment, at_option, read_past, resolve_moment
 from coord.cli.common.znode_documents import format_id, format_local_time, stat_document
 from coord.cli.common.znode_paths import znode_path
 from coord_client import Client, Stat
@@ -65,7 +65,7 @@ def ls(
     async def read_names(client: Client) -> list[str]:
         if at is None:
             return await client.get_children(path, in_pages=True)
-        moment = await resolve(client, path, "--at", at)
+        moment = await resolve_moment(client, path, "--at", at)
         return await Admin(client).history.children(path, at=moment)
 
     async def read_with_stats(client: Client) -> list[tuple[str, Stat | None]]:
@@ -152,10 +152,13 @@ async def read_tree(client: Client, path: str, depth: int, max_znodes: int) -> B
     stat = await client.exists(path)
     if stat is None:
         raise NoNode(path)
+
+    # All children of a branch count as hidden until `_add_children` has read them.
     root = Branch(path, path, hidden=stat.num_children)
     level = [root]
     znodes_left = max_znodes - 1
     for _ in range(depth):
+        # Divide the remaining budget among this level's branches, in order.
         shares = []  # each branch, and how many of its children to show
         for branch in level:
             share = min(branch.hidden, znodes_left)

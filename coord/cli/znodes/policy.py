@@ -60,7 +60,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
         # The ACL is passed explicitly, because a session on the operator socket lacks the user's default ACL.
         await Admin(client).set_policy(path, new, acl=cluster.default_acl, timeout=cluster.timeout)
 
-    cluster.follow(or_as_operator(write), writes=True)
+    cluster.run(or_as_operator(write), writes=True)
 
 
 @policy.command(name="list")
@@ -97,6 +97,7 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
         if had_policy:
             return
 
+        # There was nothing to clear. If an ancestor's policy applies, name that ancestor in the error.
         inherited = await admin.get_policy(path, inherited=True)
         if inherited:
             for subtree in reversed(["/", *subtrees_containing(path)]):
@@ -105,7 +106,7 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
                     raise Failure(message, ExitCode.NO)
         raise Failure(f"{path}: has no policy of its own", ExitCode.NO)
 
-    cluster.follow(or_as_operator(remove), writes=True)
+    cluster.run(or_as_operator(remove), writes=True)
 
 
 def _parse_settings(text: str) -> dict[str, str]:

@@ -74,6 +74,7 @@ async def _check_acl(cluster: ClusterOptions, client: Client, path: str, acl: tu
             identities += [(scheme, name) for scheme, name in reported if scheme != "digest"]
 
         expected = fix_up(acl, tuple(identities)) or ()
+        # The server masks password hashes for a client without ADMIN permission, so either form is a match.
         expected_with_masked_hashes = shown_to(expected, ())
         if set(stored_acl) not in (set(expected), set(expected_with_masked_hashes)):
             remedy = "change it with `coord acl set`, or leave out --acl"
@@ -151,6 +152,7 @@ def put(
 
     Exits with 1 if the parent does not exist, or if a condition does not hold.
     """
+    # Options that need an existing znode cannot be combined with options that describe a new one.
     kinds = {"--sequence": sequence, "--ephemeral": ephemeral, "--container": container, "--ttl": ttl}
     creating_option = _find_first_given({"--if-absent": if_absent, **kinds})
     updating_option = _find_first_given({"--if-exists": if_exists, "--version": version is not None})
@@ -159,7 +161,7 @@ def put(
         raise click.UsageError(
             f"{updating_option} is for an existing znode, and {new_znode_option} for a new one: give only one"
         )
-    _check_kind(sequence=sequence, ephemeral=ephemeral, container=container, ttl=ttl, in_shell=bool(cluster.session))
+    _check_kind(sequence=sequence, ephemeral=ephemeral, container=container, ttl=ttl, in_shell=cluster.is_in_shell)
 
     given = _read_value(value, file)
     if given is None and not creating_option:
@@ -172,6 +174,8 @@ def put(
         if updating_option:
             expected_version = ANY_VERSION if version is None else version
             return path, await client.set(path, data, expected_version)
+
+        # With --parents, create the missing parents after a `NoNode`, and try again.
         while True:
             try:
                 if not creating_option:
@@ -187,7 +191,7 @@ def put(
 
     async def write_and_describe(client: Client) -> list[str]:
         is_crdt = not sequence and await read_crdt_type(client, path) is not None
-        # In a CRDT subtree, the open ACL only accepts the parent's ACL.
+        # In a CRDT subtree, the open ACL means "whatever the parent has", so there is nothing to compare.
         accepts_parent_acl = is_crdt and acl == OPEN_ACL_UNSAFE
         if acl and not creating_option and not accepts_parent_acl:
             await _check_acl(cluster, client, path, acl)

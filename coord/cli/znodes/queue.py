@@ -92,6 +92,8 @@ def list_items(
     click.echo(printable(f"{path}: {format_item_counts(listing)}"))
     if listing.items:
         _print_items(list(map(format_item_cells, listing.items)))
+
+    # Say what the list leaves out.
     if any(item.info.is_hidden for item in listing.items):
         click.echo(f"HIDDEN: ACLs hide values of items; to see all, {AS_SUPERUSER}")
     listed = Counter(item.state for item in listing.items)
@@ -245,7 +247,7 @@ class _Choice(NamedTuple):
 
 def _choose_items(cluster: ClusterOptions, path: str, items: Sequence[str], *, dead: bool) -> _Choice:
     """Return the items that the arguments name. Raises `Failure` if `path` is not a queue."""
-    if (first := split_item(path)) is not None:
+    if (first := split_item(path)) is not None:  # PATH is itself an item
         path = first.queue
         items = [first.name, *items]
     if (items and dead) or (not items and not dead):
@@ -253,7 +255,7 @@ def _choose_items(cluster: ClusterOptions, path: str, items: Sequence[str], *, d
     named = list(dict.fromkeys(parse_item_name(path, item) for item in items))
 
     async def read_names(client: Client) -> list[str]:
-        listing = await read_queue(client, path, {})
+        listing = await read_queue(client, path, limits={})  # also checks that `path` is a queue
         if not dead or not listing.counts["dead"]:
             return named
         children = await client.get_children(join(path, DEAD), in_pages=True)
@@ -281,6 +283,7 @@ def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force:
             remedy = "restart that worker if its job hangs in a thread, which keeps running and keeps its locks"
             click.echo(printable(f"{name}: taken away from {holder or 'a worker without a name'}; {remedy}"))
 
+    # Explain each item that was not settled. With --dead, an item that has left the dead letters is not an error.
     refusals = []
     for name in held:
         if found[name].claims and not force:

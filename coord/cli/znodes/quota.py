@@ -198,7 +198,7 @@ def _list_column_values(use: QuotaUse) -> list[int | None]:
 
 
 async def _read_from_zookeeper(client: Client) -> QuotaListing:
-    """Read the quotas from the system znodes. A use that ZooKeeper does not count, such as the overhead, is -1."""
+    """Read the quotas from the system znodes. Usage that ZooKeeper does not count, such as the overhead, is -1."""
     quotas = []
     is_filtered = False
     directories = [QUOTA_PATH]

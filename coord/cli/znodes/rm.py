@@ -73,7 +73,7 @@ def rm(
     try:
         if recursive:
             with progress_bar("deleting", lambda: (len(removed), total)):
-                cluster.follow(remove, writes=True)
+                cluster.run(remove, writes=True)
         else:
             cluster.write(remove)
     finally:

@@ -122,7 +122,7 @@ def watch(
             )
             nursery.cancel_scope.cancel()
 
-    cluster.follow(run, reports_waits=True)
+    cluster.run(run, reports_waits=True)
 
 
 async def _follow(
@@ -140,10 +140,12 @@ async def _follow(
     if after != "now":
         with checking_arguments():
             await client.sync(path, at_least=after)
+
     async with client.watch(path, recursive=recursive, after=after) as changes:
         lineage = client.session.lineage
         start = changes.zxid if after == "now" else lineage.to_zxid(after)
         click.echo(f"watching {path} after zxid {start}", err=True)
+
         if initial:
             znode = None
             with suppress(NoNode):  # without the data, a COMMAND that copies its stdin would empty its copy
@@ -206,7 +208,7 @@ async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], event:
     stdin = event.znode.data if event.znode else b""
 
     # In `coord shell`, this is not the main thread, and the shell cancels the task after a signal.
-    signal_handling = cancelled_by_signals() if cluster.session is None else nullcontext()
+    signal_handling = nullcontext() if cluster.is_in_shell else cancelled_by_signals()
     async with signal_handling:
         try:
             ended = await trio.run_process(
@@ -221,14 +223,16 @@ async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], event:
 
 async def _stop_command(process: trio.Process) -> None:
     """Stop the command and its descendants. They share this process's group, so that they can use the terminal."""
-    if not IS_UNIX:  # the descendants have got the Ctrl-C from their console
+    if not IS_UNIX:  # the descendants have received the Ctrl-C from their console
         process.kill()
         return
+
     running = _signal_all(with_descendants(process.pid), signal.SIGTERM)
     # trio cancels this function when the command has ended, but a descendant may outlive the command.
     with trio.CancelScope(deadline=trio.current_time() + KILL_AFTER, shield=True):
         while running := _signal_all(running, 0):
             await trio.sleep(STOP_POLL)
+
     survivors = [descendant for pid in running for descendant in with_descendants(pid)]
     _signal_all(survivors, signal.SIGKILL)
 

@@ -105,7 +105,7 @@ def test_written_directory_is_verified(tmp_path: Path) -> None:
     machine.znodes["/"] = replace(root, child_count=root.child_count + 1)
 
     with pytest.raises(BootstrapError, match="/ should have 2 children"):
-        BootstrapPlan(new_member(), tmp_path / "new").carry_out(machine, log_end, [])
+        BootstrapPlan(new_member(), tmp_path / "new").create_member(machine, log_end, [])
 
 
 def test_quota_usage_is_counted_again(tmp_path: Path) -> None:

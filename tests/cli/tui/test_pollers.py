@@ -152,7 +152,7 @@ async def test_server_without_quorum_still_reports_its_status(tmp_path: Path) ->
         with trio.fail_after(TEST_TIMEOUT):
             while True:
                 model = Samples().observe(await cluster.take_sample())
-                if model.are_rows_old and model.diagnosis and model.answering == 1:
+                if model.are_rows_old and model.diagnosis and model.answering_count == 1:
                     break
                 await trio.sleep(0.05)
         assert model.diagnosis.summary == "quorum lost: 1 of 3 members runs"

@@ -130,7 +130,7 @@ def test_silence_counts_from_last_answering_member() -> None:
 
     model = samples.observe(Sample(9.0, dead, None))
 
-    assert model.answering == 0
+    assert model.answering_count == 0
     assert model.silent_seconds == 4.0, "since the last of them fell silent"
     assert model.sessions == 9, "what was heard last stays"
 
@@ -190,7 +190,7 @@ def test_events_remain_after_their_member_has_died() -> None:
 
 
 def test_sample_data_has_all_members_answering() -> None:
-    assert model().answering == len(samples()[0].answers) == 3
+    assert model().answering_count == len(samples()[0].answers) == 3
 
 
 def with_locks(at: float, acquisitions: int, timeouts: int) -> list[ServerAnswer]:

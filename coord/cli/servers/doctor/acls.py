@@ -32,7 +32,7 @@ MAX_NAMED: Final = 10  # at most this many paths are named in one finding
 
 
 @dataclass(slots=True)
-class Survey:
+class AclScan:
     """Result of reading the ACLs."""
 
     open_entries: dict[str, ACL] = field(default_factory=dict)
@@ -56,11 +56,11 @@ async def check_acls(cluster: ClusterOptions, is_trial: bool) -> list[Finding]:
     try:
         with trio.move_on_after(SURVEY_TIMEOUT):
             async with cluster.connect(connect_timeout=cluster.timeout) as client:
-                survey = await read_unfiltered(client, _survey, lambda survey: bool(survey.refused))
-            is_fully_open = all(path in survey.open_entries for path in CLOSED_ROOT)
+                scan = await read_unfiltered(client, _scan_acls, lambda scan: bool(scan.refused))
+            is_fully_open = all(path in scan.open_entries for path in CLOSED_ROOT)
             if is_trial and is_fully_open:
                 return [ok("ACLs", "the root is open, but only to this machine; `coord init` sets up a closed root")]
-            return list(_evaluate(survey))
+            return list(_evaluate(scan))
     except CoordError as error:
         return [unknown("ACLs", f"not checked: {error}")]
     return [unknown("ACLs", f"not checked: they could not be read in {SURVEY_TIMEOUT:g} s")]
@@ -77,61 +77,61 @@ async def check_chroot(cluster: ClusterOptions, chroot: str) -> list[Finding]:
     return []
 
 
-async def _survey(client: Client) -> Survey:
-    survey = Survey()
-    await for_each([ROOT, SYSTEM_ROOT], partial(_read_acl, client, survey))
-    await _survey_system_znodes(client, survey)
-    if ROOT not in survey.open_entries:  # below an open root, open children are no additional risk
-        await _survey_children_of_root(client, survey)
-        survey.has_open_past = await _was_root_open(client)
-    return survey
+async def _scan_acls(client: Client) -> AclScan:
+    scan = AclScan()
+    await for_each([ROOT, SYSTEM_ROOT], partial(_read_acl, client, scan))
+    await _scan_system_znodes(client, scan)
+    if ROOT not in scan.open_entries:  # below an open root, open children are no additional risk
+        await _scan_children_of_root(client, scan)
+        scan.has_open_past = await _was_root_open(client)
+    return scan
 
 
-async def _survey_system_znodes(client: Client, survey: Survey) -> None:
+async def _scan_system_znodes(client: Client, scan: AclScan) -> None:
     """Read the ACLs of all policies and quotas, one level of the tree at a time."""
     level = [POLICY_PATH, QUOTA_PATH]
     while level:  # the servers limit the number and the depth of system znodes
         next_level: list[str] = []
-        await for_each(level, partial(_read_acl, client, survey))
-        await for_each(level, partial(_collect_children, client, survey, next_level))
+        await for_each(level, partial(_read_acl, client, scan))
+        await for_each(level, partial(_collect_children, client, scan, next_level))
         level = next_level
 
 
-async def _survey_children_of_root(client: Client, survey: Survey) -> None:
+async def _scan_children_of_root(client: Client, scan: AclScan) -> None:
     children: list[str] = []
-    await _collect_children(client, survey, children, ROOT)
+    await _collect_children(client, scan, children, ROOT)
     app_records: list[str] = []
-    await _collect_children(client, survey, app_records, APPS_PATH)
+    await _collect_children(client, scan, app_records, APPS_PATH)
 
     app_roots = {path.removeprefix(APPS_PATH) for path in app_records}  # no ACL can open an application's subtree
     candidates = sorted(set(children) - app_roots - {SYSTEM_ROOT})
-    survey.skipped = max(0, len(candidates) - MAX_CHECKED_CHILDREN)
-    await for_each(candidates[:MAX_CHECKED_CHILDREN], partial(_read_acl, client, survey))
+    scan.skipped = max(0, len(candidates) - MAX_CHECKED_CHILDREN)
+    await for_each(candidates[:MAX_CHECKED_CHILDREN], partial(_read_acl, client, scan))
 
 
-async def _read_acl(client: Client, survey: Survey, path: str) -> None:
-    """Record in `survey` if the znode is open, or if its ACL cannot be read."""
+async def _read_acl(client: Client, scan: AclScan, path: str) -> None:
+    """Record in `scan` if the znode is open, or if its ACL cannot be read."""
     try:
         acl, _ = await client.get_acl(path)
     except NoNode:
         return
     except NoAuth:
-        survey.refused.add(path)
+        scan.refused.add(path)
         return
 
     entry = open_entry(acl)
     if entry is not None:
-        survey.open_entries[path] = entry
+        scan.open_entries[path] = entry
 
 
-async def _collect_children(client: Client, survey: Survey, children: list[str], path: str) -> None:
-    """Append the paths of the znode's children to `children`, or record in `survey` that they cannot be read."""
+async def _collect_children(client: Client, scan: AclScan, children: list[str], path: str) -> None:
+    """Append the paths of the znode's children to `children`, or record in `scan` that they cannot be read."""
     try:
         names = await client.get_children(path, in_pages=True)
     except NoNode:
         return
     except NoAuth:
-        survey.refused.add(path)
+        scan.refused.add(path)
         return
     children.extend(join(path, name) for name in names)
 
@@ -146,19 +146,19 @@ async def _was_root_open(client: Client) -> bool:
     return any(open_entry(acl) for acl in old_acls)
 
 
-def _evaluate(survey: Survey) -> Iterator[Finding]:
-    open_system_paths = sorted(path for path in survey.open_entries if is_system_path(path))
-    open_user_paths = [path for path in survey.open_entries if not is_system_path(path)]
+def _evaluate(scan: AclScan) -> Iterator[Finding]:
+    open_system_paths = sorted(path for path in scan.open_entries if is_system_path(path))
+    open_user_paths = [path for path in scan.open_entries if not is_system_path(path)]
 
     # A user without operator rights must close the root last: ADMIN on the root is needed to close the system znodes.
     for path in open_system_paths:
         abuse = "change its quota" if path.startswith(QUOTA_PATH) else "give it a policy that escapes its quota"
         risk = f"any client with ADMIN on a subtree can {abuse}"
-        yield _advise_closing(path, survey.open_entries[path], risk, "world:anyone:")
+        yield _advise_closing(path, scan.open_entries[path], risk, "world:anyone:")
 
-    if ROOT in survey.open_entries:
+    if ROOT in scan.open_entries:
         risk = "any client can store data outside of all quotas, or lock out the other clients"
-        yield _advise_closing(ROOT, survey.open_entries[ROOT], risk, "world:anyone:r")
+        yield _advise_closing(ROOT, scan.open_entries[ROOT], risk, "world:anyone:r")
     elif open_user_paths:
         yield warn(
             "ACLs below /",
@@ -166,20 +166,20 @@ def _evaluate(survey: Survey) -> Iterator[Finding]:
             "restrict them and their descendants with `coord acl set`, and give their creators a default ACL",
         )
 
-    if survey.has_open_past:
+    if scan.has_open_past:
         yield warn(
             "history",
             "it reaches back to when the root was open, and shows the deleted open znodes to all clients",
             "when all znodes are restricted, erase the history of all znodes: coord admin erase-history",
         )
-    if survey.refused:
-        refused = _format_paths(survey.refused)
+    if scan.refused:
+        refused = _format_paths(scan.refused)
         yield unknown("ACLs", f"not checked, because this client may not read them: {refused}", AS_SUPERUSER)
-    if survey.skipped:
+    if scan.skipped:
         yield unknown(
-            "ACLs", f"not checked: {survey.skipped:,} children of the root after the first {MAX_CHECKED_CHILDREN:,}"
+            "ACLs", f"not checked: {scan.skipped:,} children of the root after the first {MAX_CHECKED_CHILDREN:,}"
         )
-    if not (survey.open_entries or survey.refused or survey.skipped):
+    if not (scan.open_entries or scan.refused or scan.skipped):
         yield ok("ACLs", "the root and the system znodes are closed")
 
 

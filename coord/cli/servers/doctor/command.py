@@ -80,7 +80,7 @@ def _check_cluster(cluster: ClusterOptions) -> list[Finding]:
     findings += check_servers(probes)
 
     # The remaining checks read the tree, so they need a server that opens sessions.
-    serving_addresses = [probe.address for probe in probes if probe.round_trip is not None]
+    serving_addresses = [probe.address for probe in probes if probe.has_opened_session]
     if not serving_addresses:
         return findings
     address = serving_addresses[0]

@@ -32,6 +32,7 @@ def diagnose_connection(address: Address, tls: "TlsContext | None", timeout: flo
     except OSError as error:
         return bad(check, f"it does not accept connections: {error}", _remedy_for_connection(error))
 
+    # Try plain text first. If the answer could come from a client port, TLS may be the problem.
     answer = _read_first_answer(address, None, timeout)
     if answer is not None and _may_be_client_port(answer):
         tls_finding = _check_tls(address, tls, timeout, speaks_plain_text=answer.startswith(CLIENT_PORT_ANSWERS))
@@ -71,7 +72,7 @@ def _evaluate_answer(answer: bytes | None, timeout: float) -> tuple[str, str]:
         return "this is a client port, but the server gives no status", "ask again, and see the server's log"
     if answer.startswith(REFUSAL_MAGIC):
         return "this is a peer port, which is only for other members", USE_CLIENT_PORT
-    if answer.startswith((b"HTTP/", b"<")):  # some servers answer an invalid request with a page that has no head
+    if answer.startswith((b"HTTP/", b"<")):  # some servers answer an invalid request with a page that has no headers
         return "this is an HTTP port, such as the one for metrics and health probes", USE_CLIENT_PORT
     return f"another service listens at this port: it answers {answer[:40]!r}", USE_CLIENT_PORT
 

@@ -71,6 +71,10 @@ class Probe:
     """Status of a coord server; None for a plain ZooKeeper."""
 
     @property
+    def has_opened_session(self) -> bool:
+        return self.round_trip is not None
+
+    @property
     def version(self) -> str | None:
         if self.status is not None:
             return f"coord {self.status.version}"
@@ -180,6 +184,7 @@ async def _refresh_disk_status(client: Client, probe: Probe) -> None:
 
 
 async def _measure_clock(server: ClusterOptions, probe: Probe) -> None:
+    """Set `probe.skew`, assuming that the server reads its clock halfway through the round trip."""
     if probe.status is None:
         return
     async with server.connect(status_only=True, connect_timeout=PROBE_TIMEOUT) as client:
@@ -219,7 +224,7 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
         yield from check_served_certificates(distinct_statuses)
         yield from check_security(distinct_statuses)
         yield from _check_required_auth(probes)
-    elif any(probe.round_trip is not None for probe in probes):
+    elif any(probe.has_opened_session for probe in probes):
         yield unknown(
             "members", "a plain ZooKeeper does not report its leader, disk latency and clock",
             "ask each server: echo srvr | nc HOST PORT",
@@ -285,7 +290,7 @@ def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
         )
     elif versions:
         yield ok("versions", f"{versions[0]} everywhere")
-    elif any(probe.round_trip is not None for probe in probes):
+    elif any(probe.has_opened_session for probe in probes):
         yield unknown("versions", "ZooKeeper does not report it", "add mntr to its 4lw.commands.whitelist")
 
 
@@ -455,7 +460,7 @@ def _check_disk(check: str, status: ServerStatus) -> Finding:
         return bad(check, message, "delete znodes, delete other files than the server's, or enlarge the volume")
     if status.hung_disk_s:
         message = (
-            f"member {status.member} has synced nothing for {status.hung_disk_s:.0f} s, and so is no part of a quorum"
+            f"member {status.member} has synced nothing for {status.hung_disk_s:.0f} s, and so is not part of a quorum"
         )
         return bad(check, message, "check its volume, and stop no other member")
     if status.disk.p50_ms is None:

@@ -46,7 +46,7 @@ class MemberEvents:
             else:
                 known.append(event)
 
-    def newest(self) -> list[ClusterEvent]:
+    def trim_and_list(self) -> list[ClusterEvent]:
         """Return at most `MAX_EVENTS` events, oldest first. Older events are dropped."""
         events = sorted(event for known in self._known.values() for event in known)[-MAX_EVENTS:]
         self._known = {}
@@ -66,7 +66,7 @@ class HolderEvents:
         for event in events:
             self._by_topic[event.topic].add(event)
 
-    def newest(self) -> list[ClusterEvent]:
+    def trim_and_list(self) -> list[ClusterEvent]:
         """Return at most `MAX_EVENTS` events of each topic, in no particular order. A gap replaces the older events."""
         for events in self._by_topic.values():
             for dropped in nsmallest(len(events) - MAX_EVENTS, events):
@@ -87,7 +87,9 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
     for tenure in tenures:
         name = format_client(tenure.owner, tenure.name)
         what = describe_part(tenure.recipe, tenure.part)
-        order = 2 * tenure.token
+        order = 2 * tenure.token  # leaves `order + 1` for the release, before the next holder's acquisition
+
+        # The beginning of the tenure.
         if tenure.since is not None and tenure.kind is not RecipeKind.QUEUE:
             verb = _VERBS.get(tenure.kind, "acquired")
             yield ClusterEvent(
@@ -96,6 +98,7 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
         if tenure.until is None:
             continue
 
+        # The end of the tenure. Losses are collected here, and merged below.
         until_ms = to_epoch_ms(tenure.until)
         why = describe_end(tenure)
         if tenure.is_loss:

@@ -1,4 +1,4 @@
-"""Follows the servers' history, for the events about holders and the times since which they hold.
+"""Follows the servers' history, to find the events about holders and the time at which each hold began.
 
 The changes of all ephemeral znodes are read in slices, from the newest to the oldest. A change alone does not say
 whether its contender has held the lock or has only waited, so each changed lock is then asked for its holders.
@@ -33,7 +33,7 @@ from coord_protocol.extensions import HistoryScope
 SLICE: Final = 5000  # transactions in one query
 LOOK_BACK: Final = 1_000_000  # transactions; a few minutes of reading if they all concern locks
 MAX_HAND_OVERS: Final = 2500  # since the previous update, or before the first update; the newest are read
-MAX_CHANGED_LOCKS: Final = 1000  # that wait for their query without a loss; a backlog of about a minute
+MAX_CHANGED_LOCKS: Final = 1000  # backlog of about a minute; beyond it, only locks with a loss are queued
 
 _EPHEMERALS: Final = Selection("/", HistoryScope.SUBTREE, only_ephemeral=True, max_data_bytes=1024)
 _ONLY_LOSSES: Final = "of the earlier events about holders, only losses are listed"
@@ -61,7 +61,7 @@ class _ChangedLock:
     since: int
 
     lost: list[Tenure] = field(default_factory=list)
-    """Contenders that have not left by their own will. They may have been holders or waiters."""
+    """Contenders that left involuntarily. They may have been holders or waiters."""
 
 
 class HistoryFollower:
@@ -72,9 +72,9 @@ class HistoryFollower:
         """The cluster's zxid at the previous update."""
         self._unread: list[_UnreadRange] = []
         """The oldest range comes first."""
-        self._changed: dict[Recipe, _ChangedLock] = {}
+        self._changed_locks: dict[Recipe, _ChangedLock] = {}
         self._events = HolderEvents()
-        self._losses: dict[str, Tenure] = {}
+        self._lost_tenures: dict[str, Tenure] = {}
         self._held_since: dict[str, int | None] = {}
         self._blocked: set[str] = set()
         """Znodes that come first in the list of sessions, but wait for a contender that this list lacks."""
@@ -87,16 +87,16 @@ class HistoryFollower:
 
     def add_to(self, view: ClusterView) -> ClusterView:
         """Return the view with the events, the times of the holds, and the summaries."""
-        events = {*view.events, *self._events.newest(), *make_tenure_events(self._losses.values())}
+        events = {*view.events, *self._events.trim_and_list(), *make_tenure_events(self._lost_tenures.values())}
         unread_ms = [unread.until_ms for unread in self._unread]
-        unread_ms += [_end_ms(tenure) for changed in self._changed.values() for tenure in changed.lost]
+        unread_ms += [_end_ms(tenure) for changed in self._changed_locks.values() for tenure in changed.lost]
         if unread_ms:
             events.add(make_gap_event(max(unread_ms), "earlier changes are not read yet"))
         return replace(
             view,
             rows=self._summaries.add_to([self._demote_blocked(row) for row in view.rows]),
             events=sorted(events),
-            losses=sorted(self._losses.values(), key=lambda tenure: tenure.token, reverse=True),
+            losses=sorted(self._lost_tenures.values(), key=lambda tenure: tenure.token, reverse=True),
             held_since=dict(self._held_since),
             why_events_missing=self._problem or (HIDDEN if self.is_filtered else ""),
         )
@@ -110,7 +110,11 @@ class HistoryFollower:
         return row._replace(holders=holders, waiters=[*blocked, *row.waiters])
 
     async def update(self, clients: Sequence[Client], view: ClusterView, seconds: float) -> None:
-        """Read through the first of `clients` for about `seconds`."""
+        """Read new history, quotas and recipe summaries for about `seconds`, using the first of `clients`.
+
+        Failed queries raise nothing; `add_to` reports them in the view.
+        """
+        # Forget the holders that are gone.
         holder_znodes = {holder.znode for row in view.rows for holder in row.holders}
         self._held_since = {znode: ms for znode, ms in self._held_since.items() if znode in holder_znodes}
         self._blocked &= holder_znodes
@@ -145,10 +149,11 @@ class HistoryFollower:
         self._problem = problems[0] if problems else ""
 
     async def _read_changes(self, client: Client, view: ClusterView, seconds: float) -> None:
+        """Add the new transactions to the unread ranges, and read slices, newest first, for about `seconds`."""
         deadline = trio.current_time() + seconds
         reader = HistoryReader(client)
         with trio.fail_after(QUERY_TIMEOUT):
-            present = await reader.present("/")
+            present = await reader.read_current_zxid("/")
         if present > self._zxid:
             self._unread.append(_UnreadRange(self._zxid, present, view.wall_ms))
             self._zxid = present
@@ -170,13 +175,15 @@ class HistoryFollower:
         coverage = None
         with trio.move_on_after(QUERY_TIMEOUT):
             coverage = await reader.read(_EPHEMERALS, znodes.add, newest=unread.newest, since=Bound(since))
+
+        # Move past the slice even if the query timed out. A gap event then marks the missing changes.
         for znode in znodes.values():  # in the order of their newest changes
             self._note_change(znode, unread)
         unread.newest = since
         if since == unread.oldest:
             self._unread.pop()
 
-        if coverage is None:
+        if coverage is None:  # the query timed out
             self._events.add(make_gap_event(unread.until_ms, NOT_LOADED))
             return
         self.is_filtered |= coverage.is_filtered
@@ -188,12 +195,13 @@ class HistoryFollower:
         """Add the events of a changed znode. For a contender, plan the query for the holders of its lock instead."""
         part = znode.part
         recipe = part.recipe
-        self._summaries.notice(recipe)
+        self._summaries.remember(recipe)
         change = znode.deletion or znode.creation
         if change is None or part.is_bookkeeping:
             return
         unread.until_ms = min(unread.until_ms, to_epoch_ms(change.time))
 
+        # Skip routine changes. A loss is never skipped.
         tenure = make_tenure(PastHolder(znode, part, znode.creation))
         is_frequent = recipe.kind in (RecipeKind.QUEUE, RecipeKind.ZNODE)
         if is_frequent and tenure.reason in (None, DeletionReason.RELEASED):
@@ -203,7 +211,7 @@ class HistoryFollower:
 
         if recipe.kind in KINDS_WITH_CONTENDERS:
             since = (znode.creation or change).zxid - 1
-            changed = self._changed.setdefault(recipe, _ChangedLock(since))
+            changed = self._changed_locks.setdefault(recipe, _ChangedLock(since))
             changed.since = min(changed.since, since)
             if tenure.is_loss:
                 changed.lost.append(tenure)
@@ -215,7 +223,7 @@ class HistoryFollower:
     def _admit_hand_over(self, unread: _UnreadRange) -> bool:
         """Count a routine hand-over, and return whether it is listed. The first one beyond a limit becomes a gap."""
         unread.hand_overs += 1
-        exceeds_limit = unread.hand_overs > MAX_HAND_OVERS or len(self._changed) >= MAX_CHANGED_LOCKS
+        exceeds_limit = unread.hand_overs > MAX_HAND_OVERS or len(self._changed_locks) >= MAX_CHANGED_LOCKS
         if exceeds_limit and not unread.only_losses:
             unread.only_losses = True
             self._events.add(make_gap_event(unread.until_ms, _ONLY_LOSSES))
@@ -224,21 +232,23 @@ class HistoryFollower:
     async def _read_changed_locks(self, client: Client, view: ClusterView, seconds: float) -> None:
         """Read the holders of the changed locks, beginning with the locks that may have been lost."""
         deadline = trio.current_time() + seconds
-        for recipe in sorted(self._changed, key=lambda recipe: not self._changed[recipe].lost):
-            self._changed[recipe] = self._changed.pop(recipe)  # if the query fails, other locks come first next time
-            await self._read_holders(client, recipe, self._changed[recipe], view.wall_ms)
-            del self._changed[recipe]
+        for recipe in sorted(self._changed_locks, key=lambda recipe: not self._changed_locks[recipe].lost):
+            # Move the lock to the end, so that other locks come first next time if the query fails.
+            self._changed_locks[recipe] = self._changed_locks.pop(recipe)
+            await self._read_holders(client, recipe, self._changed_locks[recipe], view.wall_ms)
+            del self._changed_locks[recipe]
             if trio.current_time() >= deadline:
                 return
 
     async def _read_hold_starts(self, client: Client, view: ClusterView, seconds: float) -> None:
-        """Read since when the present holders hold, beginning with the oldest, which may be stuck."""
+        """Read when each current hold began, starting with the oldest, which may be stuck."""
         deadline = trio.current_time() + seconds
         unknown = [row for row in view.rows if self._has_unknown_hold(row)]
         for row in sorted(unknown, key=view.longest_hold, reverse=True):
             recipe = Recipe(row.path, row.kind)
             is_complete = await self._read_holders(client, recipe, _ChangedLock(self._zxid), view.wall_ms)
             for holder in row.holders:
+                # If a complete history does not list a supposed holder, that contender is really waiting.
                 if is_complete and holder.znode not in self._held_since:
                     self._blocked.add(holder.znode)  # it stays unknown, so the next update asks again
                 else:
@@ -256,6 +266,7 @@ class HistoryFollower:
             holders = await read_holders(client, recipe, changed.since)
         if holders is None:
             self._events.add(make_gap_event(now_ms, f"the holders of {recipe.path} could not be read"))
+            # Report the losses anyway, although it is unknown whether these contenders held the lock or only waited.
             for event in make_tenure_events(tenure._replace(since=None) for tenure in changed.lost):
                 self._events.add(event._replace(text=f"{event.text}, or its place in the queue"))
             return False
@@ -270,17 +281,18 @@ class HistoryFollower:
         return True
 
     def _add_tenures(self, tenures: Iterable[Tenure]) -> None:
+        """Record the start times and the events of these tenures. If there are too many losses, drop the oldest."""
         for tenure in tenures:
             self._blocked.discard(tenure.znode)
             self._held_since[tenure.znode] = None if tenure.since is None else to_epoch_ms(tenure.since)
             if tenure.is_loss:
-                self._losses[identify_tenure(tenure)] = tenure
+                self._lost_tenures[identify_tenure(tenure)] = tenure
             else:
                 self._events.add(*make_tenure_events([tenure]))
 
-        if len(self._losses) > 2 * MAX_EVENTS:
-            newest_first = sorted(self._losses.values(), key=_end_ms, reverse=True)
-            self._losses = {identify_tenure(tenure): tenure for tenure in newest_first[:MAX_EVENTS]}
+        if len(self._lost_tenures) > 2 * MAX_EVENTS:
+            newest_first = sorted(self._lost_tenures.values(), key=_end_ms, reverse=True)
+            self._lost_tenures = {identify_tenure(tenure): tenure for tenure in newest_first[:MAX_EVENTS]}
             self._events.add(make_gap_event(_end_ms(newest_first[MAX_EVENTS]), NOT_LOADED))
 
 

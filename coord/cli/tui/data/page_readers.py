@@ -34,12 +34,12 @@ from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
 
 MAX_LOCK_CHANGES: Final = 2000  # two for each holder
-MAX_ITEMS: Final = 100  # of a queue, in each state
-MAX_NAMES: Final = 10_000  # of one directory; the newest are read
+MAX_ITEMS: Final = 100  # queue items in each state
+MAX_NAMES: Final = 10_000  # per directory; the newest are read
 MAX_LISTED_BYTES: Final = 4096  # a longer value is read only for the selected znode
 MAX_VERSIONS: Final = 50
-MAX_SHOWN_BYTES: Final = 16 * 1024  # of each version
-MAX_LINES: Final = 200  # of a value or of one change
+MAX_SHOWN_BYTES: Final = 16 * 1024  # per version
+MAX_LINES: Final = 200  # per value or change
 
 
 def _to_position(client: Client, zxid: int) -> int:
@@ -69,17 +69,20 @@ async def read_timeline(client: Client, known: Timeline, kind: RecipeKind) -> Ti
         limit=MAX_LOCK_CHANGES,
         max_data_bytes=0,
     )
-    if known.zxid is not None and not changes.items and not changes.gap:
+    if known.zxid is not None and not changes.items and not changes.gap:  # nothing has changed since the last read
         return replace(known, zxid=changes.zxid)
     if gap := _find_gap(changes, MAX_LOCK_CHANGES):
+        # Changes are missing between the known tenures and the new ones, so drop the known tenures.
         known = replace(known, tenures=(), gap=gap)
 
+    # Read the holders from just before the oldest of these changes.
     if changes.items:
         since = changes.items[0].zxid - 1
     else:
         since = changes.zxid if known.zxid is None else known.zxid
     found = await read_holders(client, Recipe(path, kind), since)
 
+    # A tenure that was read again replaces its known version, because it may have ended since.
     merged = {identify_tenure(tenure): tenure for tenure in [*reversed(known.tenures), *found.items]}
     tenures = list(reversed(merged.values()))
     gap = known.gap
@@ -133,6 +136,7 @@ async def _read_entry(client: Client, path: str, known: Entry | None, now_ms: in
     if stat is None:
         raise NoNode(path)
 
+    # Read the data and recognize the recipe again only if the znode has changed.
     if known is not None and known.stat == stat:
         entry = known
     else:
@@ -143,14 +147,16 @@ async def _read_entry(client: Client, path: str, known: Entry | None, now_ms: in
             with suppress(NoNode, NoAuth):
                 entry = entry._replace(recipe=await _find_recipe(client, path, entry.data))
 
+    # A summary also depends on descendants and on the time, so it is always read again.
     if entry.recipe is None:
         return entry
-    summary = await read_summary(client, entry.recipe, 0, now_ms)
+    summary = await read_summary(client, entry.recipe, holders=0, now_ms=now_ms)
     return entry._replace(summary=f"{entry.recipe.kind}: {summary.text}")
 
 
 async def _find_recipe(client: Client, path: str, own_data: bytes) -> Recipe | None:
     """Return the recipe at `path`, as far as its data or a few of its persistent descendants show it."""
+    # Sample the znode, one child, and each child with a recipe's inner name together with one of its children.
     samples = {path: own_data}
     names = await anext(child_pages(client, path))
     if names:

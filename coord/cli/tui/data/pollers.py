@@ -27,10 +27,10 @@ from coord.cli.common.survey import (
     StatusAnswer,
     ask_server,
     build_failed_answer,
-    check_cluster,
     collect_statuses,
     find_main_cluster_id,
     find_members_to_ask,
+    flag_other_cluster,
 )
 from coord.cli.tui.data.view import LATE, OWN_NAME, Sample, ServerAnswer
 from coord.cli.tui.data.znode_cache import ZnodeCache
@@ -86,7 +86,7 @@ class ServerPoller:
         self._query_wanted.set()
 
     async def run(self) -> None:
-        """Keep a session open, and query the server for each call of `query`, until `stop` is called."""
+        """Keep a session open, and query the server for each `query` call, until `stop` is called."""
         while not self._is_stopped:
             if await self._query_without_session():
                 # The client reconnects by itself, so an error means that the first connection or the operator socket
@@ -132,7 +132,7 @@ class ServerPoller:
                 await self._serve_queries(OpenSession(plain_client, is_operator=False), may_switch=False)
 
     async def _serve_queries(self, session: OpenSession, *, may_switch: bool) -> None:
-        """Query the server now, and then for each call of `query`, until `stop` is called.
+        """Query the server now, and then for each `query` call, until `stop` is called.
 
         With `may_switch`, raise `NotOperator` if ACLs hide something, so that the caller tries the operator socket.
         """
@@ -142,8 +142,9 @@ class ServerPoller:
             except ExtensionUnavailable as error:
                 self._record(build_failed_answer(self.address, error))
             except CoordError:
-                if session.is_operator:
+                if session.is_operator:  # `run` starts over with a plain session
                     raise
+                # While the client reconnects, the server may still report its status without a session.
                 self.session = None
                 await self._query_without_session()
             else:
@@ -164,7 +165,7 @@ class ServerPoller:
         answer = await ask_server(self.address, read_status)
         self._record(answer)
         if answer.status is None:
-            # ZooKeeper gives each connection a session, so one lasting session costs less.
+            # ZooKeeper opens a session even for a status-only connection, so keeping one open is cheaper than polling.
             return answer.why_no_status == NOT_COORD
         return answer.status.leader is not None
 
@@ -225,7 +226,7 @@ class ClusterPoller:
             self.ask_for_operator_rights()
 
         answers = list(map(_with_last_status, self.pollers, self.answers))
-        if len(self._servers.addresses) == 1:
+        if len(self._servers.addresses) == 1:  # a single address may be a load balancer
             answers = _without_repeats(answers)
         return Sample(
             at=trio.current_time(),
@@ -238,7 +239,7 @@ class ClusterPoller:
         )
 
     async def read_remaining_znodes(self, sample: Sample) -> Sample:
-        """Return the sample with the znodes that its limit has left for later samples."""
+        """Read the znodes that the per-sample limit has postponed, and return the sample with them."""
         if sample.leases is None or not self.clients:
             return sample
         client = self.clients[0]
@@ -273,7 +274,7 @@ class ClusterPoller:
         current = collect_statuses(poller.answer for poller in named)
         last_known = [poller.last_status for poller in named if poller.last_status]
         cluster_id = find_main_cluster_id(current or last_known)
-        return [check_cluster(poller.answer, cluster_id) for poller in self.pollers]
+        return [flag_other_cluster(poller.answer, cluster_id) for poller in self.pollers]
 
     async def _read_listing(self, urgent_znodes: Collection[str]) -> "_Listing":
         """Read all sessions and leases, and their new znodes, from the best server that answers in time."""
@@ -283,7 +284,7 @@ class ClusterPoller:
             with trio.move_on_after(ANSWER_TIMEOUT), suppress(CoordError):
                 await collect_leases(client, leases)
                 is_complete = True
-            if not leases and not is_complete:
+            if not leases and not is_complete:  # a partial list is used, but this server has sent nothing
                 continue
 
             is_filtered = any(lease.is_filtered for lease in leases)

@@ -147,6 +147,7 @@ class Row(NamedTuple):
 
 def build_rows(leases: Iterable[LeaseInfo], infos: Mapping[str, ZnodeInfo]) -> list[Row]:
     """Return the rows for all sessions and leases, in no particular order. `infos` has the znodes that were read."""
+    # A plain znode gets its own row at once. Claims are grouped by queue, and contenders by lock.
     rows = []
     claims: defaultdict[Recipe, list[Owner]] = defaultdict(list)
     contenders: defaultdict[str, list[Owner]] = defaultdict(list)
@@ -165,6 +166,7 @@ def build_rows(leases: Iterable[LeaseInfo], infos: Mapping[str, ZnodeInfo]) -> l
 
     rows += [Row(recipe.path, recipe.kind, holders=owners) for recipe, owners in claims.items()]
 
+    # Each partition is a separate lock, but all partitions of a recipe share one row.
     partitions: defaultdict[str, list[Row]] = defaultdict(list)
     for _, queue in sorted(contenders.items()):
         row = _build_lock_row(queue)
@@ -194,8 +196,8 @@ def _build_lock_row(contenders: Sequence[Owner]) -> Row:
 
     queue = sorted(contenders, key=lambda owner: (owner.number, owner.znode))
     permits = [owner.permits for owner in queue]
-    held = count_holders(permits)
-    row = Row(part.recipe.path, part.recipe.kind, holders=queue[:held], waiters=queue[held:])
+    holder_count = count_holders(permits)
+    row = Row(part.recipe.path, part.recipe.kind, holders=queue[:holder_count], waiters=queue[holder_count:])
     if row.kind is RecipeKind.SEMAPHORE and permits[0] <= MAX_PERMITS:
         return row._replace(permits=permits[0])
     return row

@@ -65,7 +65,7 @@ class LockRates:
 
     def add(self, status: ServerStatus | None) -> None:
         """Record the leader's newest status; None if the leader does not answer."""
-        if self._recent and (status is None or not _continues(self._recent[-1], status)):
+        if self._recent and (status is None or not _has_comparable_counters(self._recent[-1], status)):
             self._recent.clear()
         if status is None:
             return
@@ -93,7 +93,7 @@ def _is_same_process(old: ServerStatus, new: ServerStatus) -> bool:
     return new.member == old.member and new.uptime_s > old.uptime_s
 
 
-def _continues(old: ServerStatus, new: ServerStatus) -> bool:
+def _has_comparable_counters(old: ServerStatus, new: ServerStatus) -> bool:
     """Return whether the lock counters of two statuses can be compared: the same server has not reset them."""
     return (
         _is_same_process(old, new)
@@ -124,6 +124,7 @@ class Samples:
 
     def observe(self, sample: Sample) -> ClusterView:
         """Add a sample and return the new view. Samples must be in chronological order."""
+        # Update the state that is kept between samples.
         statuses = _current_statuses(sample.answers)
         if statuses:  # the times of znodes and of the history are the cluster's time, whatever a member's clock says
             self._wall_ms = (find_leader_status(statuses) or statuses[0]).history.now_ms
@@ -135,15 +136,16 @@ class Samples:
             self._rows = build_rows(sample.leases, sample.infos)
             self._note_waiters()
 
+        # Build the view.
         diagnosis = diagnose(statuses)
-        known = _find_freshest(sample.answers)
+        freshest = _find_freshest(sample.answers)
         servers = self._list_members(sample)
         view = ClusterView(
             wall_ms=self._wall_ms,
             leader=diagnosis.leader,
             diagnosis=diagnosis if statuses and diagnosis.remedies else None,
-            members=[server for server in servers if not _is_former(server, known)],
-            former_addresses=[server.address for server in servers if server.address and _is_former(server, known)],
+            members=[server for server in servers if not _is_former(server, freshest)],
+            former_addresses=[server.address for server in servers if server.address and _is_former(server, freshest)],
             chroot=sample.chroot,
             watches=sum(status.watches for status in statuses),
             rows=self._rows,
@@ -154,19 +156,19 @@ class Samples:
             timeouts_per_minute=self._lock_rates.timeouts_per_minute(),
             requests=tuple(self._requests),
             latency_ms=tuple(self._latency_ms),
-            events=self._events.newest(),
+            events=self._events.trim_and_list(),
         )
-        if known is None:
+        if freshest is None:
             return view
         return replace(
             view,
-            cluster_id=known.cluster_id or "",
-            version=known.version,
-            term=known.term,
-            sessions=known.sessions,
-            leases=known.leases,
-            ephemerals=known.lease_znodes,
-            znodes=known.znodes,
+            cluster_id=freshest.cluster_id or "",
+            version=freshest.version,
+            term=freshest.term,
+            sessions=freshest.sessions,
+            leases=freshest.leases,
+            ephemerals=freshest.lease_znodes,
+            znodes=freshest.znodes,
         )
 
     def _note_waiters(self) -> None:
@@ -186,6 +188,7 @@ class Samples:
             status = None if answer.why_silent else answer.status
             if (activity := self._rates.setdefault(answer.address, Rates()).add(status)) is not None:
                 activities.append(activity)
+
         writes = sum(activity.writes for activity in activities)
         self._requests.append(sum(activity.requests_per_second for activity in activities) if activities else None)
         self._latency_ms.append(sum(activity.write_ms for activity in activities) / writes if writes else None)
@@ -196,11 +199,15 @@ class Samples:
         statuses = {answer.address: answer.status for answer in answers if answer.status is not None}
         numbers = find_member_ids(statuses)
         round_trips = _round_trips(answers)
+
+        # str
         members: dict[int | str, MemberView] = {}
         for answer in sorted(answers, key=lambda answer: bool(answer.why_silent)):
             number = numbers.get(answer.address)
-            if (number or answer.address) not in members:
-                members[number or answer.address] = self._make_member(answer, number, statuses, round_trips, sample.at)
+            key = number or answer.address
+            if key not in members:  # answering addresses come first
+                members[key] = self._make_member(answer, number, statuses, round_trips, sample.at)
+
         for unseen in _unseen_members(answers) - members.keys():
             members[unseen] = MemberView(unseen, "", NEVER_SEEN)
         return sorted(members.values(), key=lambda member: (member.number or math.inf, member.address))

@@ -24,7 +24,7 @@ async def read_snapshot(servers: ClusterOptions, interval: float) -> tuple[Clust
     async with open_poller(servers) as cluster:
         await cluster.discover_members()
         view = samples.observe(await cluster.take_sample())
-        if not view.answering:
+        if not view.answering_count:
             return view, cluster.answers
 
         await trio.sleep(interval)

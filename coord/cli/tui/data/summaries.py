@@ -38,7 +38,7 @@ class Summaries:
         """The least recently read summary comes first."""
         self._full_quotas: list[Row] = []
 
-    def notice(self, recipe: Recipe) -> None:
+    def remember(self, recipe: Recipe) -> None:
         """Remember a recipe that the history has shown, so that it is listed although it has no holder now."""
         if recipe.kind in KINDS_WITH_SUMMARY and len(self._by_recipe) < MAX_IDLE_RECIPES:
             self._by_recipe.setdefault(recipe, Summary())
@@ -62,7 +62,7 @@ class Summaries:
                 self._full_quotas.append(Row(path, RecipeKind.ZNODE, summary=Summary(str(use.fullest)), quota=use))
 
     async def update_recipes(self, client: Client, view: ClusterView, seconds: float) -> None:
-        """Read summaries for about `seconds`."""
+        """Refresh summaries for about `seconds`, and forget the recipes that no longer need a row."""
         deadline = trio.current_time() + seconds
         holders = {Recipe(row.path, row.kind): len(row.holders) for row in view.rows if row.kind in KINDS_WITH_SUMMARY}
         # The servers name the queues that have items, including those that no consumer has ever used.
@@ -79,6 +79,7 @@ class Summaries:
             with trio.fail_after(QUERY_TIMEOUT), suppress(NoAuth):
                 summary = await read_summary(client, recipe, holders.get(recipe, 0), view.wall_ms)
 
+            # Keep an idle recipe only while there is room. An empty text means that the recipe is gone or unreadable.
             is_needed = recipe in holders or summary.dead_letters or summary.oldest_due_age
             if summary.text and (is_needed or len(self._by_recipe) <= MAX_IDLE_RECIPES):
                 self._by_recipe[recipe] = summary

@@ -29,7 +29,7 @@ NOT_LOADED: Final = "earlier changes are left out; see `coord history`"
 """Reasons for a gap."""
 
 HIDDEN: Final = "ACLs hide some"
-"""Reason for an incomplete list. It is no trouble: each application of a shared cluster sees only its own part."""
+"""Reason for an incomplete list. It is not trouble: each application of a shared cluster sees only its own part."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class Topic(StrEnum):
     """A holder has acquired or released something."""
 
     LOSS = "loss"
-    """A holder has lost something against its will."""
+    """A holder has lost something instead of releasing it."""
 
     GAP = "gap"
     """Earlier events are missing."""
@@ -297,7 +297,7 @@ class ClusterView:
     """Time in ms of the last sample in which a contender has waited, by its znode. Its hold has begun later."""
 
     losses: Sequence[Tenure] = ()
-    """Recent tenures of all recipes that have ended against the will of their holders, the newest first."""
+    """Recent tenures of all recipes that ended in a loss, the newest first."""
 
     page: PageData = PageData()
 
@@ -310,18 +310,20 @@ class ClusterView:
         return 0.0 if owner.info is None else self.seconds_since(owner.info.created_ms)
 
     def find_hold(self, holder: Owner) -> Hold | None:
-        """Return since when a holder holds; None if its znode is not read yet."""
+        """Return when a holder's hold began; None if its znode is not read yet."""
         if holder.info is None:
             return None
         created_ms = holder.info.created_ms
         if (since_ms := self.held_since.get(holder.znode)) is not None:
             # Either time may belong to an earlier znode with the same path.
             return Hold(max(since_ms, created_ms), is_exact=True)
+
+        # Without the history, the hold began no earlier than the creation, or the last sample in which it waited.
         earliest_ms = max(created_ms, self.last_seen_waiting.get(holder.znode, created_ms))
         return Hold(earliest_ms, is_exact=not holder.may_have_waited)
 
     def hold_seconds(self, holder: Owner) -> float:
-        """Return the seconds for which a holder holds, at most; 0 if its znode is not read yet."""
+        """Return an upper bound for the length of a hold in seconds; 0 if the znode is not read yet."""
         hold = self.find_hold(holder)
         return 0.0 if hold is None else self.seconds_since(hold.since_ms)
 
@@ -350,14 +352,14 @@ class ClusterView:
         return [member.status for member in self.members if member.status is not None]
 
     @property
-    def answering(self) -> int:
+    def answering_count(self) -> int:
         """Number of members that answer."""
         return sum(not member.why_silent for member in self.members)
 
     @property
     def silent_seconds(self) -> float:
         """Seconds since the last server stopped answering; 0 if any server answers."""
-        return 0.0 if self.answering else min((member.silent_seconds for member in self.members), default=0.0)
+        return 0.0 if self.answering_count else min((member.silent_seconds for member in self.members), default=0.0)
 
 
 def identify_tenure(tenure: Tenure) -> str:

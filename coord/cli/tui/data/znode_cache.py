@@ -46,6 +46,7 @@ class ZnodeCache:
 
         If the call is cancelled, the znodes that it has read so far are kept.
         """
+        # Rank the new znodes: urgent ones first, then contenders, then by position in their session.
         present = set()
         priorities = {}
         for lease in leases:
@@ -59,13 +60,14 @@ class ZnodeCache:
         self._known = {key: info for key, info in self._known.items() if key in present}
         missing = sorted(priorities, key=priorities.__getitem__)
 
+        # The reader tasks share one iterator. It ends with a few known znodes, in case they were recreated.
         unread = iter([*missing[:MAX_ZNODES_PER_SAMPLE], *islice(self._known, MAX_CHECKS_PER_SAMPLE)])
 
         async def read_unread() -> None:
             for key in unread:
                 with suppress(CoordError):  # the next sample tries again
                     info = await _read_info(client, key.path, self._known.get(key))
-                    self._known.pop(key, None)
+                    self._known.pop(key, None)  # moves the key to the end
                     self._known[key] = info
 
         async with trio.open_nursery() as nursery:
@@ -75,6 +77,7 @@ class ZnodeCache:
 
 
 async def _read_info(client: Client, path: str, known: ZnodeInfo | None) -> ZnodeInfo | None:
+    """Read a znode, or return `known` if it was not recreated. Return None if its `Stat` cannot be read."""
     stat = None
     data = b""
     with suppress(NoAuth, NoNode):

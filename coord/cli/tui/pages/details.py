@@ -25,8 +25,8 @@ from coord.cli.tui.widgets.timeline import TenureTimeline, name_holder
 from coord.cli.tui.widgets.times import format_clock, format_hold
 from coord_protocol.paths import split
 
-MAX_OTHER_PATHS: Final = 8  # that a contender also holds
-MAX_DATA_BYTES: Final = 240  # of a znode's or a lease's data
+MAX_OTHER_PATHS: Final = 8  # limit for the other paths that a contender holds or waits for
+MAX_DATA_BYTES: Final = 240  # limit for a znode's or a lease's data
 
 HOLDER_VERBS: Final = {RecipeKind.ELECTION: "leads", RecipeKind.JOB: "runs"}
 

@@ -49,7 +49,7 @@ def render_tree(view: ClusterView, state: UiState) -> RenderableType:
 
 @dataclass(frozen=True, slots=True)
 class ChildrenWithPreview:
-    """Leaves the preview out on a low screen."""
+    """The list of children above the preview, which is left out if the screen is too short."""
 
     children: RenderableType
     preview: RenderableType

@@ -49,7 +49,7 @@ class Header:
         view = self.view
         if not view.members:
             return make_line(("asking for the cluster", LABEL))
-        if not view.answering:
+        if not view.answering_count:
             silence = duration(view.silent_seconds)
             text = f"no answer {silence}" if is_narrow else f"no server answers for {silence}; retrying"
             return make_line((f"{FAILURE_MARK} {text}", TROUBLE))
@@ -62,8 +62,8 @@ class Header:
             line = make_line((f"{LEADER_MARK} member {view.leader} leads", LEADER), f" term {view.term}")
 
         total = len(view.members)
-        answering = f"{view.answering}/{total}" if is_narrow else f"{view.answering} of {total} answer"
-        line.append(f"  {answering}", TROUBLE if view.answering < total else "")
+        answering = f"{view.answering_count}/{total}" if is_narrow else f"{view.answering_count} of {total} answer"
+        line.append(f"  {answering}", TROUBLE if view.answering_count < total else "")
         return line
 
     def _render_activity(self, width: int) -> Text:

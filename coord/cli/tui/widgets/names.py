@@ -35,7 +35,8 @@ class Name:
 
     def __rich_measure__(self, console: Console, options: ConsoleOptions) -> Measurement:
         width = cell_len(printable(self.text))
-        return Measurement(1, width + -width % WIDTH_STEP)
+        padding = -width % WIDTH_STEP  # up to the next multiple
+        return Measurement(1, width + padding)
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         short_names = shorten_names(self.neighbours | {self.text}, options.max_width)
@@ -51,6 +52,7 @@ def shorten_names(names: frozenset[str], width: int) -> Mapping[str, str]:
     """
     short_names = {name: truncate(name, width, is_name=True) for name in names}
 
+    # Shorten colliding names again, keeping the part in which they first differ.
     for group in _find_collisions(short_names):
         difference = next(index for index, letters in enumerate(zip_longest(*group)) if len(set(letters)) > 1)
         start = max(difference - CONTEXT, 0)
@@ -58,6 +60,7 @@ def shorten_names(names: frozenset[str], width: int) -> Mapping[str, str]:
         for name in group:
             short_names[name] = head + truncate(name[start:], width - cell_len(head), is_name=True)
 
+    # Number the names that still collide.
     still_alike = [name for group in _find_collisions(short_names) for name in group]
     for number, name in enumerate(still_alike, 1):
         suffix = f"#{number}"

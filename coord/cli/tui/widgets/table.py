@@ -71,10 +71,12 @@ class ScrollingTable(Generic[T]):
         if height is None:
             return range(len(self.rows))
         row_lines = height - 1 if self.has_headings else height
-        number = min(max(row_lines, 0), len(self.rows))
-        first = (self.selected or 0) - number // 2
-        first = min(max(first, 0), len(self.rows) - number)
-        return range(first, first + number)
+        visible_count = min(max(row_lines, 0), len(self.rows))
+
+        # Centre the selection, but do not scroll past either end.
+        first = (self.selected or 0) - visible_count // 2
+        first = min(max(first, 0), len(self.rows) - visible_count)
+        return range(first, first + visible_count)
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         columns = [column for column in self.columns if options.max_width >= column.min_screen_width]
@@ -87,11 +89,12 @@ class ScrollingTable(Generic[T]):
             show_header=self.has_headings,
             header_style=HEADING,
         )
-        table.add_column(width=2)
+        table.add_column(width=2)  # for the selection mark and the row's mark
         for column in columns:
             ratio = 1 if column is columns[-1] else None
             table.add_column(make_line(column.heading), width=column.width, justify=column.justify, ratio=ratio)
 
+        # Compute whole columns first, because a name is shortened so that it differs from the others in its column.
         positions = self.find_visible(options.height)
         contents = [[column.cell(self.rows[position]) for position in positions] for column in columns]
         for line, position in enumerate(positions):

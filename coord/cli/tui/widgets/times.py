@@ -26,7 +26,7 @@ def format_clock(at_ms: int, now_ms: int, zone: tzinfo | None) -> str:
 
 
 def format_hold(view: ClusterView, holder: Owner) -> str:
-    """Format for how long a holder holds. An upper bound begins with ≤."""
+    """Format the length of a holder's hold. An upper bound begins with ≤."""
     hold = view.find_hold(holder)
     if hold is None:
         return ""

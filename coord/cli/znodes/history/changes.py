@@ -11,10 +11,10 @@ from coord_client import EventType
 from coord_protocol.paths import is_within, join, parent_of
 
 MAX_CHANGES: Final = 10
-"""Number of a znode's changes above which they are only counted."""
+"""A znode with more changes than this is *busy*: its changes are counted instead of listed."""
 
 MAX_CHANGED_CHILDREN: Final = 20
-"""Number of a directory's children with changes above which all changes below the directory are only counted."""
+"""A directory with more changed children than this is *busy*: the changes below it are counted instead of listed."""
 
 REMOVAL_PAUSE: Final = timedelta(seconds=10)
 """Longest time between two deletions that belong to one removal."""
@@ -25,7 +25,7 @@ def has_data(change: PastChange) -> bool:
     return any(version.stat.data_length for version in (change.old, change.new) if version)
 
 
-def is_cleanup(change: PastChange) -> bool:
+def is_empty_expiry(change: PastChange) -> bool:
     """Return whether the cluster has deleted an empty znode, such as the directory of an unused lock."""
     return change.owner is None and change.reason is DeletionReason.EXPIRED and not has_data(change)
 
@@ -67,6 +67,7 @@ class ChangeTree:
 
     def add(self, change: PastChange) -> None:
         """Keep or count the next older change."""
+        # Walk down to the changed znode, counting the change at each ancestor. Stop at a busy directory.
         znode = self._root
         for name in filter(None, change.path.removeprefix(znode.path).split("/")):
             znode.count_below += 1
@@ -116,9 +117,11 @@ class Removal:
         while not is_within(deletion.path, self.path):
             self.path = parent_of(self.path)
 
+        # Deletions arrive newest first, so a parent is added before its children.
         if parent_of(deletion.path) in self.directories:
             self.is_subtree = True
-        if deletion.old.stat.cversion and split_item(deletion.path) is None:
+        once_had_children = deletion.old.stat.cversion != 0
+        if once_had_children and split_item(deletion.path) is None:
             self.directories.add(deletion.path)
 
 
@@ -145,6 +148,7 @@ class RemovalFinder:
             removal = Removal(change.path, change)
             self._open[session] = removal
 
+        # List the removal once, when it first turns out to cover a subtree.
         was_subtree = removal.is_subtree
         removal.add(change)
         if removal.is_subtree and not was_subtree:

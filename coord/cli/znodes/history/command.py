@@ -10,7 +10,7 @@ from coord.admin import Admin
 from coord.admin.recognition import split_item
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.time_options import FORMS, TypedMoment, format_time, moment_type, resolve
+from coord.cli.common.time_options import FORMS, TypedMoment, format_time, moment_type, resolve_moment
 from coord.cli.common.znode_paths import parse_item_name, path_argument
 from coord.cli.znodes.history.documents import report_document
 from coord.cli.znodes.history.reading import DEFAULT_MAX_ITEMS, DEFAULT_MAX_ROWS, Query, Report, read_report
@@ -28,7 +28,7 @@ from coord_protocol.queues import DEAD, ITEMS
 @click.option("--since", type=moment_type, help=f"Begin after this moment: {FORMS}.")
 @click.option("--until", type=moment_type, help="End at this moment.")
 @click.option("-r", "--recursive", is_flag=True, help="Summarize everything that is or was below PATH.")
-@click.option("-a", "--all", "lists_all", is_flag=True, help="List every change, even inside of recipes.")
+@click.option("-a", "--all", "lists_all", is_flag=True, help="List every change, even inside recipes.")
 @click.option(
     "-n",
     "--max",
@@ -78,8 +78,8 @@ def history(
         path = join(join(path, ITEMS), parse_item_name(path, item))
 
     async def read(client: Client) -> tuple[Query, Report, bool]:
-        start = await resolve(client, path, "--since", since)
-        end = await resolve(client, path, "--until", until)
+        start = await resolve_moment(client, path, "--since", since)
+        end = await resolve_moment(client, path, "--until", until)
         if _is_later(start, end):  # the result would look like a period without changes
             message = "--since is later than --until; a time of day is the latest such time in the past"
             raise Failure(message, ExitCode.USAGE)
@@ -96,7 +96,8 @@ def history(
         return
 
     print_report(report, path)
-    if report.is_empty and not any(report.coverage):
+    is_complete = report.coverage.gap is None and not report.coverage.is_filtered
+    if report.is_empty and is_complete:
         hint = "" if recursive else "; --recursive looks below it"
         click.echo(printable(f"{path}: no changes{hint}"), err=True)
     elif omits_children:
@@ -118,9 +119,9 @@ async def _require_known(client: Client, path: str) -> None:
     if await client.exists(path):
         return
 
-    ever = await Admin(client).history.changes(path, limit=1, max_data_bytes=0)
-    if not ever.items and not ever.is_filtered:
-        reach = f", nor in the history since {format_time(ever.gap.time)}" if ever.gap else ""
+    latest_change = await Admin(client).history.changes(path, limit=1, max_data_bytes=0)
+    if not latest_change.items and not latest_change.is_filtered:
+        reach = f", nor in the history since {format_time(latest_change.gap.time)}" if latest_change.gap else ""
         raise NoNode(path, summary=f"no such znode{reach}")
 
 
@@ -134,4 +135,4 @@ async def _omits_children(client: Client, query: Query, report: Report) -> bool:
     with suppress(NoAuth):
         if present := await client.exists(query.path):
             stats.append(present)
-    return any(stat.cversion for stat in stats)
+    return any(stat.cversion for stat in stats)  # `cversion` counts the creations and deletions of children

@@ -16,7 +16,7 @@ from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
 from coord.admin.history.results import from_epoch_ms
 from coord.admin.history.tenures import BusyPeriodReader
 from coord.admin.recognition import INNER_NAMES, ItemId, Recipe, split_item
-from coord.cli.znodes.history.changes import Removal, is_cleanup, is_empty_creation
+from coord.cli.znodes.history.changes import Removal, is_empty_creation, is_empty_expiry
 from coord.cli.znodes.history.summary import Count, HistorySummary, Hold, LockUsage, Loss, QueueEvents, recognize_change
 from coord_client import Client
 from coord_protocol.errors import NoAuth
@@ -24,7 +24,7 @@ from coord_protocol.extensions import HistoryScope
 from coord_protocol.paths import join
 from coord_protocol.queues import DEAD, ITEMS
 
-MAX_DATA_BYTES: Final = 64 * 1024  # of one value; 1,000 changes of the largest values would take 2 GB
+MAX_DATA_BYTES: Final = 64 * 1024  # per value; 1,000 changes of the largest values would take 2 GB
 
 DEFAULT_MAX_ITEMS: Final = 1000  # holders, changes, removals, and events of an item
 DEFAULT_MAX_ROWS: Final = 10  # losses and counts of a subtree, whose summary should fit on a screen
@@ -73,7 +73,7 @@ class Report:
     holders: Sequence[Tenure] = ()
 
     ends: Mapping[str, ItemEvent | None] = field(default_factory=dict)
-    """The events that have ended the holdings of items, by `Tenure.znode`."""
+    """The event that ended each claim on a queue item, by `Tenure.znode`."""
 
     events: Sequence[ItemEvent] = ()
     """The life of one item, if the user has named that item."""
@@ -92,7 +92,11 @@ class Report:
         return not any(lists) and not self.lock_totals.locks
 
     def describe_end(self, holder: Tenure) -> str | None:
-        """Return why a holding has ended. The holder of an item releases its claim whatever the attempt's result is."""
+        """Return why a tenure ended, or None while it lasts.
+
+        A consumer releases its claim whether it succeeds or fails, so the item's event is returned instead of
+        "released".
+        """
         if holder.kind is RecipeKind.QUEUE and holder.reason is DeletionReason.RELEASED:
             event = self.ends.get(holder.znode)
             return event.kind if event else "ended"
@@ -127,7 +131,7 @@ async def _read_all(client: Client, query: Query) -> Report:
         since=query.since,
         until=query.until,
         recursive=query.recursive,
-        limit=query.max_items + 1,
+        limit=query.max_items + 1,  # the extra change shows whether the list is truncated
         max_data_bytes=MAX_DATA_BYTES,
     )
     omitted = _find_omitted(query.max_items, changes=found.items)
@@ -138,13 +142,13 @@ async def _read_subtree(client: Client, query: Query) -> Report:
     """Read the summary of a subtree, in one pass over its history."""
     reader = HistoryReader(client)
     selection = Selection(query.path, HistoryScope.SUBTREE, max_data_bytes=MAX_DATA_BYTES)
-    start, since, until = await reader.period(query.path, query.since, query.until)
+    current_zxid, since, until = await reader.resolve_period(query.path, query.since, query.until)
     with client.session.lineage.pinned(query.path):
         summary = HistorySummary(query.path, await _read_end_time(reader, selection, until))
         periods = BusyPeriodReader(
             reader, selection, since=since, until=until, take_period=summary.add_period, take_change=summary.add_change
         )
-        coverage, _ = await periods.run(start)
+        coverage, _ = await periods.run(current_zxid)
 
     changes = summary.find_rare_changes()
     removals = summary.removal_finder.removals[::-1]
@@ -175,14 +179,14 @@ async def _read_subtree(client: Client, query: Query) -> Report:
 
 async def _read_end_time(reader: HistoryReader, selection: Selection, until: Bound | None) -> datetime:
     """Return the cluster's time at the end of the period. For a zxid, this is the time of the last change up to it."""
-    now = await reader.bound(selection.path, "until", timedelta(0))
+    now = await reader.resolve_bound(selection.path, "until", timedelta(0))
     if until is None:
         return from_epoch_ms(now.ms)
-    if until.ms:
+    if until.is_time:
         return from_epoch_ms(min(until.ms, now.ms))
 
     last: list[PastChange] = []
-    try:  # a stuck subtree has no later change, so the whole tree tells the time
+    try:  # search the whole tree, because the last change of a stuck subtree may be long before `until`
         await reader.read(selection._replace(path="/"), last.append, newest=until.zxid, since=None, limit=1)
     except NoAuth:
         await reader.read(selection, last.append, newest=until.zxid, since=None, limit=1)
@@ -192,11 +196,14 @@ async def _read_end_time(reader: HistoryReader, selection: Selection, until: Bou
 async def _read_znode(client: Client, query: Query) -> Report:
     """Read the changes of one znode, and the holders of the recipe at its path."""
     path = query.path
+
+    # Read the holders. Those of a queue, partitions or a job are deeper in the subtree.
     has_inner_znodes = await _may_have_inner_znodes(client, path)
     held = await Admin(client).history.holders(path, since=query.since, until=query.until, recursive=has_inner_znodes)
     holders = [holder for holder in held.items if holder.path == path or not has_inner_znodes]
     listed_holders = _limit_holders(holders, query.max_items)
 
+    # Read the znode's own changes. If it is a queue, the same pass finds out how each listed claim ended.
     queue = Recipe(path, RecipeKind.QUEUE)
     events = QueueEvents()
     events.ends = {holder.znode: None for holder in listed_holders}
@@ -204,13 +211,15 @@ async def _read_znode(client: Client, query: Query) -> Report:
 
     def add_change(change: PastChange) -> None:
         if change.path == path:
-            is_upkeep = bool(holders) and (is_empty_creation(change) or is_cleanup(change))
+            # A recipe's empty directory is created and deleted routinely, so those changes are not listed.
+            is_upkeep = bool(holders) and (is_empty_creation(change) or is_empty_expiry(change))
             if not is_upkeep and len(changes) <= query.max_items:
                 changes.appendleft(change)
         elif recognize_change(change) == queue:
             events.add(queue, change)
 
     scope = HistoryScope.SUBTREE if has_inner_znodes else HistoryScope.ZNODE
+    # The read can stop early only if `add_change` keeps every change.
     limit = inf if has_inner_znodes or holders else query.max_items + 1
     selection = Selection(path, scope, max_data_bytes=MAX_DATA_BYTES)
     coverage, _ = await HistoryReader(client).read_period(selection, add_change, query.since, query.until, limit)
@@ -233,6 +242,7 @@ def _limit_holders(holders: Sequence[Tenure], limit: int) -> list[Tenure]:
 
 
 async def _may_have_inner_znodes(client: Client, path: str) -> bool:
+    """Return whether `path` has a child that is named like part of a queue, a set of partitions or a job."""
     for name in INNER_NAMES:
         with suppress(NoAuth):
             if await client.exists(join(path, name)):
@@ -256,6 +266,7 @@ async def _read_item(client: Client, query: Query, item: ItemId) -> Report:
             until = found.zxid  # both reads end at the same zxid, so that they never see half of a move
     changes.sort(key=lambda change: change.zxid)
 
+    # Without --all, the queue's own changes are shown as events, and only the other changes are listed.
     events: list[ItemEvent] = []
     if not query.lists_all:
         for _, transaction in groupby(changes, key=lambda change: change.zxid):

@@ -15,8 +15,8 @@ from coord.admin import DeletionReason, PastChange, RecipeKind, Tenure
 from coord.admin.history.items import ItemEvent, ItemEventKind, find_item_events
 from coord.admin.history.results import from_epoch_ms
 from coord.admin.history.tenures import BusyPeriod, make_tenure
-from coord.admin.recognition import LOCK_KINDS, Recipe, is_entry, recognize_ephemeral, recognize_persistent
-from coord.cli.znodes.history.changes import ChangeTree, RemovalFinder, is_cleanup, is_empty_creation
+from coord.admin.recognition import LOCK_KINDS, Recipe, is_kazoo_queue_entry, recognize_ephemeral, recognize_persistent
+from coord.cli.znodes.history.changes import ChangeTree, RemovalFinder, is_empty_creation, is_empty_expiry
 from coord_client import EventType
 from coord_protocol.paths import is_within, parent_of, split
 
@@ -78,7 +78,7 @@ class QueueEvents:
 
     def add(self, queue: Recipe, change: PastChange) -> None:
         """Count a change of one of the queue's inner znodes. Call `flush` after the last change."""
-        if is_entry(split(change.path)[1]):  # kazoo's consumers take an entry by deleting it
+        if is_kazoo_queue_entry(split(change.path)[1]):  # kazoo's consumers take an entry by deleting it
             label = "added" if change.type is EventType.CREATED else "removed"
             self.counts[queue][label] += 1
             return
@@ -103,7 +103,7 @@ class QueueEvents:
 
 
 def recognize_change(change: PastChange) -> Recipe | None:
-    """Return the recipe whose work a change is; None for any other change."""
+    """Return the recipe that made a change as part of its routine work, or None for any other change."""
     if change.owner is None:
         version = change.new or change.old
         data = version.data if version else None
@@ -146,11 +146,11 @@ class HistorySummary:
             usage = self.locks[part.recipe]
             if waiter.deletion is None:
                 usage.still_waiting += 1
-                left = self._end
+                wait_end = self._end
             else:
                 usage.gave_up += 1
-                left = waiter.deletion.time
-            usage.add_wait(_seconds_between(from_epoch_ms(waiter.created_ms), left))
+                wait_end = waiter.deletion.time
+            usage.add_wait(_seconds_between(from_epoch_ms(waiter.created_ms), wait_end))
 
     def _add_tenure(self, tenure: Tenure) -> None:
         hold = Hold(tenure, _seconds_between(tenure.since or tenure.joined, tenure.until or self._end))
@@ -166,21 +166,21 @@ class HistorySummary:
             usage.acquisitions += 1
             if tenure.waited is not None:
                 usage.add_wait(tenure.waited.total_seconds())
-            if not tenure.is_loss:
+            if not tenure.is_loss:  # `find_longest_holds` adds one example of each loss
                 _keep_longest(self._longest_holds, hold)
 
     def add_change(self, change: PastChange) -> None:
-        """Add the next older change."""
+        """Add the next older change. A recipe's routine work is left out of the listed changes."""
         self.removal_finder.add(change)
 
         recipe = recognize_change(change)
-        if recipe is not None and is_within(recipe.path, self._root):  # else the user has asked for its inner znodes
+        if recipe is not None and is_within(recipe.path, self._root):  # a root inside a recipe lists everything
             self._note_directories(change.path)
             if recipe.kind is RecipeKind.QUEUE:
                 self._queues.add(recipe, change)
         elif is_empty_creation(change) and change.path in self._directories:
-            self._directories.remove(change.path)
-        elif not is_cleanup(change):
+            self._directories.remove(change.path)  # the recipe created this directory for itself
+        elif not is_empty_expiry(change):
             self._changes.add(change)
 
     def _note_directories(self, znode: str) -> None:
@@ -193,9 +193,9 @@ class HistorySummary:
         return sorted(self._losses.values(), key=lambda loss: loss.example.tenure.until or self._end)
 
     def find_longest_holds(self) -> list[Hold]:
-        """Return the longest hold of each of the locks with the longest holds, the longest first.
+        """Return the longest holds, at most one per lock, the longest first.
 
-        The locks of one `Loss` take one place, so that one crashed client does not displace all other holders.
+        The locks of one `Loss` count as one entry, so that one crashed client does not displace all other holders.
         """
         holds = dict(self._longest_holds)
         for loss in self._losses.values():
@@ -239,7 +239,7 @@ def _rank_example(hold: Hold) -> tuple[bool, bool, float]:
 
 
 def _keep_longest(holds: dict[Recipe, Hold], hold: Hold) -> None:
-    """Add a hold to `holds`, which keeps the longest hold of each of `SLOW_LOCKS` locks."""
+    """Add a hold to `holds`, which keeps only the `SLOW_LOCKS` longest holds, at most one per lock."""
     lock = hold.tenure.recipe
     if lock not in holds or hold.seconds > holds[lock].seconds:
         holds[lock] = hold

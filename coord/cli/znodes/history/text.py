@@ -21,8 +21,8 @@ from coord.cli.znodes.history.summary import Hold, LockUsage, Loss
 from coord_client import EventType
 from coord_protocol.printable import printable
 
-MAX_DIFF_LINES: Final = 100  # of one change, so that a large value does not hide the other changes
-MAX_TEXT_CHARACTERS: Final = 100  # of an error in the list of holders, and of an item's data
+MAX_DIFF_LINES: Final = 100  # per change, so that a large value does not hide the other changes
+MAX_TEXT_CHARACTERS: Final = 100  # limit for an error in the list of holders, and for an item's data
 
 
 def print_report(report: Report, root: str) -> None:
@@ -140,7 +140,7 @@ def _format_end(tenure: Tenure) -> str:
 
 
 def _format_result(holder: Tenure, report: Report) -> str:
-    """Return the end of a tenure, with the result and the error of the attempt if the tenure is that of an item."""
+    """Return why a tenure ended. For a queue item, include the attempt's result and error."""
     event = report.ends.get(holder.znode)
     if holder.reason is not DeletionReason.RELEASED:
         result = _format_end(holder)
