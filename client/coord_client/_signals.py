@@ -14,7 +14,7 @@ import anyio
 from coord_client._checks import Check
 from coord_client._client import Client
 from coord_client._grants.grant import Grant
-from coord_client._grants.life_cycle import CLEANUP_TIME
+from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP
 from coord_client._runtime.event_loop import running_trio
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
@@ -116,7 +116,7 @@ class Shutdown:
                         await grant.wait_lost()
             finally:  # also if the client is closed meanwhile
                 self._interrupt_block()
-            await anyio.sleep(CLEANUP_TIME)
+            await anyio.sleep(CLEANUP_AFTER_STOP)
             self._interrupt_block()
 
         open_sessions = [session for session in self._sessions if not session.is_closed]

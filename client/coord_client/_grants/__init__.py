@@ -6,6 +6,10 @@ Two things end the work under a grant:
     a graceful shutdown  `should_stop` becomes true, and the work is cancelled after its grace period. The grant stays
                          valid during the work's cleanup. In the names of this package, it is called a "stop".
 
+A grant has *ended* when it is lost or released. *Cleanup* is what the work does after its cancellation, such as a
+rollback. It gets `CLEANUP_AFTER_STOP` (5 s) in a graceful shutdown, and about `CLEANUP_AFTER_LOSS` (1 s) after a loss.
+A grant has at most one `with` block, so a variable named `blocks` lists the enclosing blocks by their grants.
+
 The modules:
 
     grant          the class `Grant`: its deadline, its graceful shutdown, and the cancellation of its work

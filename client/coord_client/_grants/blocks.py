@@ -32,8 +32,8 @@ from coord_client._runtime.event_loop import current_task, is_cancelled_by_async
 from coord_client._runtime.platform import call_in_forked_children
 from coord_protocol.errors import LockLost
 
-MAX_CLEANUP_WAIT: Final = 1.0  # seconds that a caller waits for a cleanup; then it continues in the background
-MIN_CLEANUP_WAIT: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
+MAX_DELETION_WAIT: Final = 1.0  # seconds that a caller waits for a deletion, which then continues in the background
+MIN_DELETION_WAIT: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
 
 _blocks: ContextVar[tuple[Grant, ...]] = ContextVar("coord_client._grants.blocks", default=())
 """The grants of the blocks in which the running code has begun, the outermost first. Some blocks may have ended."""
@@ -47,15 +47,15 @@ T = TypeVar("T")
 
 def enter_block(grant: Grant, entry: object) -> None:
     """Put the current context, and its later copies, inside of the grant's block, until `leave_block(grant, entry)`."""
-    grant._entries.add(entry)
+    grant._callers_in_block.add(entry)
     _blocks.set((*current_blocks(), grant))
 
 
 def leave_block(grant: Grant, entry: object) -> None:
     """Undo `enter_block`, from any context. Blocks may be left in any order."""
-    if entry in grant._entries:
-        grant._lost_in_block = grant.lost
-        grant._entries.discard(entry)
+    if entry in grant._callers_in_block:
+        grant._had_ended_at_block_exit = grant._has_ended
+        grant._callers_in_block.discard(entry)
     _blocks.set(tuple(other for other in _blocks.get() if other is not grant))
 
 
@@ -70,10 +70,12 @@ async def grant_block(grant: Grant) -> AsyncIterator[None]:
     """
 
     def is_inside(context: Context) -> bool:
+        """Return whether a task belongs to the block. Calls for threads do not, because the portal cancels them."""
         return grant in context.get(_blocks, ()) and context.get(_thread) is None
 
     grant.check()
-    enter_block(grant, is_inside)
+    entry = object()
+    enter_block(grant, entry)
     try:
         with grant._cancelling(is_inside):
             try:
@@ -89,7 +91,7 @@ async def grant_block(grant: Grant) -> AsyncIterator[None]:
         if others is not None:
             raise
     finally:
-        leave_block(grant, is_inside)
+        leave_block(grant, entry)
 
 
 def current_blocks() -> tuple[Grant, ...]:
@@ -97,14 +99,20 @@ def current_blocks() -> tuple[Grant, ...]:
     grants = _blocks.get()
     if not grants:
         return ()
-    return tuple([grant for grant in grants if grant._entries])
+    return tuple([grant for grant in grants if grant._callers_in_block])
 
 
-def find_ended_grant(blocks: Sequence[Grant]) -> Grant | None:
-    """Return a grant that has ended inside of its block, or None. `blocks` is an earlier result of `current_blocks`."""
-    for grant in blocks:
-        reason = grant.lost if grant._entries else grant._lost_in_block  # `_entries` is empty after the block
-        if reason is not None:
+def find_ended_grant(grants: Sequence[Grant]) -> Grant | None:
+    """Return the first of `grants` that ended while its block was open, or None. A write from that block is refused.
+
+    `grants` is an earlier result of `current_blocks`, so some of the blocks may have been left since. The normal
+    release after a block does not count.
+    """
+    for grant in grants:
+        if grant._callers_in_block:  # the block is still open
+            if grant._has_ended:
+                return grant
+        elif grant._had_ended_at_block_exit:
             return grant
     return None
 
@@ -120,10 +128,10 @@ def is_in_cancelled_block() -> bool:
     A cancellation is raised at the next checkpoint. A call from such a block must pass a checkpoint before it queues a
     request, or it would raise the cancellation and still take effect.
     """
-    blocks = current_blocks()
-    if not blocks:
+    grants = current_blocks()
+    if not grants:
         return False
-    return any(grant._life.is_cancelled or grant.lost is not None for grant in blocks)
+    return any(grant._life.is_cancelled_by_stop or grant._has_ended for grant in grants)
 
 
 async def refuse_write(grant: Grant) -> NoReturn:
@@ -134,14 +142,14 @@ async def refuse_write(grant: Grant) -> NoReturn:
 
 def build_write_refusal(grant: Grant) -> LockLost:
     """Return the error for a write from the block of an ended grant."""
-    error = grant._error(f"{grant.lost}; writes from its `with` block are refused")
+    error = grant._build_lock_lost(f"{grant.lost}; writes from its `with` block are refused")
     error.definite = False  # the caller's operation may have sent other requests
     return error
 
 
 @contextmanager
 def outside_of_blocks() -> Iterator[None]:
-    """Exempt the client's own work from the rule: its cleanup, and the background tasks that it starts."""
+    """Exempt the client's own work from the rule: its deletions, and the background tasks that it starts."""
     blocks_token = _blocks.set(())
     thread_token = _thread.set(None)
     try:
@@ -159,16 +167,16 @@ async def on_behalf_of(blocks: tuple[Grant, ...], work: Callable[[], Awaitable[T
 
 
 @contextmanager
-def cleaning_up() -> Iterator[None]:
-    """Run a cleanup, even if the caller is cancelled or has lost a grant. Give up when the caller's time is over.
+def shield_deletion() -> Iterator[None]:
+    """Run a deletion, even if the caller is cancelled or has lost a grant. Give up when the caller's time is over.
 
-    The caller must continue an unfinished cleanup in the background. It does so in a `finally` clause, because no
+    The caller must continue an unfinished deletion in the background. It does so in a `finally` clause, because no
     shield stops a cancellation by asyncio.
     """
     now = anyio.current_time()
     caller_deadline = now if is_cancelled_by_asyncio() else anyio.current_effective_deadline()
-    deadline = max(caller_deadline, now + MIN_CLEANUP_WAIT)
-    deadline = min(deadline, now + MAX_CLEANUP_WAIT)
+    deadline = max(caller_deadline, now + MIN_DELETION_WAIT)
+    deadline = min(deadline, now + MAX_DELETION_WAIT)
     with outside_of_blocks(), anyio.CancelScope(deadline=deadline, shield=True):
         yield
 

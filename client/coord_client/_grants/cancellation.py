@@ -39,7 +39,7 @@ class Stage(IntEnum):
     """The grant has ended, and the task is cancelled once. A cleanup, such as a rollback, can still wait for I/O."""
 
     REPEATING = auto()
-    """The cleanup time is over, and the task is cancelled again and again."""
+    """The cleanup time after the loss is over, and the task is cancelled again and again."""
 
     OVERDUE = auto()
     """The tasks that the block has started are cancelled too, since a `TaskGroup` passes on only one cancellation."""
@@ -64,8 +64,8 @@ class AsyncioScope:
         self._earlier_cancellations = self._task.cancelling()
         self._own_cancellations = 0
         self._timer: asyncio.Handle | None = None
-        self._survivors: set[asyncio.Task[Any]] | None = None
-        """None until the block has ended."""
+        self._is_block_open = True
+        self._survivors: set[asyncio.Task[Any]] = set()
         self._factory: _TaskFactory | None = None
 
     def call_at(self, time: float, callback: Callable[[float], None]) -> None:
@@ -86,7 +86,7 @@ class AsyncioScope:
             self._loop.call_soon(self._deliver_single_cancellation)  # deferred, as explained in `cancel`
 
     def _deliver_single_cancellation(self) -> None:
-        if self.stage is Stage.STOPPED and self._survivors is None:
+        if self.stage is Stage.STOPPED and self._is_block_open:
             self._cancel_task()
 
     async def wait_for_cancelled_tasks(self) -> None:
@@ -112,6 +112,7 @@ class AsyncioScope:
             self._cancel_first()
 
     def _cancel_first(self) -> None:
+        """Cancel the task once, and schedule the repetitions for the end of its cleanup time."""
         self._cancel_task()
         repeats_left = round(OVERDUE_AFTER / REPEAT_PAUSE)
         cleanup_deadline = self._compute_cleanup_deadline()
@@ -123,17 +124,16 @@ class AsyncioScope:
         if self._factory is not None and self.stage is Stage.OVERDUE:
             self._factory.overdue.add(self)
 
-        is_block_open = self._survivors is None
         has_running_tasks = self._cancel_remaining()
         if not has_running_tasks:
-            if is_block_open:  # its own task has ended, but another task may run its code
+            if self._is_block_open:  # its own task has ended, but another task may run its code
                 self._on_overdue()
             self._leave_factory()
         elif self.stage is Stage.REPEATING:
             self._replace_timer(self._loop.call_later(REPEAT_PAUSE, self._cancel_again, repeats_left - 1))
         else:
             self._on_overdue()
-            if is_block_open:
+            if self._is_block_open:
                 for task in self._find_started_tasks():
                     task.cancel()
             self._replace_timer(self._loop.call_later(OVERDUE_AFTER, self._cancel_again, 0))
@@ -145,7 +145,7 @@ class AsyncioScope:
 
     def _cancel_remaining(self) -> bool:
         """Cancel the block's task, or the survivors if the block has ended. Return False if no such task runs."""
-        if self._survivors is None:
+        if self._is_block_open:
             self._cancel_task()
             # The task can end inside of the block, as a notebook cell does. A later task must be able to leave it.
             return not self._task.done()
@@ -170,7 +170,7 @@ class AsyncioScope:
 
     def owns_new_task(self, context: Context) -> bool:
         """Return whether the block or one of its survivors is starting the task with these context variables."""
-        return self._is_inside(context) and (self._survivors is None or asyncio.current_task() in self._survivors)
+        return self._is_inside(context) and (self._is_block_open or asyncio.current_task() in self._survivors)
 
     def _replace_timer(self, timer: asyncio.Handle | None) -> None:
         if self._timer is not None:
@@ -178,6 +178,7 @@ class AsyncioScope:
         self._timer = timer
 
     def __enter__(self) -> None:
+        """On Python 3.11, install the task factory that tracks which tasks the block starts."""
         if sys.version_info < (3, 12):
             current = self._loop.get_task_factory()
             self._factory = current if isinstance(current, _TaskFactory) else _TaskFactory(self._loop)
@@ -197,12 +198,15 @@ class AsyncioScope:
             self._loop.set_task_factory(factory.previous)
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
+        # Keep the timer and the task factory only if there are survivors to cancel.
+        self._is_block_open = False
         is_cancelled = self.stage >= Stage.CANCELLED and self._own_cancellations > 0
         self._survivors = self._find_cancelled_tasks() if is_cancelled else set()
         if not self._survivors:
             self._replace_timer(None)
             self._leave_factory()
 
+        # Withdraw our cancellations, so that the code after the block does not count as cancelled.
         for _ in range(self._own_cancellations):
             self._task.uncancel()
 

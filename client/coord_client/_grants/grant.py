@@ -116,7 +116,7 @@ class Grant:
         """Grants with a grace period that the work took before the stop. The work's cancellation waits for them."""
         self._must_finish = self._is_job
         """Whether work that returns counts as finished, as a job or a run of `once_per` does."""
-        self._cancels_work = False
+        self._stop_cancels_work = False
         """Whether the stop cancels the work. If False, the stop only sets the flag `should_stop`."""
         self._has_missed_cancellation = False
         """Whether the work is a thread that has returned without a call that could deliver its cancellation."""
@@ -126,12 +126,12 @@ class Grant:
         # The running work.
         self._has_reported_overdue = False
         self._observers: list[Callable[[], object]] = []
-        self._scope: anyio.CancelScope | AsyncioScope | None = None
+        self._cancel_scope: anyio.CancelScope | AsyncioScope | None = None
         """Scope of the work; None while no work runs inside of `_cancelling`."""
-        self._entries: set[object] = set()
-        """One element for each task or thread that is inside of the grant's block (`coord_client._grants.blocks`)."""
-        self._lost_in_block: str | None = None
-        """Reason why the grant ended, if it ended while its block was still open."""
+        self._callers_in_block: set[object] = set()
+        """One token for each task or thread in the grant's block. The block is open while this set is not empty."""
+        self._had_ended_at_block_exit = False
+        """Whether the grant had already ended when its block was left."""
 
     def fence(self) -> Check:
         """Return an operation that makes a transaction fail with `LockLost` if this client no longer holds the grant.
@@ -169,12 +169,12 @@ class Grant:
         """
         reason = self.lost
         if reason is not None:
-            raise self._error(reason)
+            raise self._build_lock_lost(reason)
 
     @property
     def lost(self) -> str | None:
         """Reason why the grant is lost or released; None while it is held, even during a graceful shutdown."""
-        return self._life.reason(self._now())
+        return self._life.end_reason(self._now())
 
     @property
     def deadline(self) -> float:
@@ -186,9 +186,9 @@ class Grant:
 
     def remaining(self) -> float:
         """Return the seconds until the deadline, or until the end of a cleanup; 0 if the grant has ended."""
-        if self.lost is not None:
+        if self._has_ended:
             return 0.0
-        ends_at = min(self.deadline, self._life.cleanup_ends_at)
+        ends_at = min(self.deadline, self._life.stop_cleanup_ends_at)
         return ends_at - self._now()
 
     async def sleep(self, seconds: float) -> None:
@@ -208,7 +208,7 @@ class Grant:
         require_seconds(seconds=seconds)
         with anyio.move_on_after(seconds):
             if self._has_interrupted_sleep:
-                await self._wait_until(lambda: self.lost)
+                await self._wait_until(lambda: self._has_ended)
             else:
                 await self._wait_until(self.should_stop)
         self._has_interrupted_sleep = self.should_stop()
@@ -248,7 +248,7 @@ class Grant:
         - `WaitTimeout`: the grant is still held after the timeout.
         """
         with wait_deadline(timeout, f"{self._subject}: not lost"):
-            await self._wait_until(lambda: self.lost)
+            await self._wait_until(lambda: self._has_ended)
         assert self.lost is not None
         return self.lost
 
@@ -262,8 +262,13 @@ class Grant:
         return self._life.phase(self._now())
 
     @property
-    def _loss(self) -> str | None:
-        """Reason for the loss of the grant; None if it is valid or released."""
+    def _has_ended(self) -> bool:
+        """Whether the grant is lost or released."""
+        return self._life.end_reason(self._now()) is not None
+
+    @property
+    def _loss_reason(self) -> str | None:
+        """Reason why the grant was lost. Unlike the public `lost`, this stays None after a normal release."""
         return self.lost if self._phase is Phase.LOST else None
 
     @property
@@ -275,10 +280,10 @@ class Grant:
         return ends_at
 
     @property
-    def _due_at(self) -> float:
+    def _next_transition_at(self) -> float:
         """Time of the next transition, unless the grant is extended."""
-        is_cancellation_pending = self._cancels_work and not self._life.is_cancelled
-        if is_cancellation_pending:
+        is_in_grace_period = self._stop_cancels_work and not self._life.is_cancelled_by_stop
+        if is_in_grace_period:
             return min(self._life.lost_at, self._grace_ends_at)
         return self._life.lost_at
 
@@ -308,16 +313,19 @@ class Grant:
     def _extend(self, deadline: float) -> None:
         """Set a new deadline. If the grant is lost already, it stays lost."""
         self._life.confirm(deadline - self._margin, self._now())
-        if self.lost is not None:
+        if self._has_ended:
             self._on_transition()
         else:
             self._set_timer()
 
     def _stop(self, *, cancels_work: bool = True) -> None:
-        """Begin a graceful shutdown. Later calls do not lengthen the grace period."""
+        """Begin a graceful shutdown. Later calls do not lengthen the grace period.
+
+        Without `cancels_work`, this only makes `should_stop` true, and the end of the grace period cancels nothing.
+        """
         self._life.stop(self._now() + self._grace_period)
         if cancels_work:
-            self._cancels_work = True
+            self._stop_cancels_work = True
         for inner in self._inner_grants:
             inner._stop(cancels_work=False)
         self._on_transition()
@@ -332,30 +340,33 @@ class Grant:
         self._life.abort(self._now())
         self._on_transition()
 
-    def _finish(self) -> None:
-        """End the grant on purpose. Work that still runs is cancelled, and may not write."""
+    def _mark_released(self) -> None:
+        """Record a release, unless the grant is already lost. Work that still runs is cancelled, and may not write."""
         self._life.release(self._now())
         self._on_transition()
 
-    def _on_transition(self, at_least: float = -inf) -> None:
+    def _on_transition(self, timer_due_at: float = -inf) -> None:
         """Act on the current phase: cancel the work if that is due, and notify the observers.
 
-        A timer passes its own time as `at_least`, because asyncio may run it a little early.
+        Every loss, release and graceful shutdown leads here. A timer passes `timer_due_at`, because asyncio may run it
+        a little early.
         """
         life = self._life
-        now = max(self._now(), at_least)
-        life.advance(now)
+        now = max(self._now(), timer_due_at)
+        life.record_due_loss(now)
 
-        is_cancellation_pending = self._cancels_work and not life.is_cancelled
-        if is_cancellation_pending and (self.lost is not None or now >= self._grace_ends_at):
-            life.cancel(now)
+        # A graceful shutdown moves on to its cleanup when the grace period is over, or when the grant ends earlier.
+        is_in_grace_period = self._stop_cancels_work and not life.is_cancelled_by_stop
+        if is_in_grace_period and (self._has_ended or now >= self._grace_ends_at):
+            life.begin_stop_cleanup(now)
 
-        scope = self._scope
+        # Cancel the work. After `acquire`, there is no block, and so nothing to cancel.
+        scope = self._cancel_scope
         if scope is not None:
             self._set_timer()
-            if self.lost is not None:
-                scope.cancel()
-            elif life.is_cancelled:
+            if self._has_ended:
+                scope.cancel()  # another client may get the grant, so this cancellation repeats until the block ends
+            elif life.is_cancelled_by_stop:
                 _cancel_after_grace_period(scope)
 
         for callback in self._observers.copy():
@@ -363,59 +374,60 @@ class Grant:
 
     def _set_timer(self) -> None:
         """Schedule the next transition of the running work, if there is any such work."""
-        if isinstance(self._scope, AsyncioScope):
-            self._scope.call_at(self._due_at, self._on_transition)
-        elif self._scope is not None:
+        if isinstance(self._cancel_scope, AsyncioScope):
+            self._cancel_scope.call_at(self._next_transition_at, self._on_transition)
+        elif self._cancel_scope is not None:
             # `_run_trio_timer` handles `hold_ends_at`, which another thread can postpone without touching this scope.
-            self._scope.deadline = min(self._life.confirmed_until, self._life.cleanup_ends_at)
+            self._cancel_scope.deadline = min(self._life.confirmed_until, self._life.stop_cleanup_ends_at)
 
     # The work.
 
     @contextmanager
     def _cancelling(self, is_inside: IsInside = lambda _: False) -> Iterator[None]:
         """Cancel the `with` block when the grant requires it, and swallow that cancellation. Log an overdue block."""
-        assert self._scope is None, "a grant has one block"
+        assert self._cancel_scope is None, "a grant has one block"
         trio = running_trio()
         timer_scope = None
         if trio:  # trio has no timers without a task, and the block may outlive the client's tasks
-            self._scope = anyio.CancelScope()
+            self._cancel_scope = anyio.CancelScope()
             timer_scope = anyio.CancelScope()
             trio.lowlevel.spawn_system_task(self._run_trio_timer, timer_scope, context=copy_context())
         else:
-            self._scope = AsyncioScope(is_inside, self._compute_cleanup_deadline, self._report_overdue)
+            self._cancel_scope = AsyncioScope(is_inside, self._compute_loss_cleanup_deadline, self._report_overdue)
 
         try:
-            with self._scope:
+            with self._cancel_scope:
                 self._set_timer()
                 yield
         finally:
-            self._scope = None
+            self._cancel_scope = None
             if timer_scope is not None:
                 timer_scope.cancel()
             if self._now() > self.deadline + OVERDUE_AFTER:  # no timer runs while the event loop is blocked
                 self._report_overdue()
 
     async def _run_trio_timer(self, timer_scope: anyio.CancelScope) -> None:
-        """Act as the timer of a block on trio."""
+        """On trio, run the grant's transitions when they are due, and then log the block if it does not end in time."""
         with timer_scope:
-            while self.lost is None:
-                has_changed = await self._wait_for_transition(self._due_at)
+            while not self._has_ended:
+                has_changed = await self._wait_for_transition(self._next_transition_at)
                 if not has_changed:  # the next transition is due
                     self._on_transition()
             self._on_transition()
 
-            await anyio.sleep_until(self._compute_cleanup_deadline() + OVERDUE_AFTER)
+            await anyio.sleep_until(self._compute_loss_cleanup_deadline() + OVERDUE_AFTER)
             self._report_overdue()
 
     async def _wait_for_cancelled_tasks(self) -> None:
         """At the end of the work, wait for its tasks that are still cleaning up. Only asyncio has such tasks."""
-        if isinstance(self._scope, AsyncioScope):
-            await self._scope.wait_for_cancelled_tasks()
+        if isinstance(self._cancel_scope, AsyncioScope):
+            await self._cancel_scope.wait_for_cancelled_tasks()
 
-    def _compute_cleanup_deadline(self) -> float:
-        """Return the time at which a cleanup after the end of the grant must end, if it begins now.
+    def _compute_loss_cleanup_deadline(self) -> float:
+        """Return the time by which the work must finish its cleanup after a loss, if that cleanup begins now.
 
-        If the deadline has passed during a pause of this process, the cleanup still gets its time.
+        The cleanup normally ends by the grant's deadline. If the deadline has already passed, as after a pause of this
+        process, the cleanup still gets its full time.
         """
         now = self._now()
         end = now + max(self._margin, CLEANUP_AFTER_LOSS)
@@ -425,12 +437,12 @@ class Grant:
 
     # Errors.
 
-    def _error(self, reason: str) -> LockLost:
+    def _build_lock_lost(self, reason: str) -> LockLost:
         error = LockLost(f"{self._subject}: {reason}")
         error.subject = self._subject
         return error
 
-    def _cancellation(self) -> ScopeEnded:
+    def _build_scope_ended(self) -> ScopeEnded:
         """Return the exception that cancels a thread."""
         reason = self.lost or "it is stopping"
         error = ScopeEnded(f"{self._subject}: {reason}, while its `with` block still runs")
@@ -441,7 +453,7 @@ class Grant:
         """Return whether `error` only reports the stop or the end of this grant, as `check` and refused writes do."""
         if isinstance(error, ScopeEnded):
             return error.grant is self
-        return isinstance(error, LockLost) and error.subject == self._subject and self.lost is not None
+        return isinstance(error, LockLost) and error.subject == self._subject and self._has_ended
 
     def _report_overdue(self) -> None:
         """Log that the block has not ended in time. Later calls do nothing."""

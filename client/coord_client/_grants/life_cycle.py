@@ -16,12 +16,12 @@ from enum import Enum, auto
 from math import inf
 from typing import Final, NamedTuple
 
-CLEANUP_TIME: Final = 5.0
+CLEANUP_AFTER_STOP: Final = 5.0
 """Seconds for which a grant stays valid after a graceful shutdown has cancelled its work. Then it counts as lost,
 and the work is cancelled again."""
 
 _CLEANUP_IS_OVER: Final = (
-    f"the work has not ended within {CLEANUP_TIME:g} s after its cancellation, and may be repeated; "
+    f"the work has not ended within {CLEANUP_AFTER_STOP:g} s after its cancellation, and may be repeated; "
     "let cancellations pass, or end the work when should_stop() is true, and give it a longer grace_period"
 )
 _HELD_TOO_LONG: Final = "it was held for longer than max_hold; call renew() after each step, or raise max_hold"
@@ -50,20 +50,20 @@ _RELEASED: Final = _End(Phase.RELEASED, "it was released")
 class LifeCycle:
     """Decides the phase of one grant. A time that has passed counts as a loss, even if no timer has reported it.
 
-    >>> life = LifeCycle(confirmed_until=20, unconfirmed="no answer")
+    >>> life = LifeCycle(confirmed_until=20, unconfirmed_reason="no answer")
     >>> life.stop(grace_ends_at=3)
-    >>> life.cancel(now=3)
+    >>> life.begin_stop_cleanup(now=3)
     >>> life.phase(now=7).name, life.phase(now=8).name
     ('STOPPING', 'LOST')
     """
 
     confirmed_until: float
     """Time at which the grant is lost, unless a server confirms it first."""
-    unconfirmed: str
+    unconfirmed_reason: str
     """Reason for that loss."""
     grace_ends_at: float = inf
     """Time from which a graceful shutdown may cancel the work; inf if none has begun."""
-    cleanup_ends_at: float = inf
+    stop_cleanup_ends_at: float = inf
     """Time at which a graceful shutdown becomes a loss; inf until the shutdown has cancelled the work."""
     hold_ends_at: float = inf
     """Time at which the grant is lost, unless its holder renews it first; inf without `max_hold`."""
@@ -73,12 +73,12 @@ class LifeCycle:
     @property
     def lost_at(self) -> float:
         """Time at which the grant is lost if nothing else happens."""
-        return min(self.confirmed_until, self.cleanup_ends_at, self.hold_ends_at)
+        return min(self.confirmed_until, self.stop_cleanup_ends_at, self.hold_ends_at)
 
     @property
-    def is_cancelled(self) -> bool:
-        """Whether a graceful shutdown has cancelled the work."""
-        return self.cleanup_ends_at != inf
+    def is_cancelled_by_stop(self) -> bool:
+        """Whether a graceful shutdown has cancelled the work. A loss cancels the work too, but does not set this."""
+        return self.stop_cleanup_ends_at != inf
 
     def phase(self, now: float) -> Phase:
         end = self._find_end(now)
@@ -86,7 +86,7 @@ class LifeCycle:
             return end.phase
         return Phase.HELD if self.grace_ends_at == inf else Phase.STOPPING
 
-    def reason(self, now: float) -> str | None:
+    def end_reason(self, now: float) -> str | None:
         """Return why the grant has ended; None while it is valid."""
         end = self._find_end(now)
         return None if end is None else end.reason
@@ -106,15 +106,15 @@ class LifeCycle:
         """Begin a graceful shutdown. A further call can only shorten the grace period."""
         self.grace_ends_at = min(self.grace_ends_at, grace_ends_at)
 
-    def cancel(self, now: float) -> None:
-        """Record that a graceful shutdown cancels the work, which begins the cleanup time."""
-        self.cleanup_ends_at = now + CLEANUP_TIME
+    def begin_stop_cleanup(self, now: float) -> None:
+        """Start the cleanup time of a graceful shutdown. The caller cancels the work."""
+        self.stop_cleanup_ends_at = now + CLEANUP_AFTER_STOP
 
     def abort(self, now: float) -> None:
         """Record a second Ctrl-C: the grant is lost, and its grace period and cleanup are over."""
         self.lose("a second Ctrl-C has ended its graceful shutdown", now)
         self.stop(now)
-        self.cleanup_ends_at = now
+        self.stop_cleanup_ends_at = now
 
     def release(self, now: float) -> None:
         self._end = self._find_end(now) or _RELEASED
@@ -126,7 +126,7 @@ class LifeCycle:
         """
         self._end = self._find_end(now) or _End(Phase.LOST, reason)
 
-    def advance(self, now: float) -> None:
+    def record_due_loss(self, now: float) -> None:
         """Record a loss whose time has come."""
         self._end = self._find_end(now)
 
@@ -139,7 +139,7 @@ class LifeCycle:
         if now < lost_at:
             return None
         if lost_at == self.confirmed_until:
-            return _End(Phase.LOST, self.unconfirmed)
-        if lost_at == self.cleanup_ends_at:
+            return _End(Phase.LOST, self.unconfirmed_reason)
+        if lost_at == self.stop_cleanup_ends_at:
             return _End(Phase.LOST, _CLEANUP_IS_OVER)
         return _End(Phase.LOST, _HELD_TOO_LONG)

@@ -24,7 +24,7 @@ import anyio
 
 from coord_client._grants.blocks import current_blocks
 from coord_client._grants.grant import Grant
-from coord_client._grants.life_cycle import CLEANUP_TIME, Phase
+from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP, Phase
 from coord_client._grants.slow_stops import SlowStops, StartSoon
 from coord_client._runtime.event_loop import Event
 
@@ -42,7 +42,7 @@ def is_second_ctrl_c(error: BaseException) -> bool:
 class Stoppable(Protocol):
     """The part of a `Runner` that the stop uses."""
 
-    outer: tuple[Grant, ...]
+    outer_grants: tuple[Grant, ...]
     grant: Grant | None
     ended: Event
     is_stopping: bool
@@ -62,7 +62,7 @@ class Grants:
         self.holders: dict[tuple[str, object], dict[str, Grant]] = {}
         """The held locks: (lock path, task or thread that has acquired it) -> znode -> grant."""
         self.pending_release: Event | None = None
-        """Set when the latest background release has queued its request; None if no release is waiting to do so."""
+        """Set when `Held._release_in_background` has queued its deletion; None if no deletion is about to be queued."""
         self.has_had_signal = False
         """Whether `stop_on_signals` has begun the stop. Other tasks and threads then get time to leave their blocks."""
         self.is_finished = False
@@ -70,7 +70,7 @@ class Grants:
         self.top_task: asyncio.Task[None] | None = None
         """The client's top-level task; None on trio."""
         self._is_stopping = False
-        self._is_dismissing = False
+        self._are_idle_threads_ending = False
         self._waits_for_work: dict[anyio.CancelScope, tuple[Grant, ...]] = {}
 
     def add(self, grant: Grant) -> None:
@@ -78,17 +78,19 @@ class Grants:
         blocks = current_blocks()
         self.held[grant] = blocks
 
+        # A later stop of the enclosing grants must also wait for this grant's grace period.
         if grant._grace_period:
             for outer in blocks:
                 if not outer.should_stop():
                     outer._inner_grants.append(grant)
 
-        if self.reaches(blocks):
+        # A grant that arrives during the graceful shutdown is asked to stop at once.
+        if self.stop_applies_to(blocks):
             grant._stop(cancels_work=False)
 
     def remove(self, grant: Grant) -> None:
-        """End a grant on purpose, unless it is lost already."""
-        grant._finish()
+        """Unregister a grant, and mark it as released unless it is already lost."""
+        grant._mark_released()
         self.detach(grant)
         del self.held[grant]
 
@@ -98,6 +100,24 @@ class Grants:
             if grant in outer._inner_grants:
                 outer._inner_grants.remove(grant)
                 outer._on_transition()
+
+    # Lock holders, which are tracked to refuse a reentrant acquisition.
+
+    def add_holder(self, lock_path: str, holder: object, znode: str, grant: Grant) -> None:
+        """Record that the task or thread `holder` holds a lock through `znode`."""
+        self.holders.setdefault((lock_path, holder), {})[znode] = grant
+
+    def remove_holder(self, lock_path: str, holder: object, znode: str) -> None:
+        """Undo `add_holder`."""
+        grants = self.holders[lock_path, holder]
+        del grants[znode]
+        if not grants:
+            del self.holders[lock_path, holder]
+
+    def find_held_znodes(self, lock_path: str, holder: object) -> list[str]:
+        """Return the znodes through which `holder` still holds a lock. Only a semaphore can have several."""
+        grants = self.holders.get((lock_path, holder), {})
+        return [znode for znode, grant in grants.items() if not grant._has_ended]
 
     # The session.
 
@@ -128,23 +148,23 @@ class Grants:
     def max_shutdown_time(self) -> float:
         """Seconds that a stop may take from now on: the longest grace period, the cleanup, and the release."""
         max_grace_period = max((grant._grace_period for grant in self.held), default=0)
-        return max_grace_period + CLEANUP_TIME + RELEASE_TIME
+        return max_grace_period + CLEANUP_AFTER_STOP + RELEASE_TIME
 
     @property
     def are_all_tasks_cancelled(self) -> bool:
         """Whether asyncio has cancelled all tasks, as `asyncio.run` does at its end. No runner can prevent that."""
         return self.top_task is not None and self.top_task.cancelling() > 0
 
-    def reaches(self, blocks: Sequence[Grant]) -> bool:
+    def stop_applies_to(self, blocks: Sequence[Grant]) -> bool:
         """Return whether the stop has begun, and applies to code inside of `blocks`."""
         if not self._is_stopping:
             return False
-        is_inside_grace_period = any(grant._grace_period and grant.lost is None for grant in blocks)
+        is_inside_grace_period = any(grant._grace_period and not grant._has_ended for grant in blocks)
         return not is_inside_grace_period
 
     def admits_job(self, blocks: Sequence[Grant]) -> bool:
         """Return whether code inside of `blocks` may begin a job. During a stop, only another job may do that."""
-        if any(grant._is_job and grant.lost is None for grant in blocks):
+        if any(grant._is_job and not grant._has_ended for grant in blocks):
             return True
         return not self._is_stopping and not any(grant._phase is Phase.STOPPING for grant in blocks)
 
@@ -152,10 +172,10 @@ class Grants:
         """Begin the graceful shutdown of the client."""
         self._is_stopping = True
         for runner in self.runners:
-            if self.reaches(runner.outer):
+            if self.stop_applies_to(runner.outer_grants):
                 runner.stop()
         for grant, blocks in self.held.items():
-            if self.reaches(blocks):
+            if self.stop_applies_to(blocks):
                 grant._stop(cancels_work=False)
 
     def abort_stop(self) -> None:
@@ -175,7 +195,7 @@ class Grants:
         return [runner for runner in self.runners if runner.grant in blocks]
 
     async def finish(self, blocks: Sequence[Grant] = ()) -> None:
-        """Call `stop`, and wait for the work to end.
+        """Call `stop`, and wait for the runners. Only after a signal, also wait for the open `with` blocks.
 
         `blocks` are the blocks around the caller. Their work is waiting for this call, so it is not waited for.
         """
@@ -184,12 +204,13 @@ class Grants:
 
         with anyio.move_on_after(self.max_shutdown_time):
             while runner := self._find_runner_to_await(calling_runners):
-                if self.reaches(runner.outer):  # it may have started after the stop began
+                if self.stop_applies_to(runner.outer_grants):  # it may have started after the stop began
                     runner.stop()
                 await runner.ended.wait()
             while self.has_had_signal and (grant := self._find_other_open_block(blocks)):
                 await grant.wait_lost()
 
+        # Stop the runners that were not waited for, or that have outlasted the wait.
         self.is_finished = True
         for runner in self.runners:
             runner.stop()
@@ -207,21 +228,21 @@ class Grants:
     def _find_other_open_block(self, own_blocks: Sequence[Grant]) -> Grant | None:
         """Return a valid grant whose block is open and not among `own_blocks`, or None."""
         for grant in self.held:
-            if grant._entries and grant.lost is None and grant not in own_blocks:
+            if grant._callers_in_block and not grant._has_ended and grant not in own_blocks:
                 return grant
         return None
 
-    def dismiss_threads(self) -> None:
+    def end_idle_threads(self) -> None:
         """End the current and future waits of `waiting_for_work`, so that the program can join their threads."""
-        self._is_dismissing = True
+        self._are_idle_threads_ending = True
         for scope, blocks in self._waits_for_work.items():
             if not self.admits_job(blocks):
                 scope.cancel()
 
     @contextmanager
     def waiting_for_work(self) -> Iterator[None]:
-        """Run a wait of `run` or `take`. After `dismiss_threads`, raise `SystemExit`, which ends a thread silently."""
-        if self._is_dismissing and not self.admits_job(current_blocks()):
+        """Run a wait of `run` or `take`. After `end_idle_threads`, raise `SystemExit`, which ends a thread silently."""
+        if self._are_idle_threads_ending and not self.admits_job(current_blocks()):
             raise SystemExit
         with anyio.CancelScope() as scope:
             self._waits_for_work[scope] = current_blocks()

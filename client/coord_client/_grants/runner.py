@@ -89,8 +89,8 @@ class Runner:
         self.ended = new_event()
         self.at_end = ExitStack()
         """Callbacks for the end of the loop."""
-        self.outer = current_blocks()
-        """Blocks of grants around the caller."""
+        self.outer_grants = current_blocks()
+        """The grants whose blocks enclose the caller."""
         self._grants = grants
         self._scope = anyio.CancelScope(shield=True)
         """Scope of the loop. A stop cancels it only while no function runs."""
@@ -101,8 +101,8 @@ class Runner:
         if self.grant is None:
             self._scope.cancel()
             return
-        for outer in self.outer:
-            if outer._life.is_cancelled:  # a further grace period would use up the outer work's cleanup time
+        for outer in self.outer_grants:
+            if outer._life.is_cancelled_by_stop:  # a further grace period would use up the outer work's cleanup time
                 self.grant._life.stop(outer._life.grace_ends_at)
         self.grant._stop()
         self._lose_with_outer_grant()
@@ -126,20 +126,20 @@ class Runner:
 
     def _lose_with_outer_grant(self) -> None:
         """During a stop, end the grant at once if a grant around the caller has ended."""
-        if not self.is_stopping or self.grant is None or self.grant.lost:
+        if not self.is_stopping or self.grant is None or self.grant._has_ended:
             return
-        outer = find_ended_grant(self.outer)
+        outer = find_ended_grant(self.outer_grants)
         if outer is not None:
             self.grant._lose(f"the grant around it has ended: {outer!r}: {outer.lost}")
 
     async def run(self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
         """Run `loop` in the current task, which must be new. Return its result, or None after a stop."""
-        act_inside_of(self.outer)
+        act_inside_of(self.outer_grants)
         current_runner.set(self)
         self._grants.runners[self] = None
         try:
             with self._scope, self.at_end:
-                for outer in self.outer:
+                for outer in self.outer_grants:
                     self.at_end.enter_context(outer._observing(self._lose_with_outer_grant))
                 if not self.is_stopping and not self._grants.is_finished:
                     return Result(await loop(self))
@@ -170,7 +170,7 @@ class Runner:
                     await self.stop_and_wait()
         finally:
             if errors:
-                raise errors[-1]
+                raise errors[-1]  # an error of `loop` during the stop replaces the caller's cancellation
         return result
 
     async def call(
@@ -181,7 +181,7 @@ class Runner:
         Work that returns None after this runner or `Grant.release` has begun a stop counts as stopped.
         """
         if self.is_stopping:
-            await anyio.sleep_forever()  # the loop is cancelled
+            await anyio.sleep_forever()  # raises the cancellation that `stop` has requested
         withdraw_cancellation_by_asyncio()  # before Python 3.13, a failed `TaskGroup` of earlier work leaves one behind
 
         result = None
@@ -189,21 +189,23 @@ class Runner:
             async with new_block() as grant:
                 if self.is_stopping:  # the grant has come together with the cancellation
                     await anyio.sleep_forever()
+
                 self.grant = grant
-                if not grant._is_job and any(outer._must_finish for outer in self.outer):
+                if not grant._is_job and any(outer._must_finish for outer in self.outer_grants):
                     # Hide the outer job's stop, or `work` would return early, and the unfinished job would be consumed.
                     self._grants.detach(grant)
+
                 with self._grants.slow_stops.watching(grant):
                     value = await work(grant)
 
-                was_stopped = value is None and grant._cancels_work
+                was_stopped = value is None and grant._stop_cancels_work
                 if not was_stopped:
                     result = Result(value)
         finally:
             self.grant = None
-            was_stopped_by_client = result is None and self._grants.reaches(self.outer)
+            was_stopped_by_client = result is None and self._grants.stop_applies_to(self.outer_grants)
             if self.is_stopping or was_stopped_by_client:
-                self.stop()
+                self.stop()  # no function runs now, so this cancels the loop
         return result
 
     async def pause_after_loss(self, error: BaseException) -> bool:
@@ -255,7 +257,7 @@ async def keep_running(
                     log.exception("%s: the work has failed during its stop", path)
                 return
 
-            if anyio.current_time() - started_at > MAX_PAUSE:
+            if anyio.current_time() - started_at > MAX_PAUSE:  # a long run resets the backoff
                 pause = FIRST_PAUSE
             log.exception("%s: the work has failed; trying again in %g s", path, pause)
 

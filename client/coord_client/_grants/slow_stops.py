@@ -60,7 +60,7 @@ class SlowStops:
         for grant in due:
             del self._warn_at[grant]
 
-        slow = [grant for grant in due if grant.lost is None and now < grant._grace_ends_at]
+        slow = [grant for grant in due if not grant._has_ended and now < grant._grace_ends_at]
         if not slow:
             return
 

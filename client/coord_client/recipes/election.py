@@ -78,7 +78,7 @@ class Leadership(Held):
             raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {other_names}")
 
         successor = matching[0]
-        self._custom_deletion = partial(hand_over_lock, self._client, self.path, successor=successor.znode)
+        self._hand_over = partial(hand_over_lock, self._client, self.path, successor=successor.znode)
         self.release()
         await anyio.lowlevel.checkpoint()  # raises the cancellation here if the block has no grace period
 
@@ -117,7 +117,7 @@ def choose_election_format(path: str, layout: Layout) -> NameFormat:
     """Return the format of the candidates' names. Raises `ValueError` for an unknown layout."""
     if layout not in EXCLUSIVE:
         raise ValueError(f"{path}: layout must be one of {tuple(EXCLUSIVE)}, not {layout!r}")
-    return EXCLUSIVE[layout]._replace(mark=Mark.ELECTION)
+    return EXCLUSIVE[layout]._replace(recipe_mark=Mark.ELECTION)
 
 
 class _Leaders(Stream[Contender | None]):

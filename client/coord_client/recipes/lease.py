@@ -49,7 +49,7 @@ from coord_client._runtime.event_loop import new_event
 from coord_client._runtime.misuse import checked_scope
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
-from coord_client.recipes._common.recovery import clean_up
+from coord_client.recipes._common.recovery import delete_eventually
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import (
     ClientClosed,
@@ -239,17 +239,17 @@ class LeaseKeeper:
             self._start_renewing(lease)
             async with grant_block(lease):
                 yield lease
-            loss = lease._loss
+            loss = lease._loss_reason
         finally:
             self._session.grants.remove(lease)
             if lease in self._held:
                 self._held.remove(lease)
             if not lease._is_detached:
                 expires_at = lease._confirmed_at + lease.ttl  # after that, there is nothing to revoke
-                await clean_up(self._client, partial(revoke, self._session, lease.key), until=expires_at)
+                await delete_eventually(self._client, partial(revoke, self._session, lease.key), until=expires_at)
 
         if loss is not None:
-            raise lease._error(loss)
+            raise lease._build_lock_lost(loss)
 
     def _start_renewing(self, lease: Lease) -> None:
         self._held.append(lease)
@@ -330,7 +330,7 @@ class LeaseKeeper:
     async def _send_keep_alive(self) -> None:
         """Send one request for all leases that are due now or soon, so that leases are renewed together."""
         # Lost leases need no keep-alive; their blocks are being cancelled.
-        self._held = [lease for lease in self._held if lease._loss is None]
+        self._held = [lease for lease in self._held if lease._loss_reason is None]
         sent_at = anyio.current_time()
         due = [lease for lease in self._held if sent_at >= lease._batchable_at()]
         due = due[:MAX_LEASES_PER_REQUEST]

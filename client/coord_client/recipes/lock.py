@@ -36,9 +36,13 @@ number of permits, so the number can change while the lock is in use, and the lo
 #   wait      First behind the other tasks and threads that use this object: `LocalQueue` (_common/local_queue.py).
 #             Then behind the other contenders on the servers: `OwnContender.wait_until_granted` (_common/contender.py).
 #   hold      `Held._enter_block` (holding.py) runs the `with` block in a cancel scope (_grants/blocks.py).
-#   loss      The deadline passes, the session expires, or `Held._on_znode_changed` is called. In each case,
-#             `Grant._on_transition` (_grants/grant.py) cancels the block, and `Held._exit_block` raises `LockLost`.
-#   release   `Held._leave` admits the next local caller, and `OwnContender.leave` deletes the znode.
+#   loss      1. The deadline passes, the session expires, or another client changes the znode.
+#             2. `Grant._on_transition` (_grants/grant.py) cancels the block.
+#             3. `Held._exit_block` swallows that cancellation, releases the lock as below, and raises `LockLost`.
+#   release   The end of the block, or `await lock.release()`, calls `Held._release_and_wait`, which has two steps:
+#             1. `Held._free_locally` leaves the `LocalQueue`, which admits the next task or thread.
+#             2. `OwnContender.delete_znode` leaves the servers' queue, which admits the next contender.
+#             `held.release()` does not wait: it asks the block to end, or else runs step 2 in the background.
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack
@@ -108,16 +112,17 @@ async def lock_all(locks: Sequence[Lock], timeout: float | None) -> AsyncIterato
         for lock, contender in zip(sorted_locks, contenders, strict=True):
             held = Held(lock._client, lock.path, contender, lock.margin, lock.grace_period or 0.0)
             grants[lock.path] = held
-            releases.push_async_callback(held._leave)
+            releases.push_async_callback(held._release_and_wait)
 
         # All blocks end before the first release, so that a loss during that round trip cancels nothing.
         async with AsyncExitStack() as blocks:
             for path, held in grants.items():
-                held._limit_hold(locks_by_path[path].max_hold)
+                held._start_max_hold_timer(locks_by_path[path].max_hold)
                 held._block = grant_block(held)
                 await blocks.enter_async_context(held._block)
             yield [grants[lock.path] for lock in locks]
 
+        # The blocks have swallowed the cancellation after a loss, so raise `LockLost` in its place.
         for held in grants.values():
             held.check()
 
@@ -133,10 +138,10 @@ async def _acquire_in_order(locks: Sequence[Lock], timeout: float | None) -> lis
             contenders = [await lock._prepare_contender() for lock in locks]
             async with AsyncExitStack() as undo:
                 for lock, contender in zip(locks, contenders, strict=True):
-                    undo.push_async_callback(contender.leave)
+                    undo.push_async_callback(contender.delete_znode)
                     if not await contender.wait_until_granted(until=until):
                         raise build_wait_timeout(lock.path, timeout, describe_holder(contender.holder_name))
-                    require_margin(lock._client, lock.margin)  # `Held` checks this too, but after `undo`
+                    require_margin(lock._client, lock.margin)  # fail here, while `undo` still deletes the znodes
 
                 # If an earlier lock was lost during the wait, start again, so that the order is kept.
                 if all(contender.is_intact for contender in contenders):

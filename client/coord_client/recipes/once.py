@@ -70,7 +70,7 @@ MAX_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time again; 
 CLOCK_DATA: Final = b"once_per"
 """Data of the znode `clock`, by which `coord.admin` recognizes a periodic job."""
 
-_NAME_FORMAT: Final = EXCLUSIVE["kazoo"]._replace(mark=Mark.JOB)
+_NAME_FORMAT: Final = EXCLUSIVE["kazoo"]._replace(recipe_mark=Mark.JOB)
 
 
 @scope_function
@@ -99,7 +99,7 @@ async def once_per(
                 run = Held(client, path, worker.contender, margin=0.0, grace_period=grace_period)
     finally:
         if run is None:
-            await worker.contender.leave()
+            await worker.contender.delete_znode()
 
     if run is None:
         if wait:
@@ -164,7 +164,7 @@ class _Worker:
             except SessionExpired as error:
                 if not error.definite or isinstance(error, ClusterReset):
                     raise
-            await self.contender.try_leave()
+            await self.contender.try_delete_znode()
 
     async def _try_now(self) -> bool:
         """Claim the current period if it is due and the lock is free. Return whether that has succeeded."""
@@ -180,7 +180,7 @@ class _Worker:
         """Sleep until a period is due, and compete for it, until a claim succeeds or the time `until` has passed."""
         while True:
             is_last_try = anyio.current_time() >= until
-            await self.contender.try_leave()
+            await self.contender.try_delete_znode()
 
             schedule = await self._read_schedule()
             seconds_until_due = (schedule.due_ms - schedule.now_ms) / 1000

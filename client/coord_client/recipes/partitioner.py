@@ -64,7 +64,7 @@ from coord_protocol.paths import is_valid_path, join, validate_path
 
 Id = TypeVar("Id", int, str)
 
-_NAME_FORMAT: Final = EXCLUSIVE["kazoo"]._replace(mark=Mark.PARTITION)
+_NAME_FORMAT: Final = EXCLUSIVE["kazoo"]._replace(recipe_mark=Mark.PARTITION)
 
 _match_list_name = re.compile(rf"([0-9a-f]{{32}}){READER.marker}([0-9]+)").fullmatch
 """A list's znode is a reader of a lock without writers, so it never waits. Its name begins with the worker's id."""
@@ -308,7 +308,7 @@ async def _publish_list(list_znode: OwnContender) -> None:
     await list_znode.wait_until_granted()
     if list_znode.version == 0:
         await list_znode.changed.wait()
-    await list_znode.try_leave()
+    await list_znode.try_delete_znode()
 
 
 async def _repeat_forever(step: Callable[[], Awaitable[None]]) -> None:
@@ -321,7 +321,7 @@ async def _repeat_then_leave(znode: OwnContender, step: Callable[[], Awaitable[N
     try:
         await _repeat_forever(step)
     finally:
-        await znode.leave()
+        await znode.delete_znode()
 
 
 def _encode(value: object) -> str:

@@ -196,7 +196,7 @@ class Call:
         """Cancel the call if it comes from the block of a grant that was lost, or whose grace period is over."""
         for grant in self.blocks:
             if self._is_cancelled_by(grant):
-                self.cancel(grant._cancellation())
+                self.cancel(grant._build_scope_ended())
                 return
 
     def _is_cancelled_by(self, grant: Grant) -> bool:
@@ -204,13 +204,13 @@ class Call:
         if block is None:
             return False
 
-        if grant.lost is not None:
+        if grant._has_ended:
             # After a loss, every call is cancelled unless it closes a client.
             closes_client = self._leaves is not None and self._leaves.is_client
             return not closes_client
 
         # A graceful shutdown interrupts the thread only once, so that its cleanup can still make calls.
-        return grant._life.is_cancelled and self._leaves is None and not block.was_notified
+        return grant._life.is_cancelled_by_stop and self._leaves is None and not block.was_notified
 
     def interrupt(self) -> None:
         """Cancel the call after an exception in its thread. The call still begins, because it may release a grant."""
@@ -362,7 +362,7 @@ class Portal:
         """Within the `with` statement, cancel the calls from a thread's block when `grant` is lost or cancelled."""
 
         def on_transition() -> None:
-            if grant.lost is not None or grant._life.is_cancelled:
+            if grant._has_ended or grant._life.is_cancelled_by_stop:
                 # Use a task, so that a call whose reply arrived together with the event still returns its result.
                 self.loop.spawn(self._cancel_calls, grant)
 

@@ -42,7 +42,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
         interruption = _Interruption.PENDING
         signal_main_thread(signal.SIGTERM)
         for async_client in async_clients:
-            async_client.session.grants.dismiss_threads()
+            async_client.session.grants.end_idle_threads()
 
     def on_signal(number: signal.Signals) -> None:
         nonlocal interruption

@@ -47,7 +47,7 @@ def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]
         outcome: Future[Any] = Future()
 
         def call_work() -> None:
-            act_inside_of(runner.outer)
+            act_inside_of(runner.outer_grants)
             enter_block(grant, call_work)  # an abandoned thread stays in the block, so its writes are still refused
             try:
                 result = work(to_facade(grant, portal))
@@ -65,7 +65,7 @@ def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]
 
         if not outcome.done():
             log.error("%r: its thread still runs after the graceful shutdown, and is abandoned in %r", grant, work)
-            raise grant._cancellation()
+            raise grant._build_scope_ended()
         error = outcome.exception()
         if error is not None:
             raise _translate_error(error, grant)
@@ -85,7 +85,7 @@ def _translate_error(error: BaseException, grant: Grant) -> BaseException:
     """Return the exception that async work would have raised in place of a thread's `error`."""
     is_dismissed = isinstance(error, SystemExit) and grant.should_stop() and not grant._is_job
     if is_dismissed or grant._is_reported_by(error):
-        return grant._cancellation()
+        return grant._build_scope_ended()
     if isinstance(error, Exception):
         return error
 
@@ -102,7 +102,7 @@ async def _wait_for_thread(ended: Event, grant: Grant) -> None:
     """Wait for `ended`, or until the time for a graceful shutdown is over. The grant's cancellations are ignored."""
 
     def set_deadline() -> None:
-        scope.deadline = grant._life.cleanup_ends_at + CLEANUP_AFTER_LOSS
+        scope.deadline = grant._life.stop_cleanup_ends_at + CLEANUP_AFTER_LOSS
 
     with grant._observing(set_deadline):
         while True:

@@ -43,13 +43,13 @@ def body_is_not_cancelled(patch: pytest.MonkeyPatch) -> None:
 def cancelled_create_is_not_searched(patch: pytest.MonkeyPatch) -> None:
     """A contender that has stopped waiting for the reply to its create leaves its znode, which blocks the lock."""
 
-    try_leave = OwnContender.try_leave
+    try_delete_znode = OwnContender.try_delete_znode
 
     async def only_if_known(self: OwnContender, delete: contender.Deletion | None = None) -> None:
         if self.path:
-            await try_leave(self, delete)
+            await try_delete_znode(self, delete)
 
-    patch.setattr(OwnContender, "try_leave", only_if_known)
+    patch.setattr(OwnContender, "try_delete_znode", only_if_known)
 
 
 @bug(scenarios.SERVICES, "a record is registered, and its replica has the others", is_slow=True)
@@ -60,7 +60,7 @@ def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
         with suppress(CoordError):
             await delete()
 
-    patch.setattr(_mapping, "clean_up", once)
+    patch.setattr(_mapping, "delete_eventually", once)
 
 
 @bug(scenarios.LOCK, "recipes leave nothing behind")

@@ -13,7 +13,7 @@ import trio
 from coord.testing.sim.violation import Violation
 from coord_client import Create, Partition
 from coord_client._operations.parents import Parent, commit_below
-from coord_client.recipes._common.recovery import clean_up
+from coord_client.recipes._common.recovery import delete_eventually
 from coord_client.recipes.holding import Held
 from coord_client.recipes.lock import LockLayout
 from coord_client.sync._facade import to_facade
@@ -185,7 +185,7 @@ async def _compete_as(program: Program, library: _Library, *, reads: bool) -> No
         if believes():
             raise
     finally:
-        await clean_up(client, leave)
+        await delete_eventually(client, leave)
 
 
 async def election(program: Program) -> None:

@@ -34,7 +34,7 @@ from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._session.connection import NO_SESSION
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.watches import Watch, WatchEvent, end_early
-from coord_client.recipes._common.recovery import clean_up
+from coord_client.recipes._common.recovery import delete_eventually
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import (
     ApiError,
@@ -76,7 +76,7 @@ class NameFormat(NamedTuple):
     marker: str
     """Text before the sequence number, such as `__lock__`."""
 
-    mark: str = ""
+    recipe_mark: str = ""
     """The `Mark` with which the unique part of the name begins; "" for a plain lock."""
 
     permits: int = 1
@@ -125,8 +125,8 @@ class _Status(Enum):
 class OwnContender:
     """This client's znode in the queue of the lock at `lock_path`.
 
-    `wait_until_granted` creates the znode, and `leave` deletes it. `name` is the znode's data, which other clients see.
-    `unique_id` begins the znode's name: 32 hex digits, random by default.
+    `wait_until_granted` creates the znode, and `delete_znode` deletes it. `name` is the znode's data, which other
+    clients see. `unique_id` begins the znode's name: 32 hex digits, random by default.
     """
 
     def __init__(
@@ -135,7 +135,7 @@ class OwnContender:
         require_type("name", name, str)
         if unique_id is None:
             random_digits = client.session.unique_name()
-            unique_id = name_format.mark + random_digits[len(name_format.mark) :]
+            unique_id = name_format.recipe_mark + random_digits[len(name_format.recipe_mark) :]
         if name_format.layout == "kazoo":
             unique_part = unique_id
         else:
@@ -204,6 +204,8 @@ class OwnContender:
                     await session.wait_for_local_caches(self.lock_path)
                     if self.is_intact:
                         return True
+
+                # The status is UNKNOWN, or the znode was lost just after the grant: ask the server again.
             except ClusterReset:
                 raise
             except SessionExpired:
@@ -301,21 +303,22 @@ class OwnContender:
 
     # Releasing.
 
-    async def leave(self, delete: Deletion | None = None) -> None:
+    async def delete_znode(self, delete: Deletion | None = None) -> None:
         """Delete the znode: now if possible, otherwise in the background as soon as possible. Never raises.
 
         `delete` is called instead of `Client.delete`, if given.
         """
         self.changed.cancel()
         if self._may_exist:
-            await clean_up(self._client, partial(self.try_leave, delete))
+            await delete_eventually(self._client, partial(self.try_delete_znode, delete))
 
-    async def try_leave(self, delete: Deletion | None = None) -> None:
+    async def try_delete_znode(self, delete: Deletion | None = None) -> None:
         """Make one attempt to delete the znode, if it exists. Raises the error of any request that fails."""
         self.changed.cancel()
         while self._may_exist and not self.path:
             await self._find_znode()
 
+        # A znode of an earlier session was deleted with that session.
         if self.path and self.session_id == self._client.session_id:
             delete = delete or self._client.delete
             with suppress(NoNode):
@@ -418,6 +421,7 @@ async def read_holders(client: BaseClient, lock_path: str) -> list[Contender]:
         holders = await _read_znodes(client, queue[:holder_count])
         if holders:
             return holders
+        # All these holders have left between the requests: read again.
 
 
 async def read_contenders(client: BaseClient, lock_path: str) -> list[Contender]:

@@ -7,7 +7,7 @@ from typing import Final, TypeVar
 
 import anyio
 
-from coord_client._grants.blocks import cleaning_up
+from coord_client._grants.blocks import shield_deletion
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
@@ -24,7 +24,7 @@ _ALREADY_GONE: Final = (NoNode, NoLease, LockLost, ClientClosed, ClusterReset)
 """Errors that show that there is nothing left to delete."""
 
 
-async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]], *, until: float = inf) -> None:
+async def delete_eventually(client: BaseClient, delete: Callable[[], Awaitable[None]], *, until: float = inf) -> None:
     """Run `delete` now if there is a connection, otherwise in the background as soon as possible. Never raises.
 
     If the servers refuse the deletion, a warning is logged, and the attempts continue while the session lasts.
@@ -33,12 +33,12 @@ async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]], *,
     is_done = False
     try:
         if client.state is SessionState.CONNECTED:
-            with cleaning_up(), suppress(CoordError):
+            with shield_deletion(), suppress(CoordError):
                 with suppress(*_ALREADY_GONE):
                     await delete()
                 is_done = True
     finally:
-        if not is_done:
+        if not is_done:  # there is no connection, or the attempt has failed, timed out or been cancelled
             client.session.start_soon(_keep_deleting, client, delete, until)
 
 

@@ -13,7 +13,7 @@ from coord_client._runtime.retry import RETRY_PAUSE
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.watches import Watch
 from coord_client.recipes._common.contender import LOSS_MARK_REFUSALS, loss_mark
-from coord_client.recipes._common.recovery import clean_up
+from coord_client.recipes._common.recovery import delete_eventually
 from coord_client.recipes.queue._retries import ConsumerHealth, Verdict
 from coord_protocol.errors import NoAuth, NodeExists, NoNode, NotEmpty, SessionExpired
 from coord_protocol.paths import join, parent_of, split
@@ -193,7 +193,7 @@ class Claims:
         except BaseException:
             watch.cancel()
             if request.xid and not request.err:  # it was sent and not refused, so it may have claimed an item
-                await clean_up(self._client, partial(self._undo, request))
+                await delete_eventually(self._client, partial(self._undo, request))
             raise
 
     async def _complete(self, claim: ItemClaim) -> ItemClaim | None:

@@ -169,20 +169,20 @@ class Item(Grant, Generic[V]):
         if self._state is not ItemState.SETTLED:
             self._state = ItemState.HANDED_OVER if self._phase is Phase.STOPPING else ItemState.GIVEN_BACK
             self._delay_ms = delay_ms
-        self._finish()
+        self._mark_released()
 
     @property
-    def _may_be_cancelled(self) -> bool:
+    def _has_outlasted_grace_period(self) -> bool:
         """Whether the grace period is over. A job that returns after that time may have swallowed its cancellation."""
-        is_late = self._life.is_cancelled or self._now() >= self._life.grace_ends_at
+        is_late = self._life.is_cancelled_by_stop or self._now() >= self._life.grace_ends_at
         return is_late and not self._has_missed_cancellation
 
     async def _settle(self, how: Settlement, operations: Sequence[Op]) -> None:
         """Remove the item from its directory, in one transaction with `operations`. See `consume`."""
         if self.is_over:
             raise RuntimeError(f"{self.path} was already consumed or released")
-        if self._loss is not None:
-            raise self._error(self._loss)
+        if self._loss_reason is not None:
+            raise self._build_lock_lost(self._loss_reason)
 
         operations = self._replace_own_fence(operations)
         previous_state = self._state
@@ -198,7 +198,7 @@ class Item(Grant, Generic[V]):
             if is_claim_gone:
                 self._lose(_CLAIM_DELETED)
             if is_claim_gone or isinstance(error, SessionExpired):
-                raise self._error(self._loss or str(error)) from error
+                raise self._build_lock_lost(self._loss_reason or str(error)) from error
             raise
         else:
             self._state = ItemState.SETTLED
@@ -227,10 +227,10 @@ class Item(Grant, Generic[V]):
         elif self._state is ItemState.IN_DOUBT:
             self._lose(_CLAIM_DELETED)
 
-    def _error(self, reason: str) -> LockLost:
+    def _build_lock_lost(self, reason: str) -> LockLost:
         is_definite = self._state not in (ItemState.SETTLING, ItemState.IN_DOUBT)
         if not is_definite:
             reason = f"{reason}; it may have been consumed by us"
-        error = super()._error(reason)
+        error = super()._build_lock_lost(reason)
         error.definite = is_definite
         return error

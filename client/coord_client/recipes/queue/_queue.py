@@ -24,7 +24,7 @@ from coord_client._runtime.retry import TEMPORARY, retry_forever
 from coord_client._runtime.timeouts import request_deadline
 from coord_client.recipes._codec import Codec
 from coord_client.recipes._common.background import in_background, in_foreground
-from coord_client.recipes._common.recovery import clean_up
+from coord_client.recipes._common.recovery import delete_eventually
 from coord_client.recipes.queue._claims import Claims, ItemClaim
 from coord_client.recipes.queue._item import Item, ItemState
 from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer, to_milliseconds
@@ -291,19 +291,19 @@ class Queue(Generic[V]):
                     yield item
                 except Exception as error:
                     is_given_back = item._state is ItemState.GIVEN_BACK and not isinstance(error, LockLost)
-                    if item.lost is None or is_given_back:
+                    if not item._has_ended or is_given_back:
                         failure = error
                     raise
 
             if not item.is_over:
                 if grants.are_all_tasks_cancelled and is_cancelled_by_asyncio():
                     raise anyio.get_cancelled_exc_class()  # the block swallowed its cancellation, so it is unfinished
-                if item._may_be_cancelled and item.lost is None:
+                if item._has_outlasted_grace_period and not item._has_ended:
                     log.warning("%s: the job has outlasted its grace_period, and is repeated", item.path)
                 else:
                     await item.consume()
         finally:
-            is_lost = item._loss is not None or item._may_be_cancelled
+            is_lost = item._loss_reason is not None or item._has_outlasted_grace_period
             grants.remove(item)
             claim.watch.cancel()
             if item._state is ItemState.SETTLED:
@@ -406,7 +406,7 @@ class Queue(Generic[V]):
 
     async def _give_back(self, claim: ItemClaim, verdict: Verdict) -> None:
         """End the claim of an item that was not consumed, even if the caller is cancelled."""
-        await clean_up(self._client, partial(self._apply_verdict, claim, verdict))
+        await delete_eventually(self._client, partial(self._apply_verdict, claim, verdict))
 
     async def _apply_verdict(self, claim: ItemClaim, verdict: Verdict) -> None:
         """Settle a claim. An item that cannot move to the dead letters stays in the queue, delayed by a minute."""

@@ -23,7 +23,7 @@ from coord_client._runtime.timeouts import REPLY_TIMEOUT, RequireAnswer, request
 from coord_client._session.session_state import SessionState
 from coord_client.recipes._codec import build_codec
 from coord_client.recipes._common.background import running
-from coord_client.recipes._common.recovery import clean_up
+from coord_client.recipes._common.recovery import delete_eventually
 from coord_client.recipes.replicated._batch import Update
 from coord_client.recipes.replicated._committer import Committer
 from coord_client.recipes.replicated._draft import Attempt, Draft, View, run_attempt
@@ -352,7 +352,7 @@ class Replicated(Generic[V]):
                 yield
         finally:
             del registered[key]
-            await clean_up(self._client, registration.end)
+            await delete_eventually(self._client, registration.end)
         await self._wait_for_deletion(key, registration)
 
     async def _wait_for_deletion(self, key: str, registration: Registration) -> None:
