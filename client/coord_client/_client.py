@@ -115,7 +115,7 @@ class Client(BaseClient):
 
         If the lock is lost, for example in a network partition, the block is stopped, and the `with` statement raises
         `LockLost`. Async code is cancelled before another client can get the lock. A thread cannot be cancelled: it
-        stops at its next blocking call of the client, or at `held.check()`.
+        stops at its next blocking call to the client, or at `held.check()`.
 
         A `with` block has no grace period by default, so `stop_on_signals` interrupts it at once. To let it finish its
         current step, set `grace_period` longer than the slowest step, and end the block when `held.should_stop()`

@@ -180,11 +180,14 @@ async def open_client(
 
     if look_up_timeout is None:
         look_up_timeout = LOOK_UP_TIMEOUT if connect_timeout is None else 0.0
+    if connect_timeout is None:
+        connect_timeout = session_timeout
+    else:
+        connect_timeout = timeout_to_seconds(connect_timeout, "connect_timeout")
+
     options = SessionOptions(
         session_timeout=session_timeout,
-        connect_timeout=session_timeout
-        if connect_timeout is None
-        else timeout_to_seconds(connect_timeout, "connect_timeout"),
+        connect_timeout=connect_timeout,
         look_up_timeout=look_up_timeout,
         retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
         drift=drift,
@@ -196,6 +199,7 @@ async def open_client(
         tls=target.tls,
         renewable_auth=target.renewable_auth,
     )
+
     if rng is None:
         rng = Random()  # not `SystemRandom`: each use would pass the interpreter's lock to another thread
     if host_provider is None:
@@ -242,6 +246,7 @@ def _choose_target(
     else:
         identities = tuple(auth)
 
+    # Explicit hosts without a profile turn off the environment variables and the default profile.
     acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
     tls_from_files = None
     if hosts is None or profile is not None:

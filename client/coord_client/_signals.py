@@ -102,6 +102,7 @@ class Shutdown:
                 self._interrupt_block()
 
     def _begin(self) -> None:
+        """Ask all work to stop, and start the task that interrupts the block when the grace periods are over."""
         for session in self._sessions:
             session.grants.has_had_signal = True
             session.grants.stop()
@@ -117,7 +118,7 @@ class Shutdown:
             finally:  # also if the client is closed meanwhile
                 self._interrupt_block()
             await anyio.sleep(CLEANUP_AFTER_STOP)
-            self._interrupt_block()
+            self._interrupt_block()  # does nothing if the block has ended by now
 
         open_sessions = [session for session in self._sessions if not session.is_closed]
         if open_sessions:

@@ -61,8 +61,8 @@ class Additions:
         self._unacknowledged: set[int] = set()
         """Numbers of the additions that have no reply yet."""
 
-    async def send(self, full: str, amount: int, acl: tuple[ACL, ...]) -> CrdtResponse:
-        """Add `amount` to the counter whose path on the server is `full`."""
+    async def send(self, server_path: str, amount: int, acl: tuple[ACL, ...]) -> CrdtResponse:
+        """Add `amount` to the counter at `server_path`."""
         if self._connection_number != self._session.connections or not self._id:
             self._start_new_sequence()
 
@@ -70,7 +70,16 @@ class Additions:
         number = self._number
         unacknowledged = self._unacknowledged  # a reconnect may replace the attribute while this call waits
         unacknowledged.add(number)
-        request = CrdtRequest(full, b"%+d" % amount, self._id, number, min(unacknowledged), None, DataType.COUNTER, acl)
+        request = CrdtRequest(
+            server_path,
+            b"%+d" % amount,
+            client=self._id,
+            number=number,
+            first=min(unacknowledged),
+            seen=None,
+            type=DataType.COUNTER,
+            default_acl=acl,
+        )
         try:
             return await send(self._session, request)
         finally:
@@ -112,18 +121,20 @@ async def send(session: Session, request: CrdtRequest) -> CrdtResponse:
     return CrdtResponse.decode(call.frame, ANSWER_OFFSET)
 
 
-async def _read(session: Session, full: str, type_: DataType) -> CrdtResponse | None:
+async def _read(session: Session, server_path: str, type_: DataType) -> CrdtResponse | None:
     """Read a CRDT znode. Return None if it does not exist."""
     try:
-        return await send(session, CrdtRequest(full, None, None, 0, 0, None, type_))
+        request = CrdtRequest(server_path, data=None, client=None, number=0, first=0, seen=None, type=type_)
+        return await send(session, request)
     except NoNode:
         return None
 
 
 async def _write(
-    session: Session, full: str, acl: tuple[ACL, ...], type_: DataType, data: bytes, seen: bytes | None = None
+    session: Session, server_path: str, acl: tuple[ACL, ...], type_: DataType, data: bytes, seen: bytes | None = None
 ) -> CrdtResponse:
-    return await send(session, CrdtRequest(full, data, None, 0, 0, seen, type_, acl))
+    request = CrdtRequest(server_path, data, client=None, number=0, first=0, seen=seen, type=type_, default_acl=acl)
+    return await send(session, request)
 
 
 def _require_integer(name: str, number: object) -> None:
@@ -138,10 +149,10 @@ class CrdtCounter:
     For those, use the ordinary `Client.counter`, which needs no policy and applies all additions in one order.
     """
 
-    def __init__(self, additions: Additions, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
+    def __init__(self, additions: Additions, session: Session, server_path: str, acl: tuple[ACL, ...]) -> None:
         self._additions = additions
         self._session = session
-        self._full = full
+        self._server_path = server_path
         self._acl = acl
 
     async def add(self, amount: int = 1) -> int:
@@ -160,12 +171,12 @@ class CrdtCounter:
         - `ApiError`: this client has started 1,000 more additions while an earlier addition still has no reply.
         """
         _require_integer("amount", amount)
-        response = await self._additions.send(self._full, amount, self._acl)
+        response = await self._additions.send(self._server_path, amount, self._acl)
         return int(response.data or 0)
 
     async def value(self) -> int:
         """Return the value on this server; 0 if no client has added to the counter."""
-        response = await _read(self._session, self._full, DataType.COUNTER)
+        response = await _read(self._session, self._server_path, DataType.COUNTER)
         if response is None or not response.data:
             return 0
         return int(response.data)
@@ -174,15 +185,15 @@ class CrdtCounter:
 class CrdtMaxRegister:
     """A register that keeps the highest integer that any client has written. `Crdts.max_register` returns it."""
 
-    def __init__(self, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
+    def __init__(self, session: Session, server_path: str, acl: tuple[ACL, ...]) -> None:
         self._session = session
-        self._full = full
+        self._server_path = server_path
         self._acl = acl
 
     async def write(self, number: int) -> int:
         """Raise the value to `number`, unless it is already higher. Returns the resulting value on this server."""
         _require_integer("number", number)
-        response = await _write(self._session, self._full, self._acl, DataType.MAXIMUM, b"%d" % number)
+        response = await _write(self._session, self._server_path, self._acl, DataType.MAXIMUM, b"%d" % number)
         return int(response.data or 0)
 
     async def value(self) -> int | None:
@@ -190,7 +201,7 @@ class CrdtMaxRegister:
 
         Creating the znode without data, as `Client.ensure_path` does, counts as writing 0.
         """
-        response = await _read(self._session, self._full, DataType.MAXIMUM)
+        response = await _read(self._session, self._server_path, DataType.MAXIMUM)
         if response is None or not response.data:
             return None
         return int(response.data)
@@ -210,14 +221,14 @@ class Texts(NamedTuple):
 class CrdtRegister:
     """A register for one line of text, which keeps all the texts of concurrent writes. `Crdts.register` returns it."""
 
-    def __init__(self, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
+    def __init__(self, session: Session, server_path: str, acl: tuple[ACL, ...]) -> None:
         self._session = session
-        self._full = full
+        self._server_path = server_path
         self._acl = acl
 
     async def read(self) -> Texts:
         """Return the current texts. There are none if no client has written to the register."""
-        response = await _read(self._session, self._full, DataType.REGISTER)
+        response = await _read(self._session, self._server_path, DataType.REGISTER)
         return Texts((), NOTHING_SEEN) if response is None else _parse_texts(response)
 
     async def write(self, text: str, seen: bytes | None = None) -> Texts:
@@ -242,7 +253,7 @@ class CrdtRegister:
         - `ConnectionLost`: the reply was lost, so the write may or may not have been applied.
         """
         require_type("text", text, str)
-        response = await _write(self._session, self._full, self._acl, DataType.REGISTER, text.encode(), seen)
+        response = await _write(self._session, self._server_path, self._acl, DataType.REGISTER, text.encode(), seen)
         return _parse_texts(response)
 
 
@@ -254,9 +265,9 @@ def _parse_texts(response: CrdtResponse) -> Texts:
 class CrdtSet:
     """A grow-only set of names. Each element is a child of the set's znode. `Crdts.grow_only_set` returns it."""
 
-    def __init__(self, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
+    def __init__(self, session: Session, server_path: str, acl: tuple[ACL, ...]) -> None:
         self._session = session
-        self._full = full
+        self._server_path = server_path
         self._acl = acl
 
     async def add(self, element: str) -> None:
@@ -265,7 +276,7 @@ class CrdtSet:
         try:
             await _write(self._session, path, self._acl, DataType.SET, b"")
         except NoNode:  # the set's own znode is missing
-            await _write(self._session, self._full, self._acl, DataType.SET, b"")
+            await _write(self._session, self._server_path, self._acl, DataType.SET, b"")
             await _write(self._session, path, self._acl, DataType.SET, b"")
 
     async def contains(self, element: str) -> bool:
@@ -275,19 +286,19 @@ class CrdtSet:
 
     async def elements(self) -> frozenset[str]:
         """Return the elements of the set on this server. The set is empty if its znode does not exist."""
-        if await _read(self._session, self._full, DataType.SET) is None:
+        if await _read(self._session, self._server_path, DataType.SET) is None:
             return frozenset()
-        names = await ChildPages(self._session, self._full).read_all()
+        names = await ChildPages(self._session, self._server_path).read_all()
         return frozenset(names)
 
     def _build_element_path(self, element: str) -> str:
         """Validate an element, and return the path of its znode on the server."""
         require_type("element", element, str)
-        client_path = self._session.chroot.to_client(self._full)
+        client_path = self._session.chroot.to_client(self._server_path)
         if not element or "/" in element:
             raise ValueError(f"{client_path}: an element is the name of a znode, without a slash, not {element!r}")
         validate_path(join(client_path, element))
-        return join(self._full, element)
+        return join(self._server_path, element)
 
 
 class Crdts:

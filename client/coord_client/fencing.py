@@ -1,6 +1,6 @@
-"""Fencing tokens for resources outside of coord: files, SQL databases, HTTP services.
+"""Fencing tokens for resources outside coord: files, SQL databases, HTTP services.
 
-A lock alone cannot protect a resource outside of the cluster. The holder may be paused for a minute between its check
+A lock alone cannot protect a resource outside the cluster. The holder may be paused for a minute between its check
 and its write (a suspended machine, a long garbage collection, swapping), and then write although another client has
 held the lock for half a minute. Only the resource itself can refuse that write. For this purpose, each holder has a
 fencing token (`held.token`), and the tokens of one lock only increase. The resource remembers the newest token that it
@@ -208,7 +208,7 @@ def _check_admitted(connection: Any, rowcount: int, resource: str, token: int) -
             f"{resource}: a fence protects nothing outside a transaction; turn off autocommit, or use"
             " `transaction.atomic()` with Django, `connection.transaction()` with psycopg, or `BEGIN` with sqlite3"
         )
-    if rowcount != 1:
+    if rowcount != 1:  # `_ADMIT` changes no row if the stored token is newer
         raise StaleToken(resource, token)
 
 

@@ -118,7 +118,7 @@ class Reads:
         - `StaleState`: the server's state is older than `max_age`.
         """
         answer = await self._ask(OpCode.EXISTS, path, ExistsRequest)
-        if answer.value.err:
+        if answer.value.err:  # `_ask` raises every error except NoNode
             return answer._with_value(None)
         response = ExistsResponse.decode(answer.value.frame, ANSWER_OFFSET)
         return answer._with_value(response.stat)
@@ -144,12 +144,12 @@ class Reads:
 
         Raises `NoNode`, except for `exists`.
         """
-        full = self._session.chroot.to_server(path)
-        request = Request(opcode, record(full, watch=False).encode(), full, is_repeatable=True)
+        server_path = self._session.chroot.to_server(path)
+        request = Request(opcode, record(server_path, watch=False).encode(), server_path, is_repeatable=True)
         check = Request(OpCode.FRESHNESS, self._check_body)
 
         give_up_at = anyio.current_time() + self._session.options.retry_timeout
-        left_members: list[int] = []
+        tried_members: list[int] = []
         while True:
             try:
                 await self._session.call_extension(request, check)
@@ -159,17 +159,17 @@ class Reads:
             except NotLeader as error:
                 if anyio.current_time() > give_up_at:
                     raise
-                await self._look_for_leader(error, left_members)
+                await self._look_for_leader(error, tried_members)
                 continue
 
             freshness = Freshness.decode(check.frame, ANSWER_OFFSET)
             age_ms = None if freshness.age_ms < 0 else freshness.age_ms
             return Answer(request, request.zxid, age_ms, freshness.member)
 
-    async def _look_for_leader(self, error: NotLeader, left_members: list[int]) -> None:
+    async def _look_for_leader(self, error: NotLeader, tried_members: list[int]) -> None:
         """Move to the leader that a server has named. Credentials are sent only to the servers in the client's list.
 
-        `left_members`: ids of the members that this read has left so far. This method adds to the list.
+        `tried_members`: ids of the members that this read has left so far. This method adds to the list.
         """
         session = self._session
         listed = session.connector.host_provider.addresses
@@ -184,12 +184,12 @@ class Reads:
             return
 
         # The leader may still be in the list under another name, or behind a load balancer, so try another connection.
-        reaches_only_one_member = len(left_members) >= SAME_MEMBER_LIMIT and len(set(left_members)) == 1
+        reaches_only_one_member = len(tried_members) >= SAME_MEMBER_LIMIT and len(set(tried_members)) == 1
         if not reaches_only_one_member:
             member, advertised = await _identify_server(session)
-            # The address that a member advertises leads to no other member.
+            # If the list has only this member's advertised address, a new connection would reach the same member.
             if any(str(address) != advertised for address in listed):
-                left_members.append(member)
+                tried_members.append(member)
                 await session.leave_server("the leader is needed, and may be in the list under another name")
         await anyio.sleep(PAUSE)
 

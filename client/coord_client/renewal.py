@@ -70,27 +70,34 @@ def tls_files(ca: File | None = None, cert: File | None = None, key: File | None
 
     - `ValueError`: a file cannot be used now.
     """
-    return read_tls_files(ca, cert, key, spell=lambda option: option.removeprefix("tls_"), warn=log.warning)
+    return read_tls_files(ca, cert, key, format_option=lambda option: option.removeprefix("tls_"), warn=log.warning)
 
 
 def read_tls_files(
-    ca: File | None, cert: File | None, key: File | None, *, spell: Callable[[str], str], warn: Callable[[str], None]
+    ca: File | None,
+    cert: File | None,
+    key: File | None,
+    *,
+    format_option: Callable[[str], str],
+    warn: Callable[[str], None],
 ) -> Renewable[SSLContext]:
     """Do the work of `tls_files`, with the caller's own messages.
 
-    `spell`: converts the key of an option, such as `tls_ca`, to its name in messages.
+    `format_option`: converts the key of an option, such as `tls_ca`, to its name in messages.
     `warn`: called with the warning if a renewed file cannot be used.
     """
     if cert is None and key is not None:
-        raise ValueError(f"{spell('tls_key')} {key}: its certificate is missing; give {spell('tls_cert')}")
+        raise ValueError(
+            f"{format_option('tls_key')} {key}: its certificate is missing; give {format_option('tls_cert')}"
+        )
 
     paths = {file: os.path.abspath(file) for file in (ca, cert, key) if file}  # the program may change its directory
-    load_context = partial(_load_context, ca, cert, key, paths, spell)
+    load_context = partial(_load_context, ca, cert, key, paths, format_option)
     return Renewable("the TLS files", load_context, list(paths.values()), warn=warn)
 
 
 def _load_context(
-    ca: File | None, cert: File | None, key: File | None, paths: Mapping[File, str], spell: Callable[[str], str]
+    ca: File | None, cert: File | None, key: File | None, paths: Mapping[File, str], format_option: Callable[[str], str]
 ) -> SSLContext:
     """Read the files from their absolute `paths`. Errors name the files as the caller did."""
     context = SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -98,15 +105,17 @@ def _load_context(
     if not ca:
         context.load_default_certs()
     else:
-        with _explain_file_errors(spell("tls_ca"), ca, "certificates in PEM"):
+        with _explain_file_errors(format_option("tls_ca"), ca, "certificates in PEM"):
             context.load_verify_locations(paths[ca])
 
     if cert:
         # Loaded without its key, so that an error names the right file.
-        with _explain_file_errors(spell("tls_cert"), cert, "a certificate in PEM"):
+        with _explain_file_errors(format_option("tls_cert"), cert, "a certificate in PEM"):
             SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(paths[cert])
         key_path = paths[key] if key else None
-        with _explain_file_errors(spell("tls_key"), key, f"the private key of {cert} in PEM, without a password"):
+        with _explain_file_errors(
+            format_option("tls_key"), key, f"the private key of {cert} in PEM, without a password"
+        ):
             context.load_cert_chain(paths[cert], key_path, password="")
     return context
 

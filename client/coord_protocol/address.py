@@ -65,7 +65,7 @@ def parse_hosts(hosts: str) -> tuple[list[Address], str]:
         raise wrong_type("hosts", hosts, 'a str such as "zk1:2181,zk2:2181"')
     if scheme := _find_scheme(hosts):
         raise ValueError(
-            f"{hosts!r}: servers are no URLs; remove {scheme[0]!r}, and give their ports for clients, as in"
+            f"{hosts!r}: servers are not URLs; remove {scheme[0]!r}, and give their ports for clients, as in"
             " zk1:2181,zk2:2181"
         )
 

@@ -67,7 +67,7 @@ class Name:
         self._began_at = -inf
         self._ended_at = -inf
         """Time at which the last lookup ended; infinite while a lookup is running, and for an IP address."""
-        self._denied_since = inf
+        self._nonexistent_since = inf
 
         with suppress(ValueError):
             ip_address(host)  # an IP address needs no lookup
@@ -107,19 +107,20 @@ class Name:
         return is_running and time.monotonic() < self._began_at + seconds
 
     def _run_lookup(self) -> None:
+        """Resolve the name, and store the outcome. After a failure, the last known addresses normally stay in use."""
         try:
             found = socket.getaddrinfo(self._host, None, type=socket.SOCK_STREAM)
         except (OSError, ValueError) as error:  # ValueError: the name has characters that DNS does not allow
             if isinstance(error, socket.gaierror) and error.errno == socket.EAI_NONAME:
-                self._denied_since = min(self._denied_since, time.monotonic())
-            is_grace_period_over = time.monotonic() > self._denied_since + GRACE_PERIOD
+                self._nonexistent_since = min(self._nonexistent_since, time.monotonic())
+            is_grace_period_over = time.monotonic() > self._nonexistent_since + GRACE_PERIOD
             ips = () if is_grace_period_over else self.answer.ips
             self.answer = Answer(ips, f"cannot resolve {self._host}: {describe(error)}")
         else:
             unique_ips = {_format_ip(socket_address) for *_, socket_address in found}
             ipv4_first = sorted(unique_ips, key=lambda ip: (":" in ip, ip))
             self.answer = Answer(tuple(ipv4_first))
-            self._denied_since = inf
+            self._nonexistent_since = inf
         finally:
             ended_at = time.monotonic()  # read first, so that no other thread runs between the two assignments
             self.is_new = False

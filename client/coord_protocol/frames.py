@@ -55,6 +55,8 @@ class FrameSplitter:
         elif 0 <= len(data) - 4 == LENGTH.unpack_from(data)[0] <= self.max_bytes:
             # Exactly one frame, as nearly always without pipelining. This saves 0.24 µs, 2 % of such a read (measured).
             return [data[4:]]
+
+        # Cut off the complete frames, each of which follows a 4-byte length.
         frames: list[bytes] = []
         size = len(data)
         offset = 0
@@ -70,6 +72,8 @@ class FrameSplitter:
             offset = end
         else:
             self._needed = 4
+
+        # Keep an incomplete frame for the next call.
         if offset < size:
             self._rest += data[offset:]
         return frames

@@ -28,7 +28,7 @@ digit would give their locks two holders."""
 
 OVERFLOW_SEQUENCE: Final = 2**31 - 1
 """Sequence number at which ZooKeeper's counter overflows. From then on, ZooKeeper repeats this number or assigns
-negative numbers. coord assigns neither, so these numbers always show an overflow in ZooKeeper, also after an import."""
+negative numbers. coord assigns neither, so these numbers always show an overflow in ZooKeeper, even after an import."""
 
 
 def is_valid_path(path: str) -> bool:

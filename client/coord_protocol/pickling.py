@@ -2,7 +2,7 @@
 
 
 class PicklableError(Exception):
-    """Exception that is pickled and copied without a call of `__init__`, whose parameters may differ from `args`."""
+    """Exception that is pickled and copied without a call to `__init__`, whose parameters may differ from `args`."""
 
     def __reduce__(self) -> tuple[object, ...]:
         return _restore_error, (type(self), self.args), self.__dict__

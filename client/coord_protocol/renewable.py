@@ -78,7 +78,8 @@ class Renewable(Generic[T_co]):
             self._last_error = ""
 
         versions = self._read_file_versions()  # before the read, so that a change during the read is not missed
-        if not versions or versions != self._file_versions:
+        has_files = bool(versions)
+        if not has_files or versions != self._file_versions:
             self.value = self._read()
             self._file_versions = versions
             self._last_error = ""

@@ -23,7 +23,7 @@ async def send_reminders(leadership: Leadership) -> None:
 
 
 async def send_mail(item: Item[bytes]) -> None:
-    """Runs in each process. A graceful shutdown does not interrupt it."""
+    """Runs in each process. A graceful shutdown gives it 20 s to finish."""
     print(f"process {os.getpid()} begins {item.name}", flush=True)
     await asyncio.sleep(float(item.value))  # stands for the work
 

@@ -25,7 +25,7 @@ def send_reminders(leadership: Leadership) -> None:
 
 
 def send_mail(item: Item[bytes]) -> None:
-    """Runs in its own thread, in each process. A graceful shutdown does not interrupt it."""
+    """Runs in its own thread, in each process. A graceful shutdown gives it 20 s to finish."""
     print(f"process {os.getpid()} begins {item.name}", flush=True)
     time.sleep(float(item.value))  # stands for the work
 

@@ -13,7 +13,7 @@ from coord_client import Client, CoordError
 
 
 class Bank:
-    """A service outside of coord. A request takes a second, and cannot be cancelled once it has begun."""
+    """A service outside coord. A request takes a second, and cannot be cancelled once it has begun."""
 
     def __init__(self, checks_tokens: bool) -> None:
         self.paid: list[int] = []

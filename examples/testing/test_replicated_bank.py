@@ -10,6 +10,10 @@ import coord
 from coord_client import Client
 from examples.replicated_bank import Account, Overdrawn, deposit, transfer
 
+CLIENTS = 3
+TRANSFERS_PER_CLIENT = 20
+TOTAL = CLIENTS * TRANSFERS_PER_CLIENT  # all the money in the bank; each transfer moves 1
+
 
 @pytest.mark.trio
 async def test_refused_transfer_changes_nothing(coord_world: coord.SimulatedWorld) -> None:
@@ -26,19 +30,19 @@ async def test_refused_transfer_changes_nothing(coord_world: coord.SimulatedWorl
 
 async def pay_bob(client: Client, balances: list[int]) -> None:
     async with client.replicated("/bank", Account) as accounts:
-        for _ in range(20):
+        for _ in range(TRANSFERS_PER_CLIENT):
             balance = await accounts.update(lambda draft: transfer(draft, "ann", "bob", 1))
             balances.append(balance)
-            assert sum(account.balance for account in accounts.values()) == 60
+            assert sum(account.balance for account in accounts.values()) == TOTAL
 
 
 @pytest.mark.trio
 async def test_each_transfer_counts_once(coord_world: coord.SimulatedWorld) -> None:
-    clients = [await coord_world.connect() for _ in range(3)]
+    clients = [await coord_world.connect() for _ in range(CLIENTS)]
     observer = await coord_world.connect()
     balances: list[int] = []
     async with observer.replicated("/bank", Account) as accounts:
-        await accounts.set("ann", Account(60))
+        await accounts.set("ann", Account(TOTAL))
         async with trio.open_nursery() as nursery:
             for client in clients:
                 coord_world.delay(client, 0.05)  # so that a request is under way when the connection breaks
@@ -49,5 +53,5 @@ async def test_each_transfer_counts_once(coord_world: coord.SimulatedWorld) -> N
             coord_world.kill_leader()
 
         await accounts.sync()
-        assert sorted(balances) == list(range(60))
-        assert dict(accounts.items()) == {"ann": Account(0), "bob": Account(60)}
+        assert sorted(balances) == list(range(TOTAL))
+        assert dict(accounts.items()) == {"ann": Account(0), "bob": Account(TOTAL)}

@@ -14,7 +14,7 @@ from tests.certificates import Authority
 def test_certificate_and_key_are_replaced_one_after_the_other(tmp_path: Path) -> None:
     authority, warnings = Authority(tmp_path), list[str]()
     used, new = authority.issue("alice"), authority.issue("new")
-    tls = read_tls_files(authority.pem, used.cert, used.key, spell=str, warn=warnings.append)
+    tls = read_tls_files(authority.pem, used.cert, used.key, format_option=str, warn=warnings.append)
     first = tls.value
     assert tls.renew() is first
 

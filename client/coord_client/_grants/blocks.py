@@ -1,8 +1,8 @@
 """The `with` block of a grant, such as a lock or a lease, and what stops it when the grant is lost.
 
 The rule has two parts. When a grant is lost, its block is cancelled: by a cancel scope on trio, repeatedly on asyncio
-(`coord_client._grants.cancellation`), and at each blocking call of a client in a thread. Until the block has ended,
-each write through a client from that block raises, also in tasks and threads that have inherited the block's context
+(`coord_client._grants.cancellation`), and at each blocking call to a client in a thread. Until the block has ended,
+each write through a client from that block raises, even in tasks and threads that have inherited the block's context
 variables. Then the `with` statement raises `LockLost`.
 
 Cancellation alone would not be enough: code can shield or swallow a cancellation, and asyncio does not cancel the tasks
@@ -39,14 +39,14 @@ _blocks: ContextVar[tuple[Grant, ...]] = ContextVar("coord_client._grants.blocks
 """The grants of the blocks in which the running code has begun, the outermost first. Some blocks may have ended."""
 
 _thread: ContextVar[object] = ContextVar("coord_client.thread", default=None)
-"""Identity of the thread for which the running task makes a call of `coord_client.sync`. Within `on_behalf_of`, the
+"""Identity of the thread for which the running task makes a call to `coord_client.sync`. Within `on_behalf_of`, the
 task itself. None in other tasks."""
 
 T = TypeVar("T")
 
 
 def enter_block(grant: Grant, entry: object) -> None:
-    """Put the current context, and its later copies, inside of the grant's block, until `leave_block(grant, entry)`."""
+    """Put the current context, and its later copies, inside the grant's block, until `leave_block(grant, entry)`."""
     grant._callers_in_block.add(entry)
     _blocks.set((*current_blocks(), grant))
 
@@ -66,7 +66,7 @@ async def grant_block(grant: Grant) -> AsyncIterator[None]:
     It also swallows an exception group that only reports the end of this grant. An `asyncio.TaskGroup` raises such
     a group if its tasks try to write before the cancellation has reached them.
 
-    Raises `LockLost` if the grant has ended already, as it may have after a pause of this process.
+    Raises `LockLost` if the grant has already ended, as it may have after a pause of this process.
     """
 
     def is_inside(context: Context) -> bool:
@@ -182,13 +182,13 @@ def shield_deletion() -> Iterator[None]:
 
 
 def act_for_thread(thread: object, blocks: tuple[Grant, ...]) -> None:
-    """Let the current task make a call for a thread, which is inside of `blocks`."""
+    """Let the current task make a call for a thread, which is inside `blocks`."""
     _thread.set(thread)
     _blocks.set(blocks)
 
 
 def act_inside_of(blocks: tuple[Grant, ...]) -> None:
-    """Put the current task inside of `blocks`. It holds grants in its own name, not for a thread."""
+    """Put the current task inside `blocks`. It holds grants in its own name, not for a thread."""
     act_for_thread(None, blocks)
 
 

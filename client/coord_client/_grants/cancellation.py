@@ -147,7 +147,7 @@ class AsyncioScope:
         """Cancel the block's task, or the survivors if the block has ended. Return False if no such task runs."""
         if self._is_block_open:
             self._cancel_task()
-            # The task can end inside of the block, as a notebook cell does. A later task must be able to leave it.
+            # The task can end inside the block, as a notebook cell does. A later task must be able to leave it.
             return not self._task.done()
 
         previous_survivors = self._survivors

@@ -82,7 +82,7 @@ class Grant:
             ...  # do one step
 
     A *loss* stops the work at once. Async code is cancelled. A thread cannot be cancelled, and stops at its next
-    blocking call of the client, or when it calls `check`.
+    blocking call to the client, or when it calls `check`.
 
     A *graceful shutdown* first makes `should_stop` return True, and stops the work only after the recipe's
     `grace_period`. The grant then stays valid for up to 5 s, for the work's cleanup. If the work holds further grants,
@@ -121,13 +121,13 @@ class Grant:
         self._has_missed_cancellation = False
         """Whether the work is a thread that has returned without a call that could deliver its cancellation."""
         self._has_interrupted_sleep = False
-        """Whether the stop has already ended one call of `sleep` early."""
+        """Whether the stop has already ended one call to `sleep` early."""
 
         # The running work.
         self._has_reported_overdue = False
         self._observers: list[Callable[[], object]] = []
         self._cancel_scope: anyio.CancelScope | AsyncioScope | None = None
-        """Scope of the work; None while no work runs inside of `_cancelling`."""
+        """Scope of the work; None while no work runs inside `_cancelling`."""
         self._callers_in_block: set[object] = set()
         """One token for each task or thread in the grant's block. The block is open while this set is not empty."""
         self._had_ended_at_block_exit = False
@@ -311,7 +311,7 @@ class Grant:
     # Transitions.
 
     def _extend(self, deadline: float) -> None:
-        """Set a new deadline. If the grant is lost already, it stays lost."""
+        """Set a new deadline. If the grant is already lost, it stays lost."""
         self._life.confirm(deadline - self._margin, self._now())
         if self._has_ended:
             self._on_transition()

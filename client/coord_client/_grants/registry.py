@@ -6,7 +6,7 @@ The shutdown begins for all work at the same time, so that the grace periods ove
     the function of `run` or `running`    `should_stop` becomes true, and it is cancelled after its grace period.
     a `with` block, or `acquire`          `should_stop` becomes true. `stop_on_signals` cancels the blocks inside its
                                           own block. After a signal, the client's close waits for the other blocks.
-    work inside of work with a grace      It is not stopped, because the outer work may need it to finish.
+    work inside work with a grace         It is not stopped, because the outer work may need it to finish.
     period
     a wait for a job                      It gets no job, unless the caller is itself a job.
 
@@ -156,14 +156,14 @@ class Grants:
         return self.top_task is not None and self.top_task.cancelling() > 0
 
     def stop_applies_to(self, blocks: Sequence[Grant]) -> bool:
-        """Return whether the stop has begun, and applies to code inside of `blocks`."""
+        """Return whether the stop has begun, and applies to code inside `blocks`."""
         if not self._is_stopping:
             return False
         is_inside_grace_period = any(grant._grace_period and not grant._has_ended for grant in blocks)
         return not is_inside_grace_period
 
     def admits_job(self, blocks: Sequence[Grant]) -> bool:
-        """Return whether code inside of `blocks` may begin a job. During a stop, only another job may do that."""
+        """Return whether code inside `blocks` may begin a job. During a stop, only another job may do that."""
         if any(grant._is_job and not grant._has_ended for grant in blocks):
             return True
         return not self._is_stopping and not any(grant._phase is Phase.STOPPING for grant in blocks)
@@ -191,7 +191,7 @@ class Grants:
                 runner.grant._abort()
 
     def find_runners_around(self, blocks: Sequence[Grant]) -> list[Stoppable]:
-        """Return the runners in whose functions the code inside of `blocks` runs."""
+        """Return the runners in whose functions the code inside `blocks` runs."""
         return [runner for runner in self.runners if runner.grant in blocks]
 
     async def finish(self, blocks: Sequence[Grant] = ()) -> None:

@@ -1,6 +1,6 @@
 """Start, restart and stop the application's functions that run under a grant.
 
-Each call of `run` or `running` has a `Runner`, with its own task. No cancellation of the caller reaches that task.
+Each call to `run` or `running` has a `Runner`, with its own task. No cancellation of the caller reaches that task.
 The runner turns the cancellation into a graceful shutdown of its grant, and the caller waits.
 """
 
@@ -76,7 +76,7 @@ class Result(NamedTuple, Generic[T]):
 
 
 class Runner:
-    """One call of `run` or `running` of the recipe at `path`. Create it in the caller's task.
+    """One call to `run` or `running` of the recipe at `path`. Create it in the caller's task.
 
     The recipe provides a *loop*: a function that gets the runner, and uses `call` for one grant after another.
     """

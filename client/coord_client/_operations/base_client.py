@@ -195,14 +195,14 @@ class BaseClient:
             )
 
         acl = self._choose_acl(acl)
-        full = self.session.chroot.to_server(path, sequence)
+        server_path = self.session.chroot.to_server(path, sequence)
         opcode, record = build_create_request(
-            full, data, acl, ephemeral=ephemeral, sequence=sequence, lease=lease, container=container, ttl=ttl
+            server_path, data, acl, ephemeral=ephemeral, sequence=sequence, lease=lease, container=container, ttl=ttl
         )
         call = self.session.call if lease is None else self.session.call_extension
         while True:
             try:
-                answer = await call(Request(opcode, record.encode(), full))
+                answer = await call(Request(opcode, record.encode(), server_path))
                 break
             except NoNode:
                 if not make_parents:
@@ -259,13 +259,13 @@ class BaseClient:
             except NoAuth:
                 await self._require_existing(path)
 
-    async def _require_existing(self, full: str) -> None:
-        """Raise `NoAuth` unless `full` exists: servers check the parent's ACL before they look for the znode."""
-        body = ExistsRequest(full, watch=False).encode()
+    async def _require_existing(self, server_path: str) -> None:
+        """Raise `NoAuth` unless `server_path` exists: servers check the parent's ACL before they look for the znode."""
+        body = ExistsRequest(server_path, watch=False).encode()
         try:
-            await self.session.call(Request(OpCode.EXISTS, body, full, is_repeatable=True))
+            await self.session.call(Request(OpCode.EXISTS, body, server_path, is_repeatable=True))
         except NoNode:
-            raise not_creatable_error(self.session.chroot.to_client(full), self.session.chroot) from None
+            raise not_creatable_error(self.session.chroot.to_client(server_path), self.session.chroot) from None
 
     def _choose_acl(self, acl: Sequence[ACL] | None) -> tuple[ACL, ...]:
         """Return the ACL of a new znode: `acl`, or `default_acl` if that is None."""
@@ -290,14 +290,14 @@ class BaseClient:
 
         - `NoNode`: the znode does not exist, and `recursive` is False.
         - `NotEmpty`: the znode has children. With `recursive`, other clients keep creating znodes below it.
-        - `BadVersion`: the znode has another version.
+        - `BadVersion`: the znode has a different version.
         """
         if recursive:
             with suppress(NoNode):
                 await delete_subtree(self, path, version, [])
             return
-        full = self.session.chroot.to_server(path)
-        await self.session.call(Request(OpCode.DELETE, DeleteRequest(full, version).encode(), full))
+        server_path = self.session.chroot.to_server(path)
+        await self.session.call(Request(OpCode.DELETE, DeleteRequest(server_path, version).encode(), server_path))
 
     async def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Stat:
         """Replace the data of an existing znode.
@@ -318,10 +318,12 @@ class BaseClient:
         Raises:
 
         - `NoNode`: the znode does not exist.
-        - `BadVersion`: the znode has another version.
+        - `BadVersion`: the znode has a different version.
         """
-        full = self.session.chroot.to_server(path)
-        answer = await self.session.call(Request(OpCode.SET_DATA, SetDataRequest(full, data, version).encode(), full))
+        server_path = self.session.chroot.to_server(path)
+        answer = await self.session.call(
+            Request(OpCode.SET_DATA, SetDataRequest(server_path, data, version).encode(), server_path)
+        )
         return SetDataResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
     async def put(
@@ -365,11 +367,11 @@ class BaseClient:
         Raises:
 
         - `NoNode`: the znode does not exist.
-        - `BadVersion`: the znode's ACL has another version.
+        - `BadVersion`: the znode's ACL has a different version.
         """
-        full = self.session.chroot.to_server(path)
-        body = SetACLRequest(full, tuple(acl), version).encode()
-        answer = await self.session.call(Request(OpCode.SET_ACL, body, full))
+        server_path = self.session.chroot.to_server(path)
+        body = SetACLRequest(server_path, tuple(acl), version).encode()
+        answer = await self.session.call(Request(OpCode.SET_ACL, body, server_path))
         return SetACLResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
     async def transaction(self, *operations: Op) -> list[OpResult]:
@@ -426,9 +428,9 @@ class BaseClient:
         return await self._read_with_watch(lambda watch: self._get(path, watch))
 
     async def _get(self, path: str, watch: Watch | None) -> Znode:
-        full = self.session.chroot.to_server(path)
-        body = GetDataRequest(full, watch is not None).encode()
-        answer = await self.session.call(Request(OpCode.GET_DATA, body, full, is_repeatable=True, watch=watch))
+        server_path = self.session.chroot.to_server(path)
+        body = GetDataRequest(server_path, watch is not None).encode()
+        answer = await self.session.call(Request(OpCode.GET_DATA, body, server_path, is_repeatable=True, watch=watch))
         response = GetDataResponse.decode(answer.frame, ANSWER_OFFSET)
         return Znode(response.data or b"", response.stat)
 
@@ -444,13 +446,13 @@ class BaseClient:
 
         Returns the znode's `Stat`, or None if the znode does not exist, and a one-shot `Watch`.
         """
-        full = self.session.chroot.to_server(path)
-        return await self._read_with_watch(lambda watch: self._exists(full, watch))
+        server_path = self.session.chroot.to_server(path)
+        return await self._read_with_watch(lambda watch: self._exists(server_path, watch))
 
-    async def _exists(self, full: str, watch: Watch | None) -> Stat | None:
-        body = ExistsRequest(full, watch is not None).encode()
+    async def _exists(self, server_path: str, watch: Watch | None) -> Stat | None:
+        body = ExistsRequest(server_path, watch is not None).encode()
         try:
-            answer = await self.session.call(Request(OpCode.EXISTS, body, full, is_repeatable=True, watch=watch))
+            answer = await self.session.call(Request(OpCode.EXISTS, body, server_path, is_repeatable=True, watch=watch))
         except NoNode:
             return None
         return ExistsResponse.decode(answer.frame, ANSWER_OFFSET).stat
@@ -462,9 +464,9 @@ class BaseClient:
 
         - `NoNode`: the znode does not exist.
         """
-        full = self.session.chroot.to_server(path)
-        body = GetAllChildrenNumberRequest(full).encode()
-        answer = await self.session.call(Request(OpCode.GET_ALL_CHILDREN_NUMBER, body, full, is_repeatable=True))
+        server_path = self.session.chroot.to_server(path)
+        body = GetAllChildrenNumberRequest(server_path).encode()
+        answer = await self.session.call(Request(OpCode.GET_ALL_CHILDREN_NUMBER, body, server_path, is_repeatable=True))
         return GetAllChildrenNumberResponse.decode(answer.frame, ANSWER_OFFSET).total_number
 
     async def get_children(self, path: str, *, in_pages: bool = False) -> list[str]:
@@ -504,9 +506,11 @@ class BaseClient:
         return response.children, watch
 
     async def _get_children(self, path: str, watch: Watch | None) -> GetChildren2Response:
-        full = self.session.chroot.to_server(path)
-        body = GetChildrenRequest(full, watch is not None).encode()
-        answer = await self.session.call(Request(OpCode.GET_CHILDREN2, body, full, is_repeatable=True, watch=watch))
+        server_path = self.session.chroot.to_server(path)
+        body = GetChildrenRequest(server_path, watch is not None).encode()
+        answer = await self.session.call(
+            Request(OpCode.GET_CHILDREN2, body, server_path, is_repeatable=True, watch=watch)
+        )
         return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET)
 
     async def _read_with_watch(self, read: Callable[[Watch], Awaitable[T]]) -> tuple[T, Watch]:
@@ -528,9 +532,9 @@ class BaseClient:
         - `NoNode`: the znode does not exist.
         - `NoAuth`: this client may not read the ACL.
         """
-        full = self.session.chroot.to_server(path)
-        body = GetACLRequest(full).encode()
-        answer = await self.session.call(Request(OpCode.GET_ACL, body, full, is_repeatable=True))
+        server_path = self.session.chroot.to_server(path)
+        body = GetACLRequest(server_path).encode()
+        answer = await self.session.call(Request(OpCode.GET_ACL, body, server_path, is_repeatable=True))
         response = GetACLResponse.decode(answer.frame, ANSWER_OFFSET)
         return response.acl, response.stat
 
@@ -576,8 +580,10 @@ class BaseClient:
         if at_least is not None and self._has_seen(at_least):
             return
 
-        full = self.session.chroot.to_server(path)
-        await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
+        server_path = self.session.chroot.to_server(path)
+        await self.session.call(
+            Request(OpCode.SYNC, SyncRequest(server_path).encode(), server_path, is_repeatable=True)
+        )
         if at_least is None or self._has_seen(at_least):
             return
 
@@ -683,9 +689,9 @@ class BaseClient:
         else:
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
 
-        full = self.session.chroot.to_server(path)
+        server_path = self.session.chroot.to_server(path)
         zxid = self.session.lineage.to_zxid(after)
-        reader = TransactionReader(self.session, full, zxid, is_recursive=recursive)
+        reader = TransactionReader(self.session, server_path, zxid, is_recursive=recursive)
         await reader.fetch()  # so that entering the block raises the first page's errors, such as `HistoryCompacted`
         with closing(ChangeStream(self.session, path, reader)) as stream:
             yield stream

@@ -64,11 +64,11 @@ class ChangeSet(NamedTuple):
 
 
 class HistoryCursor:
-    """A position in the history of some znodes, from which it reads pages. `full` is a path on the server."""
+    """A position in the history of some znodes, from which it reads pages."""
 
-    def __init__(self, session: Session, full: str, after: int, *, is_recursive: bool) -> None:
+    def __init__(self, session: Session, server_path: str, after: int, *, is_recursive: bool) -> None:
         self._session = session
-        self._full = full
+        self._server_path = server_path
         self._is_recursive = is_recursive
         self.after = after
         """Zxid up to which all changes were read."""
@@ -87,8 +87,10 @@ class HistoryCursor:
 
         If that page is the last one, `watch` fires at the next change, or when the connection ends.
         """
-        record = ReadChangesRequest(self._full, self._is_recursive, self.after, self._skip, watch=watch is not None)
-        return Request(OpCode.READ_CHANGES, record.encode(), self._full, is_repeatable=True, watch=watch)
+        record = ReadChangesRequest(
+            self._server_path, self._is_recursive, self.after, self._skip, watch=watch is not None
+        )
+        return Request(OpCode.READ_CHANGES, record.encode(), self._server_path, is_repeatable=True, watch=watch)
 
     async def read(self, request: Request | None = None) -> ChangesPage:
         """Return the next page. `request`: the latest result of `new_request`, which may have been sent ahead.
@@ -96,11 +98,12 @@ class HistoryCursor:
         Raises `HistoryCompacted`, `ClusterReset`, `NoAuth` and `ExtensionUnavailable`.
         """
         request = request or self.new_request()
-        with self.lineage.pinned(self._session.chroot.to_client(self._full)):
+        with self.lineage.pinned(self._session.chroot.to_client(self._server_path)):
             answer = await self._session.call_extension(request)
         page = ChangesPage.decode(answer.frame, ANSWER_OFFSET)
 
         has_advanced = page.after != self.after or page.skip != self._skip
+        # The server is still loading these changes. Pause, so that the caller's loop does not spin.
         if page.has_more and not has_advanced:
             await anyio.sleep(EMPTY_PAGE_PAUSE)
         self.after = page.after
@@ -109,11 +112,11 @@ class HistoryCursor:
 
 
 class TransactionReader:
-    """Reads whole transactions from the history, and watches for the next one. `full` is a path on the server."""
+    """Reads whole transactions from the history, and watches for the next one."""
 
-    def __init__(self, session: Session, full: str, after: int, *, is_recursive: bool) -> None:
+    def __init__(self, session: Session, server_path: str, after: int, *, is_recursive: bool) -> None:
         self._session = session
-        self.cursor = HistoryCursor(session, full, after, is_recursive=is_recursive)
+        self.cursor = HistoryCursor(session, server_path, after, is_recursive=is_recursive)
         self.unread: deque[ChangeRecord] = deque()
         """Changes that were fetched. The next page may continue the transaction of the last change."""
         self.next_change: Watch | None = None
@@ -169,6 +172,7 @@ class TransactionReader:
             watch.cancel()
         else:
             self.next_change = watch
+            # The event reports the next change, so the history before its zxid has nothing for this reader.
             watch.add_callback(lambda event: self.cursor.skip_to(event.zxid - 1))
         return page
 
@@ -221,13 +225,13 @@ class ChangeStream(Stream[ChangeSet]):
 
     def close(self) -> None:
         """End the iteration, even if its reader is waiting. Leaving the watch's `with` block also does this."""
-        self._is_left = True
+        self._has_scope_ended = True
         self._reader.stop_watching()
 
     async def __anext__(self) -> ChangeSet:
         await anyio.lowlevel.checkpoint()
-        while not self._is_left:
-            self._reader.cursor.lineage.require(self.path)
+        while not self._has_scope_ended:
+            self._reader.cursor.lineage.raise_if_lost(self.path)
             if changes := self._reader.take_transaction():
                 events = tuple(self._build_event(change) for change in changes)
                 return ChangeSet(changes[0].zxid, events, changes[0].time_ms)
@@ -241,13 +245,13 @@ class ChangeStream(Stream[ChangeSet]):
     async def _has_item(self) -> bool:
         if not self._reader.unread and not self._reader.is_watching:
             await retry_forever(self._fetch)
-        return bool(self._reader.unread) and not self._is_left
+        return bool(self._reader.unread) and not self._has_scope_ended
 
     async def _fetch(self) -> None:
         """Fetch the next page unless the stream is closed, without retries."""
-        if not self._is_left:
+        if not self._has_scope_ended:
             await self._reader.fetch()
-        if self._is_left:  # also if it was closed during the request
+        if self._has_scope_ended:  # also if it was closed during the request
             self._reader.stop_watching()
 
     def _build_event(self, change: ChangeRecord) -> ZnodeEvent:

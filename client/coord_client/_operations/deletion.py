@@ -26,7 +26,7 @@ class ListingClient(Protocol):
 
 
 async def delete_subtree(client: ListingClient, path: str, version: int, deleted: list[str]) -> None:
-    """Implement `Client.delete` with `recursive`. The deleted paths are appended to `deleted`, also before an error."""
+    """Implement `Client.delete` with `recursive`. The deleted paths are appended to `deleted`, even if it fails."""
     if client.session.chroot.to_server(path) == "/":
         raise ValueError("the root cannot be deleted; name the znodes below it")
 
@@ -48,7 +48,7 @@ async def delete_subtree(client: ListingClient, path: str, version: int, deleted
                 return
         raise NotEmpty(path, "other clients keep creating znodes below it")
     except CoordError as error:
-        if len(deleted) > deleted_before:
+        if len(deleted) > deleted_before:  # a part of the subtree is already gone
             error.definite = False
         if isinstance(error, ApiError):
             error.op_index = None  # the caller does not know these transactions
@@ -64,6 +64,7 @@ async def _list_subtree(client: ListingClient, path: str) -> list[str]:
         with suppress(NoNode):
             children[parent] = await client.get_children(parent, in_pages=True)
 
+    # List one level at a time, with concurrent requests.
     while True:
         level = sorted(join(parent, name) for parent, names in children.items() for name in names)
         if not level:
@@ -79,6 +80,7 @@ async def _delete_all(client: ListingClient, paths: list[str], checks: list[Op],
         await client.transaction(*checks, *map(Delete, paths))
         deleted += paths
     except (NoNode, RequestTooLarge) as error:
+        # Split the batch until each part fits into a request, and each missing znode is alone and can be skipped.
         if len(paths) > 1:
             middle = len(paths) // 2
             await _delete_all(client, paths[:middle], checks, deleted)

@@ -32,9 +32,9 @@ class ChildPages:
     other children. A ZooKeeper sends the whole list as one page. The iteration raises `NoNode`.
     """
 
-    def __init__(self, session: Session, full: str) -> None:
+    def __init__(self, session: Session, server_path: str) -> None:
         self._session = session
-        self._full = full
+        self._server_path = server_path
         self._before: int | None = 0
         """Cursor of the next page; None after the last page."""
 
@@ -46,16 +46,16 @@ class ChildPages:
             raise StopAsyncIteration
 
         session = self._session
-        full = self._full
+        server_path = self._server_path
         await session.wait_connected()
         if not session.has_extensions:
-            body = GetChildrenRequest(full, watch=False).encode()
-            answer = await session.call(Request(OpCode.GET_CHILDREN2, body, full, is_repeatable=True))
+            body = GetChildrenRequest(server_path, watch=False).encode()
+            answer = await session.call(Request(OpCode.GET_CHILDREN2, body, server_path, is_repeatable=True))
             self._before = None
             return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET).children
 
-        body = ChildrenPageRequest(full, self._before).encode()
-        answer = await session.call_extension(Request(OpCode.CHILDREN_PAGE, body, full, is_repeatable=True))
+        body = ChildrenPageRequest(server_path, self._before).encode()
+        answer = await session.call_extension(Request(OpCode.CHILDREN_PAGE, body, server_path, is_repeatable=True))
         page = ChildrenPage.decode(answer.frame, ANSWER_OFFSET)
         self._before = page.older or None
         return page.names
@@ -67,7 +67,7 @@ class ChildPages:
         long list is read in the order of the names, although the server must build an index for that.
         """
         names = await anext(self)
-        if self._before is None:
+        if self._before is None:  # there is only one page
             return names
 
         with suppress(NotReadOnly):  # a read-only server refuses readChildren, but it applies no multi either
@@ -88,13 +88,15 @@ class ChildPages:
         while True:
             # Pages come in descending order. Otherwise the loop would follow a producer of sequential znodes forever.
             last_name = names[-1] if names else ""
-            body = ReadChildrenRequest(self._full, last_name, omits_data=True).encode()
-            answer = await self._session.call(Request(OpCode.READ_CHILDREN, body, self._full, is_repeatable=True))
+            body = ReadChildrenRequest(self._server_path, last_name, omits_data=True).encode()
+            answer = await self._session.call(
+                Request(OpCode.READ_CHILDREN, body, self._server_path, is_repeatable=True)
+            )
             found = ChildrenData.decode(answer.frame, ANSWER_OFFSET)
             names += found.names
             if not found.has_more:
                 return names[::-1]
-            if not found.names:
+            if not found.names:  # an empty page with `has_more` means that there is no index
                 return None
 
 

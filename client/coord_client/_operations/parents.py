@@ -29,8 +29,8 @@ async def commit_below(client: BaseClient, parent: Parent, operations: Sequence[
     An ephemeral znode is created in the session of this call or not at all, so that the recipe knows its owner.
     """
     first = build_parent_operations(client, parent)
-    is_bound = has_ephemeral(operations)
-    return await commit(client.session, client.default_acl, operations, first=first, is_bound=is_bound)
+    is_session_bound = has_ephemeral(operations)
+    return await commit(client.session, client.default_acl, operations, first=first, is_session_bound=is_session_bound)
 
 
 def build_parent_operations(client: BaseClient, parent: Parent) -> list[Extension]:

@@ -1,6 +1,6 @@
 """Read the policies of subtrees (`coord_protocol.policies`). `coord.admin` sets and clears them.
 
-A policy is a znode outside of every chroot, so the argument `full` is a path on the server.
+A policy is a znode outside every chroot, so these functions take paths on the server.
 """
 
 from typing import NamedTuple
@@ -22,16 +22,16 @@ class _Stored(NamedTuple):
     """None if the znode does not exist."""
 
 
-async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy | None:
-    """Return the policy that was set for `full`, or with `inherited` the policy that applies to `full`."""
-    await require_policies(session, full)
+async def get_policy(session: Session, server_path: str, *, inherited: bool) -> Policy | None:
+    """Return the policy that was set for `server_path`, or with `inherited` the policy that applies there."""
+    await require_policies(session, server_path)
     if not inherited:
-        stored = await read_policy(session, full)
+        stored = await read_policy(session, server_path)
         return stored.policy
 
     # Walk from the top down. The innermost policy applies, but a CRDT or chain policy covers its whole subtree.
     innermost = None
-    for subtree in subtrees_containing(full):
+    for subtree in subtrees_containing(server_path):
         policy, version = await read_policy(session, subtree)
         if version is None:
             break  # a policy znode that does not exist has no descendants
@@ -55,14 +55,14 @@ async def read_crdt_type(client: BaseClient, path: str) -> DataType | None:
     return None if policy is None else policy.type
 
 
-async def require_policies(session: Session, full: str) -> None:
+async def require_policies(session: Session, server_path: str) -> None:
     """Raise `ExtensionUnavailable` if the server is a ZooKeeper."""
-    await session.require_extensions(f"{session.chroot.to_client(full)}: policies need coord's servers")
+    await session.require_extensions(f"{session.chroot.to_client(server_path)}: policies need coord's servers")
 
 
-async def read_policy(session: Session, full: str) -> _Stored:
+async def read_policy(session: Session, server_path: str) -> _Stored:
     """Read the policy znode of a subtree."""
-    path = policy_path(full)
+    path = policy_path(server_path)
     body = GetDataRequest(path, watch=False).encode()
     try:
         answer = await session.call(Request(OpCode.GET_DATA, body, path, is_repeatable=True))

@@ -227,18 +227,18 @@ async def commit(
     *,
     first: Sequence[Extension | Set] = (),
     then: Sequence[Request] = (),
-    is_bound: bool = False,
+    is_session_bound: bool = False,
 ) -> Committed:
     """Apply all `operations` or none. `acl` is the client's default ACL. Raises the error of the refused operation.
 
     `first`: operations that precede `operations`. They have no result, and their errors have no `op_index`.
     `then`: reads to pipeline behind the transaction; see `Session.call`.
-    `is_bound`: whether the transaction must not continue in the next session.
+    `is_session_bound`: whether the transaction must not continue in the next session.
     """
     chroot = session.chroot
     all_operations = (*first, *operations)
     request = Request(OpCode.MULTI, _encode_operations(all_operations, acl, chroot))
-    request.is_bound = is_bound
+    request.is_session_bound = is_session_bound
     answer = await session.call(request, then=then)
 
     responses = decode_multi_response(answer.frame, ANSWER_OFFSET)
@@ -247,6 +247,7 @@ async def commit(
         results = [_convert_result(record, chroot) for _, record in responses[len(first) :]]
         return Committed(results, answer.zxid)
 
+    # One operation was refused: raise its error.
     index, code = failure
     refused = all_operations[index]
     op_index = index - len(first) if index >= len(first) else None  # the caller's index; None within `first`
@@ -267,8 +268,8 @@ def _encode_operations(operations: Sequence[Op | Extension], default_acl: tuple[
     for operation in operations:
         if isinstance(operation, Create):
             acl = default_acl if operation.acl is None else tuple(operation.acl)
-            full = chroot.to_server(operation.path, operation.sequence)
-            requests.append(operation._request(full, acl))
+            server_path = chroot.to_server(operation.path, operation.sequence)
+            requests.append(operation._request(server_path, acl))
         elif isinstance(operation, _LeaseFence):
             requests.append((OpCode.CHECK_LEASE, CheckLeaseRequest(operation.key.id, operation.key.secret)))
         elif isinstance(operation, Check | Set | Delete | Extension):

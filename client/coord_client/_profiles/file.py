@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from coord_client._profiles.values import FILE_KEYS, KEYS, LIST_KEYS, parse_option
+from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, parse_option
 
 DEFAULT_PROFILE: Final = "default"
 
@@ -85,6 +85,6 @@ def _parse_value(file: Path, name: str, key: str, value: Any) -> Any:
         if not isinstance(text, str) or not text or "\0" in text:
             raise ValueError(f"{source}: expected a quoted string")
 
-    if key in FILE_KEYS:
+    if key in TLS_FILE_KEYS:
         return file.parent / os.path.expanduser(value)
     return parse_option(key, texts, source)

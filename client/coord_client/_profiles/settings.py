@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from coord_client._profiles.file import is_file_name, read_profile
-from coord_client._profiles.values import FILE_KEYS, KEYS, LIST_KEYS, parse_option
+from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, parse_option
 from coord_client.renewal import Renewable, read_tls_files
 from coord_protocol.address import parse_hosts
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
@@ -45,44 +45,46 @@ def choose_settings(
     explicit: Mapping[str, Any],
     *,
     warn: Callable[[str], None],
-    spell: Callable[[str], str] = str,
+    format_option: Callable[[str], str] = str,
     has_tls: bool = False,
 ) -> ConnectSettings:
     """Fill in the options that the caller has not given, from the variables and the profile. Raises `ValueError`.
 
     `explicit`: the caller's options, as parsed values by their names in `OPTIONS`.
     `warn`: called with the text of each warning.
-    `spell`: converts an option's key to its name in messages.
+    `format_option`: converts an option's key to its name in messages.
     `has_tls`: whether the caller uses TLS even without TLS files.
     """
     given = _collect_given_options(explicit)
     profile = read_profile(given.get("profile"), warn)
-    if "profile" not in given and _is_elsewhere(given.get("servers"), profile.get("servers")):
+    if "profile" not in given and _has_other_servers(given.get("servers"), profile.get("servers")):
         # The default profile describes other servers, so it does not apply.
         if not has_tls:
-            _refuse_downgrade(given, profile, spell)
+            _refuse_tls_downgrade(given, profile, format_option)
         profile = {}
     values: dict[str, Any] = {"servers": DEFAULT_SERVERS} | profile | given
     servers = values["servers"]
 
+    # Drop credentials from a variable or a profile if they are meant for other servers.
     auth = values.get("auth", ())
     auth_source = "auth" if "auth" in given else "profile"
-    stray_sources = _find_stray_sources(servers, explicit, given, profile)
-    if auth and "auth" not in explicit and auth_source in stray_sources:
+    foreign_sources = _find_foreign_sources(servers, explicit, given, profile)
+    if auth and "auth" not in explicit and auth_source in foreign_sources:
         auth = ()
         warn(
-            f"the credentials are meant for {stray_sources[auth_source]}, and are not sent to {servers}; to send them"
+            f"the credentials are meant for {foreign_sources[auth_source]}, and are not sent to {servers}; to send them"
             " there, set both COORD_SERVERS and COORD_AUTH, and pass no profile"
         )
 
-    environment = _build_child_environment(values, explicit, stray_sources)
+    environment = _build_child_environment(values, explicit, foreign_sources)
 
     tls = None
-    if any(values.get(key) for key in FILE_KEYS):
+    if any(values.get(key) for key in TLS_FILE_KEYS):
         tls = read_tls_files(
-            values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key"), spell=spell, warn=warn
+            values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key"), format_option=format_option, warn=warn
         )
 
+    # A profile's credentials are read again before each connection, so that they can be rotated.
     renewable_auth = None
     if auth and auth_source == "profile":
         read_auth = partial(_read_auth, given.get("profile"), profile.get("servers"))
@@ -107,7 +109,7 @@ def _collect_given_options(explicit: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _build_child_environment(
-    values: Mapping[str, Any], explicit: Collection[str], stray_sources: Collection[str]
+    values: Mapping[str, Any], explicit: Collection[str], foreign_sources: Collection[str]
 ) -> dict[str, str]:
     """Return the variables that give a child process the chosen `values`. An empty value turns a variable off."""
     environment = {}
@@ -119,10 +121,10 @@ def _build_child_environment(
     for name, value in values.items():
         if name in ("auth", "default_acl"):  # an ACL entry with the scheme `auth` needs the credentials
             continue
-        environment[_variable_name(name)] = os.path.abspath(value) if name in FILE_KEYS else value
+        environment[_variable_name(name)] = os.path.abspath(value) if name in TLS_FILE_KEYS else value
 
     # The child gets our servers, so it must not inherit credentials that are meant for other servers.
-    for name in stray_sources:
+    for name in foreign_sources:
         environment[_variable_name(name)] = ""
     return environment
 
@@ -145,7 +147,7 @@ def _read_variable(name: str) -> Any:
     return parse_option(name, texts, variable)
 
 
-def _find_stray_sources(
+def _find_foreign_sources(
     servers: str, explicit: Collection[str], given: Mapping[str, Any], profile: Mapping[str, Any]
 ) -> dict[str, str]:
     """Return the sources of credentials that must not be sent to `servers`, each with the servers that it is meant for.
@@ -165,14 +167,14 @@ def _find_stray_sources(
             meant_for["profile"] = variable_servers
         else:  # the profile is [default]
             meant_for["profile"] = DEFAULT_SERVERS
-    return {source: meant for source, meant in meant_for.items() if _is_elsewhere(servers, meant)}
+    return {source: meant for source, meant in meant_for.items() if _has_other_servers(servers, meant)}
 
 
 def _variable_name(name: str) -> str:
     return f"COORD_{name.upper()}"
 
 
-def _is_elsewhere(servers: str | None, meant: str | None) -> bool:
+def _has_other_servers(servers: str | None, meant: str | None) -> bool:
     """Return whether `servers` contains an address that is not in `meant`. Return False if either list is missing."""
     if not servers or not meant:
         return False
@@ -184,16 +186,20 @@ def _is_elsewhere(servers: str | None, meant: str | None) -> bool:
     return not set(addresses).issubset(meant_addresses)
 
 
-def _refuse_downgrade(given: Mapping[str, Any], profile: Mapping[str, Any], spell: Callable[[str], str]) -> None:
+def _refuse_tls_downgrade(
+    given: Mapping[str, Any], profile: Mapping[str, Any], format_option: Callable[[str], str]
+) -> None:
     """Raise an error if credentials would leave this machine as plain text because the profile is not used."""
-    profile_has_tls = any(key in profile for key in FILE_KEYS)
-    is_tls_given = any(key in given for key in FILE_KEYS)
-    if not profile_has_tls or is_tls_given or "auth" not in given:
+    profile_has_tls = any(key in profile for key in TLS_FILE_KEYS)
+    is_tls_given = any(key in given for key in TLS_FILE_KEYS)
+    loses_tls = profile_has_tls and not is_tls_given
+    would_send_plain_credentials = loses_tls and "auth" in given
+    if not would_send_plain_credentials:
         return
 
     addresses, _ = parse_hosts(given["servers"])
     if any(address.host not in LOCAL_HOSTS for address in addresses):
         raise ValueError(
             f"{given['servers']} is not in the profile [default], and would get the credentials without TLS;"
-            f" give {spell('tls_ca')}, or {spell('profile')} with the name of a profile for it"
+            f" give {format_option('tls_ca')}, or {format_option('profile')} with the name of a profile for it"
         )

@@ -10,9 +10,9 @@ from coord_protocol.address import parse_hosts
 from coord_protocol.records import ACL
 from coord_protocol.requests import SASL_SCHEMES
 
-FILE_KEYS: Final = ("tls_ca", "tls_cert", "tls_key")
+TLS_FILE_KEYS: Final = ("tls_ca", "tls_cert", "tls_key")
 LIST_KEYS: Final = ("auth", "default_acl")
-KEYS: Final = ("servers", *LIST_KEYS, *FILE_KEYS)
+KEYS: Final = ("servers", *LIST_KEYS, *TLS_FILE_KEYS)
 
 LETTERS: Final = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
 """Permission bit for each letter: create, delete, read, write, administer."""
@@ -69,7 +69,7 @@ _PARSERS: Final[dict[str, Callable[[str], Any]]] = {
     "auth": parse_credentials,
     "default_acl": parse_acl,
     "profile": str,
-    **dict.fromkeys(FILE_KEYS, Path),
+    **dict.fromkeys(TLS_FILE_KEYS, Path),
 }
 
 

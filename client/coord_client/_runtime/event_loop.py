@@ -25,7 +25,7 @@ class Event(Protocol):
     """Common interface of `trio.Event` and `asyncio.Event`."""
 
     def set(self) -> object:
-        """Wake all tasks that wait now; later calls of `wait` return at once."""
+        """Wake all tasks that wait now; later calls to `wait` return at once."""
 
     async def wait(self) -> object:
         """Wait until the event is set."""
@@ -52,7 +52,7 @@ def check_event_loop() -> None:
     except RuntimeError:
         pass
     else:
-        return
+        return  # the loop is asyncio's
 
     trio = sys.modules.get("trio")
     if trio is None:
@@ -161,7 +161,7 @@ class Mailbox(Stream[T]):
             yield self
         finally:
             readers.remove(self)
-            self._is_left = True
+            self._has_scope_ended = True
             self.close()
 
     async def next(self, timeout: float | None = None) -> T:

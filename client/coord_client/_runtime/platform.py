@@ -22,7 +22,7 @@ def call_in_forked_children(function: Callable[[], None]) -> None:
 
 
 def signal_main_thread(number: signal.Signals) -> None:
-    """From any thread, make the main thread run the handler of a signal, also if it waits in a system call."""
+    """From any thread, make the main thread run the handler of a signal, even if it waits in a system call."""
     if os.name == "posix":
         os.kill(os.getpid(), number)
     else:
@@ -30,7 +30,7 @@ def signal_main_thread(number: signal.Signals) -> None:
 
 
 async def connect_unix(path: str) -> "UNIXSocketStream":
-    """Connect to a Unix socket. Raises `OSError`, also if the system has no Unix sockets."""
+    """Connect to a Unix socket. Raises `OSError`, even if the system has no Unix sockets."""
     if not hasattr(socket, "AF_UNIX"):
         raise ConnectionError("this system has no Unix sockets")
     return await anyio.connect_unix(path)

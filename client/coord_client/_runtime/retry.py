@@ -39,7 +39,7 @@ async def retry_forever(operation: Callable[[], Awaitable[T]]) -> T:
 
 
 async def repeat_until_closed(operation: Callable[[], Awaitable[None]]) -> None:
-    """Repeat the operation, also after errors that only an operator can repair.
+    """Repeat the operation, even after errors that only an operator can repair.
 
     Return when the client is closed, or when a lost grant has refused a write of the operation.
     """

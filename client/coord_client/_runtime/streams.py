@@ -21,7 +21,7 @@ class Stream(Generic[T]):
 
     _require_answer: RequireAnswer | None = None
     """None if the items do not come from a server."""
-    _is_left = False
+    _has_scope_ended = False
     """Whether the stream's scope has ended. A loop that begins later raises an error, as it would get no item."""
 
     async def next(self, timeout: float | None = None) -> T:
@@ -65,7 +65,7 @@ class Stream(Generic[T]):
         return False
 
     def __aiter__(self) -> Self:
-        if self._is_left:
+        if self._has_scope_ended:
             raise RuntimeError("this stream has ended with its `with` block; iterate over it inside of the block")
         return self
 

@@ -1,7 +1,4 @@
-"""Conversion between the paths of a client and the paths on the server, which begin with the client's chroot.
-
-In this package, a variable named `full` is a path on the server.
-"""
+"""Conversion between the paths of a client and the paths on the server, which begin with the client's chroot."""
 
 from dataclasses import dataclass
 
@@ -36,8 +33,8 @@ class Chroot:
             return self.path
         return self.path + path
 
-    def to_client(self, full: str) -> str:
-        """Return the client's path for a path on the server. A path outside of the chroot is returned unchanged."""
-        if not self.path or not is_within(full, self.path):
-            return full
-        return full[len(self.path) :] or "/"
+    def to_client(self, server_path: str) -> str:
+        """Return the client's path for a path on the server. A path outside the chroot is returned unchanged."""
+        if not self.path or not is_within(server_path, self.path):
+            return server_path
+        return server_path[len(self.path) :] or "/"

@@ -1,8 +1,8 @@
 """The background tasks of a client.
 
-The task group of these tasks runs in its own top-level task, not in the task that calls `connect`. So the calling task
-may end before the client is closed, any task may close the client, and the caller's exceptions are never wrapped by a
-task group.
+The task group of these tasks runs in its own top-level task, not in the task that calls `connect`. As a result, the
+calling task may end before the client is closed, any task may close the client, and the caller's exceptions are never
+wrapped by a task group.
 """
 
 import asyncio
@@ -142,6 +142,7 @@ class _TopTask:
             self.ended.set()
 
     async def _run_session(self) -> None:
+        """Run the session until it is closed. An error ends its grants, and is raised to close the client."""
         with self._session_scope:
             while True:
                 try:
@@ -164,6 +165,7 @@ class _TopTask:
                         raise
 
     async def _close(self) -> None:
+        """Shut down the work gracefully, close the session, and then cancel all background tasks."""
         with ExitStack() as at_end:
             at_end.callback(self.closed.set)
             at_end.callback(self._session.tasks.cancel_scope.cancel)
@@ -176,7 +178,7 @@ class _TopTask:
 
 
 def _start_top_level(top: _TopTask) -> "asyncio.Task[None] | None":
-    """Start `top.run` in a task outside of all cancel scopes, with the caller's context. Return asyncio's task."""
+    """Start `top.run` in a task outside all cancel scopes, with the caller's context. Return asyncio's task."""
     if (trio := running_trio()) is not None:
         trio.lowlevel.spawn_system_task(top.run, context=contextvars.copy_context())
         return None

@@ -91,7 +91,7 @@ class _Pace(NamedTuple):
 
     `deadline` is the next time at which the session or a grant may end, or inf. `servers` counts the IP addresses.
 
-    >>> pace = _Pace(began_at=0, round_timeout=6, expected=0.01)
+    >>> pace = _Pace(began_at=0, round_timeout=6, expected_duration=0.01)
     >>> pace.max_pause(deadline=8), pace.timeout(servers=6), pace.head_start(3, 0, 8, is_alone=False)
     (0.5, 2.0, 1.0)
     """
@@ -99,7 +99,7 @@ class _Pace(NamedTuple):
     began_at: float
     round_timeout: float
     """Time in which each server should be tried once."""
-    expected: float
+    expected_duration: float
     """Time that a successful attempt probably takes."""
 
     def max_pause(self, deadline: float) -> float:
@@ -121,7 +121,8 @@ class _Pace(NamedTuple):
             seconds = (deadline - self.began_at) * HEAD_START_SHARE
 
         seconds = min(seconds, self._time_per_server(servers))
-        return max(seconds, MIN_HEAD_START, self.expected * 1.5)
+        # An attempt that takes its usual time should finish before the next one starts.
+        return max(seconds, MIN_HEAD_START, self.expected_duration * 1.5)
 
     def _time_per_server(self, servers: int) -> float:
         return max(MIN_ATTEMPT, min(MAX_ATTEMPT, self.round_timeout / servers))
@@ -181,6 +182,7 @@ class _Race:
         await self._wait_for_answered()
 
     async def _wait_for_answered(self) -> None:
+        """Wait until the attempt that a server has answered, if any, has succeeded or failed."""
         if self._answered is not None and not self._answered.is_set():
             await self._answered.wait()
         await anyio.lowlevel.checkpoint_if_cancelled()
@@ -270,10 +272,10 @@ class Connector:
         """Return the pace of a search that begins now."""
         now = anyio.current_time()
         if now < self._connected_at + round_timeout:
-            expected = self._latest_duration
+            expected_duration = self._latest_duration
         else:  # one slow attempt, as during an election, says little about much later attempts
-            expected = min(self._latest_duration, self._min_duration)
-        return _Pace(now, round_timeout, expected)
+            expected_duration = min(self._latest_duration, self._min_duration)
+        return _Pace(now, round_timeout, expected_duration)
 
     async def _try_next_server(self, race: _Race, pace: _Pace, deadline: float, do_handshake: _Handshake) -> None:
         """Add an attempt to `race` for each IP address of the next server."""
@@ -331,7 +333,7 @@ class Connector:
 
         if problem:
             text = f"{problem}; using its last known address" if ips else problem
-            self._record(address, _LOOK_UP, _Failure(text))
+            self._record_failure(address, _LOOK_UP, _Failure(text))
         return list(ips)
 
     async def _attempt(
@@ -371,7 +373,7 @@ class Connector:
                     await close_now(stream)
                     raise
         except _ATTEMPT_ERRORS as error:
-            self._record(address, ip, self._describe_failure(error, step, address))
+            self._record_failure(address, ip, self._describe_failure(error, step, address))
             return None
 
         self._connected_at = anyio.current_time()
@@ -396,7 +398,7 @@ class Connector:
             case _:
                 return _Failure(f"{step.value}{describe(error)}")
 
-    def _record(self, address: Address, ip: str, failure: _Failure) -> None:
+    def _record_failure(self, address: Address, ip: str, failure: _Failure) -> None:
         failures = self._failures.setdefault(address, {})
         if failures.get(ip) != failure:  # log each new reason, not each attempt
             log.log(self._log_level, "cannot connect to %s: %s", _format_server(address, ip), failure)

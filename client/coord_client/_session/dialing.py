@@ -38,7 +38,7 @@ class _AsyncioStream(asyncio.Protocol, anyio.abc.ByteStream):
     """A TCP connection of asyncio with anyio's interface.
 
     anyio's own stream registers its socket with the selector anew for each reply, which is a third of the client's time
-    for a write (measured). `asyncio.StreamWriter` unregisters its socket when it is collected, also in a forked child,
+    for a write (measured). `asyncio.StreamWriter` unregisters its socket when it is collected, even in a forked child,
     which shares the selector with its parent.
     """
 
@@ -115,7 +115,7 @@ async def dial_tcp(address: Address) -> ByteStream:
 
 
 async def close_now(stream: ByteStream) -> None:
-    """Close the stream without waiting, also if the calling task is cancelled."""
+    """Close the stream without waiting, even if the calling task is cancelled."""
     with anyio.CancelScope() as scope:
         scope.cancel()
         await stream.aclose()

@@ -93,14 +93,15 @@ class Handshake:
     async def build_hello(self, cancel_others: OnAnswer) -> Hello:
         """Return the first message of a connection. `cancel_others` ends the attempts at other servers."""
         lifetime = self._lifetime
-        is_overdue = anyio.current_time() > lifetime.deadline
-        if self.accepts_read_only and lifetime.session_id != NO_SESSION and is_overdue:
+        may_have_expired = anyio.current_time() > lifetime.deadline
+        if self.accepts_read_only and lifetime.session_id != NO_SESSION and may_have_expired:
             # Only a quorum can tell whether the session is alive, and a server without one accepts only new sessions.
             await cancel_others()  # an earlier attempt must not resume the session after this
             self._owner.expire()
 
-        # A restored ZooKeeper would never answer a client that has seen a higher zxid.
-        may_be_ahead = self._owner.lineage.cluster == NO_CLUSTER and is_overdue
+        # A restored ZooKeeper would never answer a client that has seen a higher zxid. After the session's deadline,
+        # the client therefore sends 0, and `_compare_zookeeper_zxid` makes the comparison instead.
+        may_be_ahead = self._owner.lineage.cluster == NO_CLUSTER and may_have_expired
         return Hello(
             timeout=self._options.session_timeout,
             session_id=lifetime.session_id,
@@ -141,14 +142,14 @@ class Handshake:
     def _on_expired(self, transport: Transport, answer: Expired) -> None:
         """Expire the session that a server does not know. Raise an error if the answer has another cause."""
         server = answer.server
-        if server is None:
-            self._skip_stray_server(NO_CLUSTER)
+        if server is None:  # ZooKeeper
+            self._reject_other_cluster(NO_CLUSTER)
         elif server.is_refused:
             if self._owner.connections:  # a running program continues as soon as its files are replaced
                 raise ConnectionLost(_REFUSED_CERTIFICATE)
             raise AuthFailed(detail=f"{transport.address}: {_REFUSED_CERTIFICATE}")
         else:
-            self._skip_stray_server(server.cluster)
+            self._reject_other_cluster(server.cluster)
             self._require_lineage(transport, server.cluster, server.zxid)
 
         self._owner.expire()
@@ -168,7 +169,7 @@ class Handshake:
 
     # The lineage
 
-    def _skip_stray_server(self, cluster: int) -> None:
+    def _reject_other_cluster(self, cluster: int) -> None:
         """Raise `ConnectionLost` if the server belongs to another cluster and the session may still be alive.
 
         Such a server cannot know the session. Only after the session's deadline does the client conclude that the
@@ -179,8 +180,9 @@ class Handshake:
             raise ConnectionLost("it belongs to another cluster than the session; check the list of servers")
 
     def _compare_lineage(self, transport: Transport, answer: Connected) -> None:
+        """Check the cluster id and the zxid in a server's handshake with `_require_lineage`."""
         server = answer.server
-        if server is None:
+        if server is None:  # ZooKeeper
             self._require_lineage(transport, NO_CLUSTER, None)
             return
 
@@ -193,6 +195,7 @@ class Handshake:
         self._require_lineage(transport, server.cluster, zxid)
 
     async def _compare_zookeeper_zxid(self, transport: Transport, *, is_resumed: bool) -> None:
+        """Get ZooKeeper's zxid with a sync, and give up the session if the server lacks data that we have seen."""
         request = Request(OpCode.SYNC, SyncRequest("/").encode())
         await transport.ask(request)
 

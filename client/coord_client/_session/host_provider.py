@@ -35,7 +35,7 @@ class HostProvider:
         self._preferred: Address | None = None
 
     def prefer(self, address: Address) -> None:
-        """Return this server from the next call of `next_attempt`. It need not be one of `addresses`."""
+        """Return this server from the next call to `next_attempt`. It need not be one of `addresses`."""
         self._preferred = address
 
     def reorder(self, addresses: list[Address]) -> None:

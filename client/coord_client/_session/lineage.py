@@ -57,7 +57,7 @@ class Lineage:
             return f"it has lost data, and has gone back from zxid {self.zxid} to {zxid}"
         return None
 
-    def require(self, path: str) -> None:
+    def raise_if_lost(self, path: str) -> None:
         """Raise `ClusterReset` if this lineage is lost."""
         if self.is_lost:
             raise ClusterReset(f"{path}: {self.lost_because}")
@@ -89,4 +89,4 @@ class Lineage:
 def require_pinned_lineages() -> None:
     """Raise `ClusterReset` if the running code relies on a lost lineage."""
     for lineage, path in _pins.get():
-        lineage.require(path)
+        lineage.raise_if_lost(path)

@@ -53,6 +53,6 @@ class LocalCaches:
                 continue
             with anyio.move_on_after(WARN_AFTER):
                 await cache.catch_up(zxid)
-                continue
+                continue  # in time, so skip the warning
             log.warning("%s: the work waits until the local cache of %s has caught up", grant_path, path)
             await cache.catch_up(zxid)

@@ -1,4 +1,4 @@
-"""Keeps a session at a near server, and spreads the sessions evenly over servers at equal distances.
+"""Keeps a session at a nearby server, and spreads the sessions evenly over servers at equal distances.
 
 Each client ranks the servers of its list: nearer servers first, and servers at equal distances in the client's own
 random order. The first server is the client's *home*. An outage does not change any client's home, so the clients are
@@ -88,18 +88,19 @@ class Placement:
         session = self._session
         first_pause = FIRST_PAUSE
         while True:
-            home = await self._find_home(first_pause)
+            home = await self._move_home(first_pause)
             arrived_at = anyio.current_time()
             while session.transport is None or session.transport.address == home:
                 await session.states.wait_changed()
 
+            # Back off if the home keeps failing, so that the session does not move back and forth.
             time_at_home = anyio.current_time() - arrived_at
             if time_at_home >= STABLE_AFTER:
                 first_pause = FIRST_PAUSE
             else:
                 first_pause = min(2 * first_pause, MAX_BACKOFF)
 
-    async def _find_home(self, pause: float) -> Address:
+    async def _move_home(self, pause: float) -> Address:
         """Probe and move until the session is at its home or on the way there. Return that server."""
         session = self._session
         while True:
@@ -112,12 +113,13 @@ class Placement:
             await anyio.sleep(pause * (1 + session.rng.random()))
             pause = min(2 * pause, MAX_PAUSE)
             if session.needs_leader or not session.has_extensions:
-                return transport.address
+                return transport.address  # this session must not move, so its current server counts as its home
             if transport is not session.transport or session.is_read_only:
                 continue
 
+            # The ranking needs the current server's distance.
             if transport.address not in self._distances:
-                await self._measure(transport.address, 0)
+                await self._measure(transport.address, zxid=0)
             if transport.address not in self._distances:  # the probe has failed
                 continue
 
@@ -202,7 +204,7 @@ class Placement:
             applied_zxid = server.zxid
             self._distances[address] = min(round_trip, self._distances.get(address, inf))
             if self._distances[address] <= EQUAL_SECONDS:
-                break
+                break  # the server already ranks among the nearest
         return applied_zxid >= zxid
 
     async def _probe(self, address: Address) -> tuple[Connected, float] | None:

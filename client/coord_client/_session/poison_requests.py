@@ -1,9 +1,9 @@
 """Detection of a request that breaks the connection each time it is sent.
 
 Examples are a request above a limit that the server has not announced, and a reply above the client's limit. All
-requests in flight are lost with it, and the server does not tell which request was the cause. So a request that was
-lost repeatedly is sent after a random pause, so that it is rarely in flight with other requests. If the request is
-still lost, it is refused for some time.
+requests in flight are lost with it, and the server does not tell which request was the cause. A request that was
+lost repeatedly is therefore sent after a random pause, so that it is rarely in flight with other requests. If the
+request is still lost, it is refused for some time.
 
 Requests are recognized by their content, so a refusal also ends the retry loops of recipes and applications.
 

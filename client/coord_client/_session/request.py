@@ -46,9 +46,9 @@ class Request:
         "failure",
         "frame",
         "is_abandoned",
-        "is_bound",
         "is_repeatable",
         "is_sent_ahead",
+        "is_session_bound",
         "number",
         "opcode",
         "path",
@@ -77,7 +77,7 @@ class Request:
         """One-shot watch that this request sets, or None."""
         self.blocks: tuple[Grant, ...] = ()
         """Grants in whose blocks this write was called. The write is not sent once one of them has ended."""
-        self.is_bound = False
+        self.is_session_bound = False
         """Whether this write belongs to the session of its call, and so must not continue in the next session."""
         self.is_abandoned = False
         """Whether the caller of this write has stopped waiting. The write is not sent after that."""

@@ -118,14 +118,14 @@ async def _present_ticket(service: str, host: str, exchange: Callable[[bytes], A
         answer = await exchange(token)
         if context.complete:
             break
-        token = await _run_in_kerberos(partial(_step, context, answer))
+        token = await _call_gssapi(partial(_step, context, answer))
 
     # The offer has one byte of flags for the security layers, and three bytes for the maximum message size.
-    offer = await _run_in_kerberos(lambda: context.unwrap(answer).message)
+    offer = await _call_gssapi(lambda: context.unwrap(answer).message)
     if len(offer) != 4 or not offer[0] & _NO_SECURITY_LAYER:
         raise AuthFailed(detail=f"{host} demands a security layer of SASL, which ZooKeeper's protocol does not have")
     choice = bytes([_NO_SECURITY_LAYER, 0, 0, 0])
-    return await _run_in_kerberos(lambda: bytes(context.wrap(choice, False).message))
+    return await _call_gssapi(lambda: bytes(context.wrap(choice, False).message))
 
 
 def awaits_ticket(host: str) -> bool:
@@ -134,10 +134,10 @@ def awaits_ticket(host: str) -> bool:
 
 
 async def _get_first_token(service: str, host: str) -> tuple[Any, bytes]:
-    """Return a new security context and its first token."""
+    """Return a new security context and its first token. After a cancellation, the next call resumes this step."""
     step = _abandoned.pop((host, service), None)
     if step is None or time.monotonic() > step.began_at + MAX_TOKEN_AGE:
-        step = _FirstStep(time.monotonic(), _start_in_kerberos(partial(_begin, service, host)))
+        step = _FirstStep(time.monotonic(), _start_gssapi_call(partial(_create_security_context, service, host)))
 
     try:
         return await _wait_for_result(step.result)
@@ -146,8 +146,8 @@ async def _get_first_token(service: str, host: str) -> tuple[Any, bytes]:
         raise
 
 
-async def _run_in_kerberos(function: Callable[[], T]) -> T:
-    return await _wait_for_result(_start_in_kerberos(function))
+async def _call_gssapi(function: Callable[[], T]) -> T:
+    return await _wait_for_result(_start_gssapi_call(function))
 
 
 async def _wait_for_result(step: Future[T]) -> T:
@@ -156,7 +156,7 @@ async def _wait_for_result(step: Future[T]) -> T:
     return step.result()
 
 
-def _start_in_kerberos(function: Callable[[], T]) -> Future[T]:
+def _start_gssapi_call(function: Callable[[], T]) -> Future[T]:
     """Call a function of `gssapi` in a thread, because Kerberos reads files, and asks name servers and the KDC."""
 
     def call() -> T:
@@ -174,7 +174,7 @@ def _start_in_kerberos(function: Callable[[], T]) -> Future[T]:
     return in_daemon_thread(call)
 
 
-def _begin(service: str, host: str) -> tuple[Any, bytes]:
+def _create_security_context(service: str, host: str) -> tuple[Any, bytes]:
     import gssapi  # noqa: PLC0415  (an optional package)
 
     if "/" in service or "@" in service:

@@ -75,7 +75,7 @@ class StateBroadcast:
             raise ClientClosed(definite=True)
 
     async def wait_changed(self) -> None:
-        """Wait for the next call of `set` or `close`."""
+        """Wait for the next call to `set` or `close`."""
         await self._changed.wait()
 
     def observe(self) -> AbstractContextManager[Mailbox[SessionState]]:

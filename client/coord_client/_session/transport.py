@@ -69,7 +69,7 @@ class Transport:
     async def drain(self, timeout: float) -> bool:
         """Hold back new requests until all sent requests are answered. Return False after `timeout` seconds.
 
-        Sending resumes when the caller next waits. So to lose no request, call `abort` directly after this call.
+        Sending resumes when the caller next waits. To lose no request, call `abort` directly after this call.
         """
         self.connection.is_draining = True
         try:
@@ -109,10 +109,10 @@ class Transport:
                 self._serving.cancel()
 
     async def read_arrived(self) -> None:
-        """Wait until the reader has handled the bytes that have arrived already. This waits for no timer.
+        """Wait until the reader has handled the bytes that have already arrived. This waits for no timer.
 
-        After the event loop was blocked, timers may run before the reader, although the replies are in the socket. So
-        call this method before concluding that the server has not answered.
+        After the event loop was blocked, timers may run before the reader, although the replies are in the socket.
+        Call this method before concluding that the server has not answered.
         """
         for _ in range(MAX_ARRIVED_READS):
             reads_before = self._reads

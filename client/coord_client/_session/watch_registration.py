@@ -94,7 +94,7 @@ class WatchRegistration:
             claim = ClaimResponse.decode(request.frame, ANSWER_OFFSET)
             if not claim.is_watched:
                 return
-            if claim.path:
+            if claim.path:  # the request got an item
                 self._watches.arm_for_own_znode(claim.path, watch)
             else:
                 self._watches.arm_for_connection(EventType.ITEM_FREE, request.path, watch)

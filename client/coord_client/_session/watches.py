@@ -125,6 +125,7 @@ class Watch:
             with wait_deadline(timeout, "the watch has not fired"):
                 await self._fired.wait()
         except WaitTimeout as error:
+            # A silent server sends no events either, so rule out an outage before reporting the timeout.
             if self._require_answer is not None:
                 await self._require_answer(str(error))
             if self._event is None:  # the event may have arrived before the answer
@@ -192,7 +193,7 @@ class Watches:
         self._chroot = chroot
         self._on_cancelled = on_cancelled
         self._one_shot: dict[WatchKind, dict[str, list[Watch]]] = {kind: {} for kind in WatchKind}
-        self._of_connection: dict[EventType, dict[str, list[Watch]]] = {
+        self._connection_watches: dict[EventType, dict[str, list[Watch]]] = {
             EventType.HISTORY_GREW: {},
             EventType.ITEM_FREE: {},
             EventType.LOCK_GRANTED: {},
@@ -213,7 +214,7 @@ class Watches:
 
     def arm_for_connection(self, event_type: EventType, path: str, watch: Watch) -> None:
         """Register the one-shot watch of a readChanges request, a claim without an item, or a waiting contender."""
-        self._arm(self._of_connection[event_type], path, _WATCHER_TYPES[event_type], watch)
+        self._arm(self._connection_watches[event_type], path, _WATCHER_TYPES[event_type], watch)
 
     def _arm(self, by_path: dict[str, list[Watch]], path: str, watcher_type: WatcherType | None, watch: Watch) -> None:
         """Add a watch to a table. `watcher_type` is None if the server's watch needs no removeWatches request."""
@@ -225,6 +226,7 @@ class Watches:
     def _disarm(
         self, by_path: dict[str, list[Watch]], path: str, watcher_type: WatcherType | None, watch: Watch
     ) -> None:
+        """Remove a cancelled watch from its table. If it was the path's last one, schedule the server's removal."""
         armed = by_path.get(path, [])
         if watch not in armed:  # the watch has ended already
             return
@@ -241,9 +243,9 @@ class Watches:
         """Return whether a registered `Watch` relies on this watch of the server."""
         match watch.type:
             case WatcherType.HISTORY_GREW:
-                return watch.path in self._of_connection[EventType.HISTORY_GREW]
+                return watch.path in self._connection_watches[EventType.HISTORY_GREW]
             case WatcherType.ITEM_FREE:
-                return watch.path in self._of_connection[EventType.ITEM_FREE]
+                return watch.path in self._connection_watches[EventType.ITEM_FREE]
             case WatcherType.CHILDREN:
                 return watch.path in self._one_shot[WatchKind.CHILD]
             case _:
@@ -252,8 +254,8 @@ class Watches:
     def notify(self, event_type: int, path: str, zxid: int) -> None:
         """Wake all tasks that wait for this event."""
         event = WatchEvent(EventType(event_type), self._chroot.to_client(path), zxid)
-        if event.type in self._of_connection:
-            for watch in self._of_connection[event.type].pop(path, ()):
+        if event.type in self._connection_watches:
+            for watch in self._connection_watches[event.type].pop(path, ()):
                 watch._fire(event)
             return
         for kind in _FIRES.get(event.type, ()):
@@ -294,7 +296,7 @@ class Watches:
         The watches that end with the connection fire with the first zxid that the client has not seen, because their
         znodes may have changed at that zxid.
         """
-        for by_path in self._of_connection.values():
+        for by_path in self._connection_watches.values():
             while by_path:
                 path, armed = by_path.popitem()
                 for watch in armed:
@@ -302,7 +304,7 @@ class Watches:
 
     def fail(self, failure: Exception) -> None:
         """End all watches, at the end of the session."""
-        for by_path in (*self._one_shot.values(), *self._of_connection.values()):
+        for by_path in (*self._one_shot.values(), *self._connection_watches.values()):
             for armed in by_path.values():
                 for watch in armed:
                     watch._fail(failure)

@@ -10,7 +10,7 @@
     RECALLING  → WAITING    the write was not applied, and never will be; it is sent again, before all later writes
     RECALLING  → LOST       the session has ended
 
-A write that was never sent continues in the next session, unless it is bound to its own session (`Request.is_bound`).
+A write that was never sent continues in the next session, unless `Request.is_session_bound` is set.
 """
 
 from collections import deque
@@ -56,7 +56,7 @@ class WriteNumbers:
         self._next += 1
         self._pending.append(request)
         self._pending_bytes += request.size
-        self._unacknowledged_bytes = 0
+        self._unacknowledged_bytes = 0  # this write acknowledges all outcomes before `oldest_pending`
         return request.number
 
     def new_recall(self) -> Request:
@@ -114,7 +114,7 @@ class HeldWrites:
         outcomes = {outcome.number: outcome for outcome in response.outcomes}
         for request in list(self._requests):
             if request.number is None or request.number.number not in outcomes:
-                request.state = RequestState.WAITING
+                request.state = RequestState.WAITING  # it was not applied, so it is safe to send
                 continue
 
             outcome = outcomes[request.number.number]
@@ -131,10 +131,10 @@ class HeldWrites:
 
     def on_expired(self, new_error: Callable[[], CoordError], *, is_reset: bool) -> None:
         """End the writes that cannot continue in the next session. `is_reset`: the cluster was restored or replaced."""
-        ends_all = is_reset
+        ends_all_remaining = is_reset
         for request in list(self._requests):
             is_sent = request.number is not None
-            if ends_all or is_sent or request.is_bound or request.is_withdrawn:
+            if ends_all_remaining or is_sent or request.is_session_bound or request.is_withdrawn:
                 request.state = RequestState.LOST if is_sent else RequestState.UNSENT
                 request.failure = new_error()
                 request.failure.definite = not is_sent
@@ -142,4 +142,4 @@ class HeldWrites:
 
             # A later write must not take effect without this write, unless the caller has given up this write.
             if is_sent and not request.is_abandoned:
-                ends_all = True
+                ends_all_remaining = True

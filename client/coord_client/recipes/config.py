@@ -127,12 +127,12 @@ class ConfigCache(Generic[T]):
     @property
     def value(self) -> T:
         """The latest valid value, or the default."""
-        return self._current().value
+        return self._require_state().value
 
     @property
     def stat(self) -> Stat | None:
         """The znode's `Stat` when it had `value`; None if the znode does not exist, or has had no valid value yet."""
-        return self._current().stat
+        return self._require_state().stat
 
     @property
     def version(self) -> int | None:
@@ -143,7 +143,7 @@ class ConfigCache(Generic[T]):
     @property
     def refused(self) -> RejectedData | None:
         """The znode's current data and the error, if that data is invalid or unreadable; otherwise None."""
-        return self._current().refused
+        return self._require_state().refused
 
     @property
     def is_live(self) -> bool:
@@ -173,7 +173,7 @@ class ConfigCache(Generic[T]):
         but always receives the newest. The stream ends when the configuration or its client is closed.
         """
         reader: Mailbox[ConfigState[T]] = Mailbox(1, self._client.session.require_answer)
-        reader.put(self._current())
+        reader.put(self._require_state())
         with reader.subscribe(self._readers, is_closed=self._client.session.is_closed):
             yield reader
 
@@ -182,13 +182,13 @@ class ConfigCache(Generic[T]):
 
         Raises connection errors such as `ConnectionLost`, like any other read.
         """
-        self._current()
+        self._require_state()
         await self._read()
 
     def __repr__(self) -> str:
         return f"<configuration at {self.path}>"
 
-    def _current(self) -> ConfigState[T]:
+    def _require_state(self) -> ConfigState[T]:
         """Return the state. Raises `RuntimeError` if the caller may not use it."""
         self._client.session.require_own_loop()
         if not self._is_open:
@@ -198,15 +198,18 @@ class ConfigCache(Generic[T]):
     async def _start(self) -> None:
         """Read the first value, or keep the default if the application may start without a server."""
         session = self._client.session
-        if self._default is ... or session.options.waits_at_start:
+        has_default = self._default is not ...
+        if not has_default or session.options.waits_at_start:
             await self._read()
         else:
             with anyio.move_on_after(START_TIMEOUT), suppress(*TEMPORARY):
                 connect_timeout = max(0, session.started_at + START_TIMEOUT - anyio.current_time())
                 await self._read(connect_timeout)
-            if self._transport is None:
+            has_read_znode = self._transport is not None
+            if not has_read_znode:
                 log.warning("%s: using the default until a server answers: %s", self.path, session.last_error)
 
+        # A default can stand in for missing or invalid data, but not for a znode that the client may not read.
         has_value = self._state.value is not ...
         refused = self._state.refused
         if refused is not None:
@@ -311,6 +314,7 @@ class ConfigCache(Generic[T]):
             self._publish(self._state._replace(refused=RejectedData(b"", None, error), is_live=False))
 
     def _on_missing(self) -> None:
+        """Fall back to the default, or keep the last value if there is no default."""
         existed = self._znode is not None
         self._znode = None
         if existed or not self._state.is_live:
@@ -318,6 +322,7 @@ class ConfigCache(Generic[T]):
             self._publish(ConfigState(value, None, None, is_live=True))
 
     def _on_found(self, znode: Znode) -> None:
+        """Publish a new version of the znode. If the version is already known, only mark the value as live again."""
         previous = self._znode
         self._znode = znode
         if previous is None or previous.data != znode.data or previous.stat.mzxid != znode.stat.mzxid:
@@ -348,7 +353,7 @@ class ConfigCache(Generic[T]):
             reader.put_over_oldest(state)
 
 
-class _ConfigCopy(NamedTuple):
+class _LocalCacheAdapter(NamedTuple):
     """Adapts a configuration to the `LocalCache` protocol, so that a new grant waits for it to catch up."""
 
     cache: ConfigCache[Any]
@@ -396,7 +401,7 @@ async def config(
     try:
         await cache._start()
         async with running(client, cache._follow):
-            with client.session.local_caches.register(_ConfigCopy(cache), path):
+            with client.session.local_caches.register(_LocalCacheAdapter(cache), path):
                 yield cache
     finally:
         cache._is_open = False

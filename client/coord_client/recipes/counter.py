@@ -104,7 +104,9 @@ class Counter(Generic[Number]):
         if len(amount_text) > MAX_NUMBER_LENGTH or len(default_text) > MAX_NUMBER_LENGTH:
             raise ValueError(f"{self.path}: a number has at most {MAX_NUMBER_LENGTH} characters")
         is_float = self._kind is float
-        addition = Extension(self.path, OpCode.ADD, lambda full: AddRequest(full, amount_text, default_text, is_float))
+        addition = Extension(
+            self.path, OpCode.ADD, lambda server_path: AddRequest(server_path, amount_text, default_text, is_float)
+        )
 
         await self._client.session.require_extensions(f"{self.path}: a counter needs coord's servers")
         try:
@@ -112,6 +114,7 @@ class Counter(Generic[Number]):
         except MarshallingError:
             raise InvalidRecord(self.path, f"its data is not {self._kind.__name__}") from None
         except ExtensionError:
+            # If the cause is a CRDT policy, raise an error that names the remedy.
             if await read_crdt_type(self._client, self.path) is None:
                 raise
             remedy = "use `client.crdt.counter` in a subtree with type=counter, or choose another path"

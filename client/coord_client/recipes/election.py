@@ -14,7 +14,7 @@ Fairness: candidates wait in a queue, as for a `Lock` (`coord_protocol.locks`). 
 so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector` can take part.
 
 Loss: if the session is lost, the block is cancelled before another candidate can lead, and the `with` statement raises
-`LockLost`. A thread cannot be cancelled, and stops at its next blocking call of the client
+`LockLost`. A thread cannot be cancelled, and stops at its next blocking call to the client
 (`coord_client.recipes.holding`).
 
 `hand_over` has a cost for the candidates that it skips: they lose their positions and rejoin at the end of the queue,
@@ -131,11 +131,11 @@ class _Leaders(Stream[Contender | None]):
         """The value that was yielded last, which may be None; `...` before the first value."""
 
     def close(self) -> None:
-        self._is_left = True
+        self._has_scope_ended = True
 
     async def __anext__(self) -> Contender | None:
-        while not self._is_left:
-            if self._latest is not ...:
+        while not self._has_scope_ended:
+            if self._latest is not ...:  # the first value is yielded without waiting
                 await retry_forever(partial(self._wait_for_change, self._latest))
             leader = await retry_forever(partial(read_first_contender, self._client, self._path))
             if leader != self._latest:
@@ -154,7 +154,7 @@ class _Leaders(Stream[Contender | None]):
             else:
                 _, watch = await self._client.get_and_watch(leader.znode)
         except NoNode:
-            return
+            return  # the leader has already left
 
         try:
             # Without a leader, check again: a candidate may have joined before the watch was set.

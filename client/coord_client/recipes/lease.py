@@ -233,13 +233,13 @@ class LeaseKeeper:
     async def _hold(self, obtain_lease: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
         """Keep a lease alive during a block, and then revoke it unless it is detached."""
         lease = await obtain_lease()
-        loss = None
+        loss_reason = None
         self._session.grants.add(lease)
         try:
             self._start_renewing(lease)
             async with grant_block(lease):
                 yield lease
-            loss = lease._loss_reason
+            loss_reason = lease._loss_reason
         finally:
             self._session.grants.remove(lease)
             if lease in self._held:
@@ -248,8 +248,8 @@ class LeaseKeeper:
                 expires_at = lease._confirmed_at + lease.ttl  # after that, there is nothing to revoke
                 await delete_eventually(self._client, partial(revoke, self._session, lease.key), until=expires_at)
 
-        if loss is not None:
-            raise lease._build_lock_lost(loss)
+        if loss_reason is not None:
+            raise lease._build_lock_lost(loss_reason)
 
     def _start_renewing(self, lease: Lease) -> None:
         self._held.append(lease)
@@ -261,6 +261,7 @@ class LeaseKeeper:
     # Grant and take over.
 
     async def _request_lease(self, ttl: float, name: str, meta: bytes, grace_period: float) -> Lease:
+        """Ask the servers for a new lease. If a reconnect delays the reply, renew the lease before returning it."""
         if not 0 < ttl < float("inf"):
             raise ValueError(f"a lease's ttl must be a number of seconds, not {ttl}")
         body = LeaseGrantRequest(round(ttl * 1000), name, meta).encode()
@@ -299,7 +300,7 @@ class LeaseKeeper:
             try:
                 answer = await self._session.call_extension(Request(OpCode.LEASE_KEEP_ALIVE, body))
             except ConnectionLost as error:
-                if error.definite:
+                if error.definite:  # it could not be sent; only a lost reply is worth another attempt
                     raise
             else:
                 response = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET)
@@ -351,7 +352,8 @@ class LeaseKeeper:
             await anyio.sleep(REFUSED_PAUSE)
             return
         except TimeoutError:
-            # If a new connection would come too late, only a late answer on this connection can save the leases.
+            # Leave the silent server, unless a new connection would come too late to save a lease that is still
+            # valid. In that case, the lease's only chance is a late answer on this connection.
             time_left = min(lease.remaining() - min_margin(lease.ttl) for lease in [*due, *self._held])
             if time_left <= 0 or self._session.connector.may_connect_within(time_left):
                 reason = f"no answer to a keep-alive of leases for {timeout:g} s"
@@ -424,7 +426,7 @@ class Leases:
         """List the leases and sessions, with their names, znodes and remaining times.
 
         The list is read in pages. `LeaseInfo.znodes` has the paths on the server, including the chroot, because some
-        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`.
+        znodes may be outside the chroot. ACLs may hide paths and names: see `LeaseInfo`.
 
         Arguments:
 

@@ -20,7 +20,7 @@ of it. Readers that arrive after a waiting writer wait for that writer, so write
 higher than the tokens of all earlier holders.
 
 Loss: if the session is lost, the block is cancelled before another client can get the lock, and the `with` statement
-raises `LockLost`. A thread cannot be cancelled, and stops at its next blocking call of the client
+raises `LockLost`. A thread cannot be cancelled, and stops at its next blocking call to the client
 (`coord_client.recipes.holding`).
 
 Giving up: a client that stops waiting deletes its znode. If it has no connection at that time, it deletes the znode in

@@ -8,7 +8,7 @@
         print("polling")
 
 A lock is not enough: a job of 0.3 s has already released the lock when a machine whose clock is a second late asks for
-it. So a worker also claims a period of `interval` seconds. Only the cluster's time is used (`Stat.mtime`).
+it. A worker therefore also claims a period of `interval` seconds. Only the cluster's time is used (`Stat.mtime`).
 
 1. Each run has its own period, in which it was claimed. Periods do not overlap.
 2. Runs do not overlap: the block holds a lock, and `run` is its `Held` (`coord_client.recipes.holding`).
@@ -91,6 +91,7 @@ async def once_per(
     require_grace_period(grace_period)
     require_free_permit(client, join(path, "lock"))
 
+    # Compete for the period. A worker that gets no run must not keep the lock.
     worker = _Worker(client, path, round(interval * 1000), waits=wait)
     run = None
     try:
@@ -107,6 +108,7 @@ async def once_per(
         yield None
         return
 
+    # Run the caller's block under the lock.
     run._must_finish = True
     await run._enter_block()
     try:
@@ -130,7 +132,7 @@ class _Schedule(NamedTuple):
 
 
 class _Worker:
-    """One call of `once_per`."""
+    """One call to `once_per`."""
 
     def __init__(self, client: BaseClient, path: str, interval_ms: int, *, waits: bool) -> None:
         self._client = client
@@ -180,7 +182,7 @@ class _Worker:
         """Sleep until a period is due, and compete for it, until a claim succeeds or the time `until` has passed."""
         while True:
             is_last_try = anyio.current_time() >= until
-            await self.contender.try_delete_znode()
+            await self.contender.try_delete_znode()  # do not sleep with the lock after a failed claim
 
             schedule = await self._read_schedule()
             seconds_until_due = (schedule.due_ms - schedule.now_ms) / 1000
@@ -204,6 +206,7 @@ class _Worker:
         if now_ms < due_ms or self._is_stopping:
             return False
 
+        # The period follows the previous one directly, but begins at most half an interval ago.
         start_ms = max(due_ms, now_ms - self._tolerance_ms)
         if self._waits and start_ms > due_ms:
             start_ms = now_ms  # the first period, or the first after an outage
@@ -238,7 +241,8 @@ class _Worker:
             if claim is None:
                 return _Schedule(now_ms, due_ms=0, version=stat.version)
 
-            # The claim may have been delayed on its way to the servers.
+            # The claim may have been delayed on its way to the servers. Its period still begins at most half an
+            # interval before the claim was stored.
             start_ms = max(claim["period_start_ms"], stat.mtime - self._tolerance_ms)
             if start_ms <= now_ms:
                 return _Schedule(now_ms, due_ms=start_ms + self._interval_ms, version=stat.version)

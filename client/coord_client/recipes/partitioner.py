@@ -24,12 +24,12 @@ Only the locks exclude a second owner. A worker releases a partition when the as
 owner waits for that release, so a stale or wrong assignment can delay a partition, but cannot give it two owners.
 
 If the session is lost, all functions are cancelled before other workers can get their partitions, and the worker then
-joins again. A thread cannot be cancelled, and stops at its next blocking call of the client.
+joins again. A thread cannot be cancelled, and stops at its next blocking call to the client.
 
 In a graceful shutdown, a worker leaves the group at once. The next owners are then already waiting at the locks, and
 each partition moves as soon as its own function has ended.
 
-kazoo's `SetPartitioner` has another layout, and cannot share a path with this recipe.
+kazoo's `SetPartitioner` has a different layout, and cannot share a path with this recipe.
 """
 
 import json
@@ -132,7 +132,7 @@ class Partitioner(Generic[Id]):
             async with client.partitions("/orders", range(64)).running(consume):
                 ...  # the rest of the program
 
-        The end of the block is a graceful shutdown: the worker leaves the group, and waits for all calls of `work`.
+        The end of the block is a graceful shutdown: the worker leaves the group, and waits for all calls to `work`.
         """
         require_async(self.path, work)
         return in_background(self._client, self.path, partial(self._take_part, work))
@@ -140,6 +140,7 @@ class Partitioner(Generic[Id]):
     # All workers.
 
     async def _take_part(self, work: Callable[[Partition[Id]], Awaitable[object]], _: Runner) -> NoReturn:
+        """Work as a member of the group until this call is cancelled. This is the loop of `run` and `running`."""
         require_margin(self._client, self._margin)  # before this worker takes partitions from the other workers
         try:
             async with anyio.create_task_group() as tasks:
@@ -157,8 +158,8 @@ class Partitioner(Generic[Id]):
         list_znode = OwnContender(self._client, self._lists_path, READER, own_list, worker_id)
         list_cache: dict[str, bytes] = {}
 
-        tasks.start_soon(_repeat_then_leave, list_znode, partial(_publish_list, list_znode))
-        tasks.start_soon(_repeat_then_leave, membership, partial(self._assign_when_first, membership, list_cache))
+        tasks.start_soon(_repeat_then_delete, list_znode, partial(_publish_list, list_znode))
+        tasks.start_soon(_repeat_then_delete, membership, partial(self._assign_when_first, membership, list_cache))
         tasks.start_soon(_repeat_forever, partial(self._follow_assignment, worker_id, share))
 
     async def _follow_assignment(self, worker_id: str, share: "_Share[Id]") -> None:
@@ -236,6 +237,7 @@ class Partitioner(Generic[Id]):
                 data, _ = await self._client.get(join(self._lists_path, znode))
                 cache[znode] = data
 
+        # A list never changes, so only new znodes are read.
         entries = _parse_list_names(znodes)
         for deleted_znode in cache.keys() - znodes:
             del cache[deleted_znode]
@@ -247,6 +249,7 @@ class Partitioner(Generic[Id]):
     async def _write_assignment(
         self, membership: OwnContender, assignment: Mapping[str, list[str]], version: int | None
     ) -> None:
+        """Store the assignment, unless its znode has changed since `version` or this worker has left the group."""
         data = _encode(assignment).encode()
         write: Op = (
             Create(self._assignment_path, data) if version is None else Set(self._assignment_path, data, version)
@@ -306,7 +309,8 @@ async def _publish_list(list_znode: OwnContender) -> None:
     The next call then creates a znode with another number, so the first worker needs to read each znode only once.
     """
     await list_znode.wait_until_granted()
-    if list_znode.version == 0:
+    is_unchanged = list_znode.version == 0
+    if is_unchanged:
         await list_znode.changed.wait()
     await list_znode.try_delete_znode()
 
@@ -316,7 +320,7 @@ async def _repeat_forever(step: Callable[[], Awaitable[None]]) -> None:
         await retry_forever(step)
 
 
-async def _repeat_then_leave(znode: OwnContender, step: Callable[[], Awaitable[None]]) -> None:
+async def _repeat_then_delete(znode: OwnContender, step: Callable[[], Awaitable[None]]) -> None:
     """Like `_repeat_forever`, and delete `znode` at the end."""
     try:
         await _repeat_forever(step)

@@ -84,7 +84,7 @@ def connect(hosts: str | None = None, **options: Any) -> ClientFacade:
     The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
     """
     portal = get_portal()
-    portal.check()
+    portal.require_usable()
     return ClientFacade.opened(coord_client.connect(hosts, **options), portal)
 
 

@@ -339,7 +339,7 @@ class Client(_BaseClient):
 
         If the lock is lost, for example in a network partition, the block is stopped, and the `with` statement raises
         `LockLost`. Async code is cancelled before another client can get the lock. A thread cannot be cancelled: it
-        stops at its next blocking call of the client, or at `held.check()`.
+        stops at its next blocking call to the client, or at `held.check()`.
 
         A `with` block has no grace period by default, so `stop_on_signals` interrupts it at once. To let it finish its
         current step, set `grace_period` longer than the slowest step, and end the block when `held.should_stop()`
@@ -694,7 +694,7 @@ class Grant:
             ...  # do one step
 
     A *loss* stops the work at once. Async code is cancelled. A thread cannot be cancelled, and stops at its next
-    blocking call of the client, or when it calls `check`.
+    blocking call to the client, or when it calls `check`.
 
     A *graceful shutdown* first makes `should_stop` return True, and stops the work only after the recipe's
     `grace_period`. The grant then stays valid for up to 5 s, for the work's cleanup. If the work holds further grants,
@@ -794,7 +794,7 @@ class Held(Grant):
             client.transaction(held.fence(), Set("/report", b"done"))
 
     If the lock is lost, its block is stopped, and the `with` statement raises `LockLost`. Async code is cancelled. A
-    thread continues until its next blocking call of the client, or until it calls `check`.
+    thread continues until its next blocking call to the client, or until it calls `check`.
 
     A `with` block has no grace period by default, so `stop_on_signals` interrupts it at once. To let the block finish
     its current step, pass `grace_period` to `Client.lock`, and end the block when `should_stop` returns True."""
@@ -995,7 +995,7 @@ class Leases:
         """List the leases and sessions, with their names, znodes and remaining times.
 
         The list is read in pages. `LeaseInfo.znodes` has the paths on the server, including the chroot, because some
-        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`.
+        znodes may be outside the chroot. ACLs may hide paths and names: see `LeaseInfo`.
 
         Arguments:
 
@@ -1061,7 +1061,7 @@ class Partitioner(Generic[Id]):
             with client.partitions("/orders", range(64)).running(consume):
                 ...  # the rest of the program
 
-        The end of the block is a graceful shutdown: the worker leaves the group, and waits for all calls of `work`."""
+        The end of the block is a graceful shutdown: the worker leaves the group, and waits for all calls to `work`."""
 
 class Queue(Generic[V]):
     """A work queue that hands each item to one consumer at a time, and delivers it at least once.
@@ -1104,7 +1104,7 @@ class Queue(Generic[V]):
         Raises:
 
         - `InvalidRecord`: a consumer could not decode the value. Nothing is sent.
-        - `TypeError`: the queue holds bytes, and the value has another type.
+        - `TypeError`: the queue holds bytes, and the value has a different type.
         - `ValueError`: the priority or the delay is out of range.
         - `LockLost`: the fence was refused."""
 
@@ -1163,7 +1163,7 @@ class Queue(Generic[V]):
         Arguments:
 
         - `work`: a function that takes an `Item`. It is an async function for the async client, and a plain function
-          for the threads client.
+          for the client for threads.
 
         Raises:
 
@@ -1544,7 +1544,7 @@ class _BaseClient:
 
         - `NoNode`: the znode does not exist, and `recursive` is False.
         - `NotEmpty`: the znode has children. With `recursive`, other clients keep creating znodes below it.
-        - `BadVersion`: the znode has another version."""
+        - `BadVersion`: the znode has a different version."""
 
     def set(self, path: str, data: bytes, version: int = ...) -> Stat:
         """Replace the data of an existing znode.
@@ -1565,7 +1565,7 @@ class _BaseClient:
         Raises:
 
         - `NoNode`: the znode does not exist.
-        - `BadVersion`: the znode has another version."""
+        - `BadVersion`: the znode has a different version."""
 
     def put(self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False) -> Stat:
         """Write a znode, and create it if it does not exist.
@@ -1599,7 +1599,7 @@ class _BaseClient:
         Raises:
 
         - `NoNode`: the znode does not exist.
-        - `BadVersion`: the znode's ACL has another version."""
+        - `BadVersion`: the znode's ACL has a different version."""
 
     def transaction(self, *operations: Op) -> list[OpResult]:
         """Change several znodes atomically: either all operations are applied, or none.
@@ -1870,7 +1870,7 @@ class _Lockable(Generic[H]):
     """The ways to hold a lock or a leadership: a `with` block, `acquire` and `release`, or `run`.
 
     If the grant is lost, its block is stopped, and the `with` statement raises `LockLost`. Async code is cancelled, and
-    a thread is stopped at its next blocking call of the client. Until the block has ended, its writes through a client
+    a thread is stopped at its next blocking call to the client. Until the block has ended, its writes through a client
     are refused, including those of tasks and threads that have inherited its context variables.
 
     The object is safe to share between tasks and threads. It is not reentrant: a task or thread that already holds the
@@ -1893,8 +1893,8 @@ class _Lockable(Generic[H]):
                 lock.release(held)
 
         A loss interrupts nothing and refuses no write, so use `check()` and `fence()` of the result. The client frees a
-        lost grant by itself, after the cleanup time. If the session expires during the wait, the wait continues in the
-        next session.
+        lost grant by itself, at most 1 s after it notices the loss, or `margin` seconds if that is longer. If the
+        session expires during the wait, the wait continues in the next session.
 
         Arguments:
 

@@ -137,7 +137,7 @@ class ClientFacade(Facade):
             self._scopes.pop().leave(None)
 
     def __enter__(self) -> Self:
-        self._portal.check()
+        self._portal.require_usable()
         for scope in self._scopes:
             _GuardedExit.guard(self, scope)
         return self
@@ -187,6 +187,7 @@ _facade_classes: dict[type, type[Facade] | None] = {}
 
 
 def _build_facade_class(kind: type) -> type[Facade]:
+    """Generate the facade of the async class `kind`, by the rules in the module's docstring."""
     bases = [base for base in map(get_facade_class, kind.__bases__) if base is not None]
     if not bases:
         bases.append(ClientFacade if kind is BaseClient else Facade)
@@ -197,6 +198,7 @@ def _build_facade_class(kind: type) -> type[Facade]:
         "__slots__": (),
         "_api": kind,
     }
+
     for name, member in vars(kind).items():
         if name in ("__enter__", "__exit__") and hasattr(kind, "__aenter__"):
             continue  # these methods exist only to reject a plain `with` in async code
@@ -226,7 +228,7 @@ def _wrap_method(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
     @_looks_like(function)
     def forward(self: Facade, *arguments: Any, **options: Any) -> Any:
         bound = getattr(self._target, name)
-        if has_work(function):
+        if has_work(function):  # its only argument is a plain function, which must run in a thread
             convert = functools.partial(in_thread, portal=self._portal, to_facade=to_facade)
             arguments = tuple(map(convert, arguments))
             options = {option: convert(given) for option, given in options.items()}
@@ -263,7 +265,7 @@ def _wrap_factory(function: Callable[..., Any]) -> Callable[..., Any]:
 
     @_looks_like(function)
     def construct(self: Facade, *arguments: Any, **options: Any) -> Any:
-        self._portal.check()
+        self._portal.require_usable()
         return to_facade(function(self._target, *arguments, **options), self._portal)
 
     return construct
@@ -298,7 +300,7 @@ def _wrap_release(name: str, function: Callable[..., Any]) -> Callable[..., Any]
             call = new_call(self, arguments, options)
             self._portal.submit(call)
         except BaseException:
-            if call is None:
+            if call is None:  # the interruption came before the call was built
                 call = new_call(self, arguments, options)
             self._portal.post(call.begin)  # does nothing if the call has already begun
             raise
@@ -334,6 +336,7 @@ def adapt_docstring(doc: str | None) -> str | None:
 
 
 def _enter(self: Facade) -> Any:
+    """Implement `__enter__`: enter the async context manager in the loop, and return its value."""
     mark_used(self._target)  # here, because the entry never begins if an enclosing lock was lost
     scope = Scope(self._portal, self._target)
     try:

@@ -128,6 +128,7 @@ class AsyncioLoop:
         self._ended.acquire(timeout)
 
     def _run(self, created: Future[asyncio.AbstractEventLoop], report_start: Callable[[], None]) -> None:
+        """Create the event loop and run it. This is the main function of the loop's thread."""
         self._thread = threading.get_native_id()
         runner = asyncio.Runner(loop_factory=_RealTimeLoop)  # in this thread, to which gevent binds its selector
         try:

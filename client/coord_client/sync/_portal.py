@@ -122,14 +122,16 @@ class _State(Enum):
 class Call:
     """One call from a thread to the loop. All methods except `wait` run in the loop."""
 
-    def __init__(self, portal: Portal, start: Callable[[Call], object], *, leaves: OpenScope | None = None) -> None:
+    def __init__(
+        self, portal: Portal, start: Callable[[Call], object], *, scope_to_exit: OpenScope | None = None
+    ) -> None:
         """`start` is called in the loop. It finishes the call, or starts a task that does."""
         self._portal = portal
         self._start = start
         self.caller = current_caller()
         self.blocks = tuple(block for block in current_blocks() if block not in portal.inherited)
         """The grants whose `with` blocks enclose the call."""
-        self._leaves = leaves
+        self._scope_to_exit = scope_to_exit
         """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
         self.state = _State.NEW
         self.cancellation: ScopeEnded | Interrupted | None = None
@@ -189,7 +191,7 @@ class Call:
         self.cancellation = ended or self.cancellation or Interrupted()
         if self._cancel_scope is not None:
             self._cancel_scope.cancel()
-        elif self.state is _State.NEW and self._leaves is None:
+        elif self.state is _State.NEW and self._scope_to_exit is None:
             self.fail(self.cancellation)
 
     def cancel_if_block_ended(self) -> None:
@@ -206,11 +208,11 @@ class Call:
 
         if grant._has_ended:
             # After a loss, every call is cancelled unless it closes a client.
-            closes_client = self._leaves is not None and self._leaves.is_client
+            closes_client = self._scope_to_exit is not None and self._scope_to_exit.is_client
             return not closes_client
 
         # A graceful shutdown interrupts the thread only once, so that its cleanup can still make calls.
-        return grant._life.is_cancelled_by_stop and self._leaves is None and not block.was_notified
+        return grant._life.is_cancelled_by_stop and self._scope_to_exit is None and not block.was_notified
 
     def interrupt(self) -> None:
         """Cancel the call after an exception in its thread. The call still begins, because it may release a grant."""
@@ -261,7 +263,7 @@ class Portal:
         """The blocks in which threads are running, by their grants."""
         self._process = os.getpid()
         self._is_stopped = False
-        self.death: str | None = None
+        self.death_message: str | None = None
         """Error message for all calls after an exception has ended the loop; None before that."""
         self._calls: dict[Call, None] = {}
         """Calls that threads wait for. The threads add and remove them."""
@@ -273,7 +275,7 @@ class Portal:
         return self.submit(self.new_call(function, *args, **options))
 
     def new_call(self, function: Callable[..., Any], /, *args: Any, **options: Any) -> Call:
-        """Return a call of `function` by the current thread, without submitting it."""
+        """Return a call to `function` by the current thread, without submitting it."""
 
         def start(call: Call) -> None:
             result = function(*args, **options)
@@ -289,11 +291,11 @@ class Portal:
         """Submit a call of the current thread, and wait for its result."""
         try:
             self._calls[call] = None  # first, so that the loop's death either fails the check or finds the call
-            self.check()
+            self.require_usable()
             self._submit_and_wait(call)
             if call.error is not None:
                 if self._is_stopped:
-                    self.check()
+                    self.require_usable()  # report the interpreter's exit rather than the error that it has caused
                 raise call.error
             return call.result
         finally:
@@ -305,7 +307,7 @@ class Portal:
         if self.is_usable:
             self.loop.post(function)
 
-    def check(self) -> None:
+    def require_usable(self) -> None:
         """Raise `RuntimeError` if this thread cannot use the portal.
 
         Daemon threads may still be running at the interpreter's exit. They get `SystemExit` instead, which ends them
@@ -313,8 +315,8 @@ class Portal:
         """
         if os.getpid() != self._process:
             raise RuntimeError(_FORKED.format(self._process))
-        if self.death is not None:
-            raise RuntimeError(self.death)
+        if self.death_message is not None:
+            raise RuntimeError(self.death_message)
         if self._is_stopped:
             if threading.current_thread() is threading.main_thread():
                 raise RuntimeError(_STOPPED)
@@ -325,7 +327,7 @@ class Portal:
     @property
     def is_usable(self) -> bool:
         """Whether calls are accepted: False after a fork, at the interpreter's exit, and in a dead loop."""
-        return not self._is_stopped and self.death is None and os.getpid() == self._process
+        return not self._is_stopped and self.death_message is None and os.getpid() == self._process
 
     def _submit_and_wait(self, call: Call) -> None:
         try:
@@ -400,10 +402,10 @@ class Portal:
 
     def on_loop_died(self, cause: BaseException) -> None:
         """Fail all current and future calls, because `cause` has ended the loop."""
-        self.death = f"the event loop of coord_client.sync has ended with {cause!r}; call connect() again"
-        log.error("%s", self.death)
+        self.death_message = f"the event loop of coord_client.sync has ended with {cause!r}; call connect() again"
+        log.error("%s", self.death_message)
         for call in self._calls.copy():
-            call.fail(RuntimeError(self.death))
+            call.fail(RuntimeError(self.death_message))
 
     def stop(self) -> None:
         """Refuse all calls, at the interpreter's exit."""
@@ -443,7 +445,7 @@ def get_portal() -> Portal:
     """Return the portal of this process, and start it if necessary."""
     process = _this_process()
     with process.starting:
-        if process.portal is None or process.portal.death is not None:
+        if process.portal is None or process.portal.death_message is not None:
             return _start_portal(process)
         return process.portal
 
@@ -452,6 +454,7 @@ def _start_portal(process: _Process) -> Portal:
     if sys.is_finalizing():  # a new thread would never run
         raise RuntimeError(_STOPPED)
 
+    # A forked child may still be inside its parent's blocks, which the new portal must ignore.
     earlier_portals = [known.portal for known in _processes.values() if known.portal is not None]
     inherited = {grant for earlier in earlier_portals for grant in earlier.blocks}
 
@@ -462,6 +465,7 @@ def _start_portal(process: _Process) -> Portal:
     portal = Portal(process.loop, inherited)
     process.portal = portal
 
+    # A process that `multiprocessing` has forked does not run our atexit handler.
     multiprocessing_util = sys.modules.get("multiprocessing.util")
     if multiprocessing_util is not None:
         multiprocessing_util.Finalize(None, _stop_forked_process, exitpriority=0)

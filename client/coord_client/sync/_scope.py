@@ -47,7 +47,7 @@ class Scope:
         """Grants that the manager holds. The thread enters their blocks."""
         self._error: BaseException | None = None
         """The exception with which the thread leaves the block, if any."""
-        self._leaving: Call | None = None
+        self._exit_call: Call | None = None
         self._outcome: bool | BaseException = False
         """Result of the context's exit: whether it swallowed the error, or a new error that replaces it."""
 
@@ -85,91 +85,96 @@ class Scope:
             self.guard = None
 
     def _request_exit(self, error: BaseException | None) -> bool:
+        """Take the thread out of the grants' blocks, and let the loop run the exit. See `leave`."""
         for grant in self._blocks:
             leave_block(grant, self)
-        if not self._portal.is_usable and self._portal.death is None:  # after a fork, or at the interpreter's exit
+        is_forked_or_exiting = not self._portal.is_usable and self._portal.death_message is None
+        if is_forked_or_exiting:
             return False
-        if self._portal.loop.is_current():
+        if self._portal.loop.is_current():  # the loop's thread cannot wait for itself
             self._error = error
             self._portal.loop.post(self.left.set)
             return False
 
         # The `ScopeEnded` of this scope's own grant stands for a cancellation, so the context manager does not see it.
         is_own_ending = isinstance(error, ScopeEnded) and error.grant in self._blocks
-        leaving = Call(self._portal, lambda call: self._leave(call, None if is_own_ending else error), leaves=self)
-        is_swallowed: bool = self._portal.submit(leaving)
+        exit_error = None if is_own_ending else error
+        exit_call = Call(self._portal, lambda call: self._begin_exit(call, exit_error), scope_to_exit=self)
+        is_swallowed: bool = self._portal.submit(exit_call)
         return is_own_ending or is_swallowed
 
     # In the loop.
 
-    def _start(self, entering: Call) -> None:
-        if entering.cancellation is not None:
-            raise entering.cancellation
+    def _start(self, entry_call: Call) -> None:
+        if entry_call.cancellation is not None:
+            raise entry_call.cancellation
         self.left = new_event()
         self.closed = new_event()
         self._portal.scopes[self] = None
-        self._portal.loop.spawn(self._run, entering, on_death=partial(self._on_task_died, entering))
+        self._portal.loop.spawn(self._run, entry_call, on_death=partial(self._on_task_died, entry_call))
 
-    def _on_task_died(self, entering: Call, cause: BaseException) -> None:
+    def _on_task_died(self, entry_call: Call, cause: BaseException) -> None:
         self._outcome = build_dead_task_error(cause)
-        entering.fail(self._outcome)
+        entry_call.fail(self._outcome)
         self._close()
 
     def _on_abandoned(self) -> None:
-        if self in self._portal.scopes and self._leaving is None:
+        if self in self._portal.scopes and self._exit_call is None:
             self._error = Interrupted()
             self.left.set()
 
-    def _leave(self, leaving: Call, error: BaseException | None) -> None:
-        if self not in self._portal.scopes:
-            self._report_exit(leaving)
+    def _begin_exit(self, exit_call: Call, error: BaseException | None) -> None:
+        """Let the scope's task run the exit, which finishes `exit_call`."""
+        has_already_exited = self not in self._portal.scopes
+        if has_already_exited:
+            self._report_exit(exit_call)
             return
         self._error = error
-        self._leaving = leaving
+        self._exit_call = exit_call
         assert self._cancel_scope is not None, "a thread leaves only a context that it has entered"
-        leaving.run_in(self._cancel_scope)
+        exit_call.run_in(self._cancel_scope)
         self.left.set()
 
-    async def _run(self, entering: Call) -> None:
+    async def _run(self, entry_call: Call) -> None:
         """The scope's task: enter the context manager, wait until the thread leaves, and exit."""
-        act_for_thread(entering.caller, entering.blocks)
+        act_for_thread(entry_call.caller, entry_call.blocks)
         with anyio.CancelScope() as self._cancel_scope:
-            entering.run_in(self._cancel_scope)
+            entry_call.run_in(self._cancel_scope)
             try:
                 value = await self._manager.__aenter__()
             except BaseException as error:
-                entering.fail(error)
-                del entering  # its error's traceback refers to this frame
+                entry_call.fail(error)
+                del entry_call  # its error's traceback refers to this frame
             else:
-                await self._hold_open(entering, value)
-                if self.is_client and self._leaving is not None:
-                    act_for_thread(self._leaving.caller, self._leaving.blocks)  # a job may close its own client
+                await self._hold_open(entry_call, value)
+                if self.is_client and self._exit_call is not None:
+                    act_for_thread(self._exit_call.caller, self._exit_call.blocks)  # a job may close its own client
                 self._outcome = await self._exit(self._error)
         self._close()
 
-    async def _hold_open(self, entering: Call, value: Any) -> None:
+    async def _hold_open(self, entry_call: Call, value: Any) -> None:
         """Hand the context's value to the thread, and track the context's grants until the thread leaves."""
-        self._blocks = [grant for grant in current_blocks() if grant not in entering.blocks]
+        self._blocks = [grant for grant in current_blocks() if grant not in entry_call.blocks]
         if self.is_client:
             self.grants = value.session.grants
 
         with ExitStack() as stack:
             for grant in self._blocks:
                 stack.enter_context(self._portal.track_block(grant))
-            entering.finish(value)
+            entry_call.finish(value)
             await self._wait_until_left()
 
     def _close(self) -> None:
         self._portal.scopes.pop(self, None)
         self.closed.set()
-        if self._leaving is not None:
-            self._report_exit(self._leaving)
-            self._leaving = None  # the call refers to this scope, and a cycle would wait for the garbage collector
+        if self._exit_call is not None:
+            self._report_exit(self._exit_call)
+            self._exit_call = None  # the call refers to this scope, and a cycle would wait for the garbage collector
 
     async def _wait_until_left(self) -> None:
         """Wait until the thread leaves. Only a client's scope also ends when it is cancelled.
 
-        Stopping a grant cancels this task, because the task is in the grant's block. It then waits on behind a shield.
+        Stopping a grant cancels this task, because the task is in the grant's block. It then keeps waiting, shielded.
         """
         was_cancelled = False
         while True:
@@ -192,8 +197,8 @@ class Scope:
         except BaseException as raised:
             return False if raised is error else raised
 
-    def _report_exit(self, leaving: Call) -> None:
+    def _report_exit(self, exit_call: Call) -> None:
         if isinstance(self._outcome, BaseException):
-            leaving.fail(self._outcome)
+            exit_call.fail(self._outcome)
         else:
-            leaving.finish(self._outcome)
+            exit_call.finish(self._outcome)

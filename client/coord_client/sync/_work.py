@@ -43,6 +43,7 @@ def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]
         return threads[runner]
 
     async def run(grant: Any) -> Any:
+        """Call `work` in the runner's thread, wait for it, and return its result or raise its error."""
         runner = current_runner.get()
         outcome: Future[Any] = Future()
 
@@ -83,8 +84,9 @@ def _reject_coroutine(result: object, path: str) -> None:
 
 def _translate_error(error: BaseException, grant: Grant) -> BaseException:
     """Return the exception that async work would have raised in place of a thread's `error`."""
-    is_dismissed = isinstance(error, SystemExit) and grant.should_stop() and not grant._is_job
-    if is_dismissed or grant._is_reported_by(error):
+    # In a graceful shutdown, `Grants.end_idle_threads` ends a waiting thread with `SystemExit`.
+    is_shutdown_exit = isinstance(error, SystemExit) and grant.should_stop() and not grant._is_job
+    if is_shutdown_exit or grant._is_reported_by(error):
         return grant._build_scope_ended()
     if isinstance(error, Exception):
         return error
@@ -151,6 +153,7 @@ class _WorkThread:
             call = slot.take()
 
     def _on_idle(self, slot: _Slot, ended: Event) -> None:
+        """Keep the thread for the next call, or end it if it is closed or another thread is already idle."""
         if self._is_closed or self._idle is not None:
             slot.fill(None)
         else:

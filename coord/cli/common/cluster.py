@@ -477,7 +477,7 @@ def read_cluster_options(context: click.Context) -> ClusterOptions:
         settings = choose_settings(
             {name: context.params[name] for name in typed if name in context.params},
             warn=lambda text: click.echo(f"warning: {text}", err=True),
-            spell=_format_option_name,
+            format_option=_format_option_name,
         )
     return ClusterOptions(
         settings.servers,

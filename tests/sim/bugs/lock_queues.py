@@ -78,8 +78,8 @@ def contender_does_not_ask_again_after_a_reconnect(patch: pytest.MonkeyPatch) ->
     on_disconnected = Watches.on_disconnected
 
     def keep_turns(self: Watches, last_zxid: int) -> None:
-        turns = self._of_connection.pop(EventType.LOCK_GRANTED)
+        turns = self._connection_watches.pop(EventType.LOCK_GRANTED)
         on_disconnected(self, last_zxid)
-        self._of_connection[EventType.LOCK_GRANTED] = turns
+        self._connection_watches[EventType.LOCK_GRANTED] = turns
 
     patch.setattr(Watches, "on_disconnected", keep_turns)

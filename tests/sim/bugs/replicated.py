@@ -104,7 +104,7 @@ def conflict_counts_as_success(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS, rules.FAILED, is_slow=True)
 def unknown_outcome_is_reported_as_definite(patch: pytest.MonkeyPatch) -> None:
     """An update that times out during its commit claims to have had no effect."""
-    patch.setattr(Batch, "mark", lambda self, is_sent: None)
+    patch.setattr(Batch, "set_sent", lambda self, is_sent: None)
 
 
 @bug(scenarios.REPLICAS, rules.FAILED, is_slow=True)
@@ -142,7 +142,7 @@ def job_is_lost_in_a_shared_commit(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS, rules.FENCED, is_slow=True)
 def update_ignores_its_fence(patch: pytest.MonkeyPatch) -> None:
     """A former holder of a lock still updates the records."""
-    patch.setattr(_mapping, "fencing", lambda fence: ())
+    patch.setattr(_mapping, "build_fence_checks", lambda fence: ())
 
 
 @bug(scenarios.REPLICAS, OWN_REFUSAL, is_slow=True)
@@ -182,10 +182,10 @@ def replica_is_empty_during_a_reload(patch: pytest.MonkeyPatch) -> None:
     """After a gap in the history, a replica shows no records until it has loaded them again."""
     load = Replica._load
 
-    async def forget_first(self: Replica, *, is_strict: bool) -> None:
+    async def forget_first(self: Replica, *, needs_full_history: bool) -> None:
         old, self.moment = self.moment, Moment(self._server_path)
         self._on_changed(set(old.records))
-        await load(self, is_strict=is_strict)
+        await load(self, needs_full_history=needs_full_history)
 
     patch.setattr(Replica, "_load", forget_first)
 

@@ -177,7 +177,7 @@ def watch_is_not_woken_by_a_reconnect(patch: pytest.MonkeyPatch) -> None:
     on_disconnected = Watches.on_disconnected
 
     def forget(self: Watches, *zxids: Any) -> None:
-        self._of_connection[EventType.HISTORY_GREW].clear()
+        self._connection_watches[EventType.HISTORY_GREW].clear()
         on_disconnected(self, *zxids)
 
     patch.setattr(Watches, "on_disconnected", forget)

@@ -1,4 +1,4 @@
-"""Run code outside of the caller's task: the background tasks of recipes, and the loops of `run` and `running`."""
+"""Run code outside the caller's task: the background tasks of recipes, and the loops of `run` and `running`."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress

@@ -51,7 +51,9 @@ def build_settlement(claim_path: str, verdict: Verdict) -> Extension:
     """Return the operation that ends the claim at `claim_path`. See `SettleRequest`."""
     # The text of an exception can have lone surrogates, which UTF-8 cannot encode.
     error = verdict.error[:MAX_TEXT_LENGTH].encode(errors="replace").decode()
-    return Extension(claim_path, OpCode.SETTLE, lambda full: SettleRequest(full, verdict.how, verdict.delay_ms, error))
+    return Extension(
+        claim_path, OpCode.SETTLE, lambda server_path: SettleRequest(server_path, verdict.how, verdict.delay_ms, error)
+    )
 
 
 class Claims:
@@ -73,11 +75,13 @@ class Claims:
         if verdict.is_attempt:
             operations = [build_settlement(claim_path, verdict)]
         else:
+            # The item was claimed only to be moved, so take back the attempt that the claim has counted.
             undo_claim = build_settlement(claim_path, Verdict(Settlement.UNDO))
             move_item = build_settlement(parent_of(claim_path), verdict)
             operations = [undo_claim, move_item]
 
         send = partial(commit, self._client.session, self._client.default_acl, ())
+        # Record a loss in the history if the servers allow that, and otherwise settle without the mark.
         if verdict.is_lost:
             with suppress(*LOSS_MARK_REFUSALS):
                 await send(first=[loss_mark(claim_path), *operations])
@@ -145,6 +149,7 @@ class Claims:
         if isinstance(outcome, ItemClaim):
             return outcome
 
+        # No item is free. Wait to become this object's first waiter, and then try again at each event.
         try:
             with anyio.CancelScope(deadline=deadline) as waiting:
                 await self._first_waiter.acquire()
@@ -167,6 +172,7 @@ class Claims:
         """Send one claim request, and return the claim.
 
         If no item is free, returns the watch that fires when an item becomes free, or None if the server set no watch.
+        Also returns None if another client has deleted the new claim before its item could be read.
         """
         session = self._client.session
         watch = Watch()
@@ -179,24 +185,24 @@ class Claims:
         await session.wait_connected()
         await self.require_coord()
         session_id = session.session_id
-        request.is_bound = True
+        request.is_session_bound = True
         try:
             response = _decode_response(await session.call(request))
-            if not response.path:
+            if not response.path:  # no item is free
                 return watch if response.is_watched else None
 
             path = session.chroot.to_client(response.path)
             claim = ItemClaim(path, request.zxid, session_id, response.attempt, response.data, response.error, watch)
             if response.is_watched and response.data is not None:
                 return claim
-            return await self._complete(claim)
+            return await self._complete_claim(claim)
         except BaseException:
             watch.cancel()
             if request.xid and not request.err:  # it was sent and not refused, so it may have claimed an item
                 await delete_eventually(self._client, partial(self._undo, request))
             raise
 
-    async def _complete(self, claim: ItemClaim) -> ItemClaim | None:
+    async def _complete_claim(self, claim: ItemClaim) -> ItemClaim | None:
         """Read the data and set the watch that the claim's reply lacked.
 
         Returns None if another client has deleted the claim in the meantime.

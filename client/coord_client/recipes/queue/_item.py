@@ -192,7 +192,7 @@ class Item(Grant, Generic[V]):
             end_claim = build_settlement(self._claim.path, Verdict(how))
             await commit(self._client.session, self._client.default_acl, operations, first=[end_claim])
         except CoordError as error:
-            if error.definite and self._state is ItemState.SETTLING:
+            if error.definite and self._state is ItemState.SETTLING:  # the transaction has had no effect
                 self._state = previous_state
             is_claim_gone = isinstance(error, NoNode) and error.op_index is None  # only the settlement has no index
             if is_claim_gone:
@@ -203,8 +203,9 @@ class Item(Grant, Generic[V]):
         else:
             self._state = ItemState.SETTLED
         finally:
-            if self._state is ItemState.SETTLING:
+            if self._state is ItemState.SETTLING:  # the call was cancelled, or its reply was lost
                 self._state = ItemState.IN_DOUBT
+            # `_on_claim_changed` has ignored the events during the transaction, so catch up on them.
             if self._state is not ItemState.SETTLED and self._claim.watch.has_fired:
                 self._lose(_CLAIM_DELETED)
 
@@ -221,6 +222,7 @@ class Item(Grant, Generic[V]):
         return replaced
 
     def _on_claim_changed(self, event: WatchEvent) -> None:
+        """Report the loss of the item, unless this client is settling it or has already given it up."""
         if self._state in (ItemState.TAKEN, ItemState.HELD):
             change = "deleted" if event.type is EventType.DELETED else "changed"
             self._lose(f"the item's claim was {change}")

@@ -51,7 +51,9 @@ class Producer(Generic[V]):
         if not delay_ms:
             return Create(prefix, data, sequence=True)
         acl = self.client.default_acl
-        return Extension(prefix, OpCode.CREATE_DELAYED, lambda full: CreateDelayedRequest(full, data, acl, delay_ms))
+        return Extension(
+            prefix, OpCode.CREATE_DELAYED, lambda server_path: CreateDelayedRequest(server_path, data, acl, delay_ms)
+        )
 
 
 def to_milliseconds(path: str, name: str, seconds: float) -> int:

@@ -127,7 +127,7 @@ class Queue(Generic[V]):
         Raises:
 
         - `InvalidRecord`: a consumer could not decode the value. Nothing is sent.
-        - `TypeError`: the queue holds bytes, and the value has another type.
+        - `TypeError`: the queue holds bytes, and the value has a different type.
         - `ValueError`: the priority or the delay is out of range.
         - `LockLost`: the fence was refused.
         """
@@ -231,7 +231,7 @@ class Queue(Generic[V]):
         Arguments:
 
         - `work`: a function that takes an `Item`. It is an async function for the async client, and a plain function
-          for the threads client.
+          for the client for threads.
 
         Raises:
 
@@ -290,11 +290,13 @@ class Queue(Generic[V]):
                 try:
                     yield item
                 except Exception as error:
+                    # An error after a loss is not the job's fault, but an error after `release` is stored.
                     is_given_back = item._state is ItemState.GIVEN_BACK and not isinstance(error, LockLost)
                     if not item._has_ended or is_given_back:
                         failure = error
                     raise
 
+            # The block has ended without an error. Consume the item, unless the job may have been cut short.
             if not item.is_over:
                 if grants.are_all_tasks_cancelled and is_cancelled_by_asyncio():
                     raise anyio.get_cancelled_exc_class()  # the block swallowed its cancellation, so it is unfinished
@@ -303,6 +305,7 @@ class Queue(Generic[V]):
                 else:
                     await item.consume()
         finally:
+            # End the grant. An item that was not settled returns to the queue, or becomes a dead letter.
             is_lost = item._loss_reason is not None or item._has_outlasted_grace_period
             grants.remove(item)
             claim.watch.cancel()
@@ -342,6 +345,7 @@ class Queue(Generic[V]):
                 if self._client.session.is_closed or find_ended_block() is not None:
                     raise
 
+                # An error that concerns only one item is logged, and the consumer continues.
                 if current_item is not None:
                     log.exception("%s: attempt %d has failed", current_item.path, current_item.attempt)
                 elif isinstance(error, NoAuth) and parent_of(error.path) == self._claims.directory:
@@ -361,20 +365,22 @@ class Queue(Generic[V]):
                 if claim is None:
                     break
 
-                if not session.grants.admits_job(current_blocks()):  # a graceful shutdown has begun
+                if not session.grants.admits_job(current_blocks()):  # in a graceful shutdown, act as if no item came
                     claim.watch.cancel()
                     await self._give_back(claim, Verdict(Settlement.UNDO))
                     with session.states.until_closed():
                         await anyio.sleep_until(deadline)
                     break
 
+                # A consumer that died in the item's last attempt could not move it to the dead letters.
                 earlier_attempts = claim.attempt - 1
                 if self._policy.is_exhausted_by(earlier_attempts):
                     claim.watch.cancel()
                     await self._give_back(claim, Verdict(Settlement.TO_DEAD, is_attempt=False))
                     continue
 
-                if claim.data is None:
+                is_readable = claim.data is not None
+                if not is_readable:
                     error = NoAuth(parent_of(claim.path), "this consumer may not read the item; correct the item's ACL")
                     await self._give_back(claim, self._record_failure(claim, error))
                     raise error
@@ -383,7 +389,7 @@ class Queue(Generic[V]):
                 return claim
 
             if timeout != 0:
-                await session.require_answer(self.path)
+                await session.require_answer(self.path)  # an outage must not look like an empty queue
         raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
 
     async def _wait_for_local_caches(self, claim: ItemClaim) -> None:

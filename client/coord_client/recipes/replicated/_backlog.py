@@ -91,7 +91,10 @@ class Backlog:
                     update.paused_until = paused_until
 
     def on_refusal(self, batch: Batch, suspects: list[Update], error: Exception) -> None:
-        """Handle a commit that failed because of an operation that belongs to one of `suspects`."""
+        """Handle a commit that failed because of an operation that belongs to one of `suspects`.
+
+        An update that was alone in the commit fails. Otherwise each suspect is retried in a commit of its own.
+        """
         if len(batch.writers) == 1:
             self.fail(suspects, error)
         for update in suspects:
@@ -104,6 +107,7 @@ class Backlog:
             if update not in self.updates:
                 continue  # its caller has stopped waiting
             attempt = update.attempt_in(view)
+            # If the function has run again and now writes, the update stays in the backlog for the next batch.
             if not update.needs_commit(attempt):
                 self._finish(update)
 

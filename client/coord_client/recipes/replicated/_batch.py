@@ -34,7 +34,7 @@ _OPERATION_BYTES: Final = 200  # an operation with a typical path, or a job with
 
 @dataclass(slots=True, eq=False)
 class Update:
-    """One call of `Replicated.update`."""
+    """One call to `Replicated.update`."""
 
     run: Callable[[View], Attempt]
     fence: tuple[Check, ...]
@@ -169,7 +169,7 @@ class Batch:
         parent = Parent(self._path, mode=CreateMode.PERSISTENT)
         return [_Step(operation, creators) for operation in build_parent_operations(self._client, parent)]
 
-    def mark(self, *, is_sent: bool) -> None:
+    def set_sent(self, *, is_sent: bool) -> None:
         for update in self.writers:
             update.is_sent = is_sent
 

@@ -58,7 +58,7 @@ class Committer:
         self.replica = Replica(client, path, self._on_changed, self._wake, self.registered)
         self._backlog = Backlog(current_clock(), self._session.rng)
         self._woken = new_event()
-        self._stepped = new_event()
+        self._step_ended = new_event()
         """Set at the end of the current step."""
         self.failure: CoordError | None = None
         """Error of the latest step; None if that step has succeeded."""
@@ -87,9 +87,9 @@ class Committer:
     async def catch_up(self, zxid: int) -> None:
         """Implement `LocalCache`: wait until the replica is no longer behind `zxid`."""
         while self.is_behind(zxid):
-            stepped = self._stepped
+            step_ended = self._step_ended
             await self._session.wait_connected()
-            await stepped.wait()
+            await step_ended.wait()
 
     async def run(self) -> None:
         """Work until this task is cancelled, or the client is closed."""
@@ -108,14 +108,14 @@ class Committer:
                         log.warning("%s: cannot follow the changes; the records may be outdated: %s", self._path, error)
                     self.failure = error
                     backlog.fail(backlog.updates, error)
-                    self._report_changes(set())
+                    self._report_changes(set())  # wake the callers of `Replicated.wait`, so that they see the failure
                     await anyio.sleep(RETRY_PAUSE)
-                self._stepped.set()
-                self._stepped = new_event()
+                self._step_ended.set()
+                self._step_ended = new_event()
         finally:
             self.replica.unload()
             self._has_ended = True
-            self._stepped.set()
+            self._step_ended.set()
             backlog.fail(backlog.updates, self._error_at_end())
 
     def _error_at_end(self) -> Exception:
@@ -161,7 +161,8 @@ class Committer:
             await self._on_conflict(batch, read)
             return
         except Exception as error:
-            if batch.writers[0].is_sent or isinstance(error, _SESSION_ERRORS):
+            may_be_committed = batch.writers[0].is_sent
+            if may_be_committed or isinstance(error, _SESSION_ERRORS):
                 raise
             self._backlog.on_refusal(batch, batch.find_suspects(error), error)
             await self.replica.catch_up(read=read)
@@ -170,6 +171,7 @@ class Committer:
 
     async def _on_committed(self, batch: Batch, zxid: int, read: Request) -> None:
         """Bring the replica up to a successful commit, and then finish the batch's updates."""
+        # A registration needs its latest data, in case it must create its record again.
         for key, data in batch.view.writes.items():
             if key in self.registered and data is not None:
                 self.registered[key].data = data
@@ -192,7 +194,7 @@ class Committer:
         send = partial(commit, self._session, self._client.default_acl, operations, then=[read])
         blocks = tuple(block for update in batch.writers for block in update.blocks)
 
-        batch.mark(is_sent=True)
+        batch.set_sent(is_sent=True)
         try:
             with self.replica.lineage.pinned(self._path):
                 committed = await on_behalf_of(blocks, send)
@@ -201,10 +203,11 @@ class Committer:
             # `LockLost` means that the whole transaction was refused, even if the error is not definite. An error that
             # is not a `CoordError` comes from an argument that could not be encoded.
             is_indefinite = isinstance(error, CoordError) and not error.definite
-            batch.mark(is_sent=is_indefinite and not isinstance(error, LockLost))
+            batch.set_sent(is_sent=is_indefinite and not isinstance(error, LockLost))
             raise
 
     async def _on_conflict(self, batch: Batch, read: Request) -> None:
+        """Read the changes that have caused a conflict, so that the batch's functions can run again."""
         await self.replica.catch_up(self._session.lineage.zxid, read)
         self._backlog.on_conflict(batch, self.replica.moment)
         if batch.checks_would_pass(self.replica.moment, self._changed):

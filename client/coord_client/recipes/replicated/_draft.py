@@ -32,33 +32,34 @@ class View:
     def __init__(self, moment: Moment) -> None:
         self.moment = moment
         self.writes: Writes = {}
-        self._toggled: frozenset[str] = frozenset()
+        self._added_or_deleted: frozenset[str] = frozenset()
         """Keys whose existence differs from `moment`, because the writes have added or deleted them."""
 
     @property
     def listing(self) -> object:
         """A fingerprint of the set of keys. It includes the moment, because zxids may repeat after a reload."""
-        return self.moment, self.moment.pzxid, self._toggled
+        return self.moment, self.moment.pzxid, self._added_or_deleted
 
     def get(self, key: str) -> Stored | None:
         if key not in self.writes:
             return self.moment.records.get(key)
         data = self.writes[key]
-        return None if data is None else Stored(data, 0)
+        return None if data is None else Stored(data, mzxid=0)
 
     def list_keys(self) -> list[str]:
         records = self.moment.records
-        kept = [key for key in records if key not in self._toggled]
-        added = sorted(self._toggled.difference(records))
+        kept = [key for key in records if key not in self._added_or_deleted]
+        added = sorted(self._added_or_deleted.difference(records))
         return kept + added
 
     def count(self) -> int:
         records = self.moment.records
-        deleted = [key for key in self._toggled if key in records]
-        added_count = len(self._toggled) - len(deleted)
+        deleted = [key for key in self._added_or_deleted if key in records]
+        added_count = len(self._added_or_deleted) - len(deleted)
         return len(records) + added_count - len(deleted)
 
     def write(self, writes: Writes) -> None:
+        """Overlay further writes. A key that is added and then deleted no longer counts as either."""
         toggled = set()
         for key, data in writes.items():
             existed = self.get(key) is not None
@@ -66,7 +67,7 @@ class View:
             if existed != will_exist:
                 toggled.add(key)
         if toggled:
-            self._toggled ^= toggled
+            self._added_or_deleted ^= toggled
         self.writes |= writes
 
 
@@ -259,6 +260,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         return stored
 
     def _decode(self, key: str) -> V:
+        """Decode a record, and remember its original data and its unknown fields for `_collect_writes`."""
         data = self._attempt.reads[key]
         assert data is not None, "only an existing record is decoded"
         value = self._type.decode(key, data)

@@ -71,7 +71,7 @@ class Replicated(Generic[V]):
         self._type = record_type
         self._committer = Committer(client, self.path, self._on_changed)
         self._streams: list[_KeyChanges] = []
-        self._moved = new_event()
+        self._changed = new_event()
         """Set when the replica next changes, fails or is closed."""
         self._is_open = True
         self._is_in_function = False
@@ -177,7 +177,8 @@ class Replicated(Generic[V]):
                 if snapshot is not None:
                     return snapshot
         except OperationTimeout:
-            if self._committer.replica.answered_at <= deadline:
+            is_server_silent = self._committer.replica.answered_at <= deadline
+            if is_server_silent:
                 raise
             raise WaitTimeout(f"{self.path}: the replica is still loading the records after {timeout:g} s") from None
         raise WaitTimeout(f"{self.path}: the condition has not become true in {timeout:g} s")
@@ -196,7 +197,7 @@ class Replicated(Generic[V]):
                 return None
 
             with anyio.CancelScope(deadline=deadline):
-                await self._moved.wait()
+                await self._changed.wait()
             needs_sync = anyio.current_time() >= deadline or not self.is_live
 
     @scope_function
@@ -362,7 +363,7 @@ class Replicated(Generic[V]):
                 stored = self._records().get(key)
                 if stored is None or stored.mzxid > registration.deleted_mzxid:
                     return
-                await self._moved.wait()
+                await self._changed.wait()
 
     def __repr__(self) -> str:
         return f"<replica of {self.path}>"
@@ -381,7 +382,10 @@ class Replicated(Generic[V]):
             raise RuntimeError(f"{self.path}: the function of an update must use its draft, not the replica")
 
     def _run(self, context: Context, function: Callable[[Draft[V]], Any], view: View) -> Attempt:
-        """Run a function with the context variables of its caller, such as the precision of decimals."""
+        """Run a function with the context variables of its caller, such as the precision of decimals.
+
+        The attempt fails with `NodeExists` if it writes a registered key that another process has taken over.
+        """
         self._is_in_function = True
         try:
             attempt = context.run(run_attempt, function, self._client, self._type, view)
@@ -402,14 +406,14 @@ class Replicated(Generic[V]):
     def _on_changed(self, keys: Keys) -> None:
         for stream in self._streams:
             stream.add(keys)
-        self._moved.set()
-        self._moved = new_event()
+        self._changed.set()
+        self._changed = new_event()
 
     async def _follow(self) -> None:
         try:
             await self._committer.run()
         finally:
-            self._moved.set()
+            self._changed.set()
             for stream in self._streams:
                 stream.close()
 

@@ -48,11 +48,11 @@ class Moment:
         return None if stored is None else stored.data
 
     def parse_key(self, name: str) -> str | None:
-        """Return the key for the name of a child; None if the child is not a record."""
+        """Return the key for a child's name; None if the child is not a record. The first such child is logged."""
         key = unescape(name)
         if key is None and not self._has_warned:
             self._has_warned = True
-            message = "%s: ignoring the child %r, whose name is no encoded key; write %% as %%25"
+            message = "%s: ignoring the child %r, whose name is not an encoded key; write %% as %%25"
             log.warning(message, self._server_path, name)
         return key
 
@@ -65,7 +65,7 @@ class Moment:
         name = change.path[len(self._child_prefix) :]
         if "/" in name:  # a descendant of a record
             return None
-        if change.type != EventType.DATA_CHANGED:
+        if change.type != EventType.DATA_CHANGED:  # a child was created or deleted
             self.pzxid = change.zxid
         key = self.parse_key(name)
         if key is None:

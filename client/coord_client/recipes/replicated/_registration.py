@@ -38,7 +38,7 @@ class Registration:
         self._has_warned = False
 
     async def begin(self) -> None:
-        """Create the znode, replacing that of another session. Raises `NodeExists` for a persistent znode."""
+        """Create the znode, replacing another session's znode. Raises `NodeExists` for a persistent znode."""
         stat = None
         while True:
             # Delete and create in one transaction, so that the other session cannot recreate its znode in between.

@@ -116,7 +116,7 @@ class Replica:
         return self._reader.is_watching or self._reader.zxid >= zxid
 
     def unload(self) -> None:
-        """Stop following the changes. The next call of `catch_up` loads all records."""
+        """Stop following the changes. The next call to `catch_up` loads all records."""
         if self._reader is not None:
             self._reader.stop_watching()
         self._reader = None
@@ -147,13 +147,14 @@ class Replica:
     async def _reload(self) -> None:
         """Load all records, and start over until a load succeeds."""
         self.unload()
-        is_strict = True
+        needs_full_history = True
         for attempt in count():
             try:
-                await self._load(is_strict=is_strict)
+                await self._load(needs_full_history=needs_full_history)
                 return
             except _IncompleteHistory:
-                is_strict = False  # a record that stays hidden would make the history incomplete again and again
+                # A record that stays hidden would make the history incomplete again and again.
+                needs_full_history = False
             except (*_GAPS, SessionExpired) as error:
                 if attempt > 0:
                     log.warning("%s: loading the records again: %s", self._path, error)
@@ -166,13 +167,16 @@ class Replica:
         zxid: int,
         read: Request | None = None,
         *,
-        is_strict: bool = True,
+        needs_full_history: bool = True,
     ) -> None:
-        """Pass whole transactions to `apply`, at least up to `zxid`."""
+        """Read pages of changes, and pass whole transactions to `apply`, at least up to `zxid`.
+
+        `read` is the request for the first page, if it was sent ahead. Raises one of `_GAPS` if a new load is needed.
+        """
         while True:
             page = await reader.fetch(read)
             self.answered_at = anyio.current_time()
-            if page.is_partial and is_strict:
+            if page.is_partial and needs_full_history:
                 raise _IncompleteHistory
             while changes := reader.take_transaction():
                 apply(changes)
@@ -207,7 +211,7 @@ class Replica:
         if keys := _apply_to(self.moment, changes):
             self._on_changed(keys)
 
-    async def _load(self, *, is_strict: bool) -> None:
+    async def _load(self, *, needs_full_history: bool) -> None:
         """Replace `moment` with a newly loaded one. After one of `_GAPS` or `SessionExpired`, the caller must retry."""
         session = self._session
         moment = Moment(self._server_path)
@@ -216,13 +220,16 @@ class Replica:
         lineage = session.lineage
         await self._client.sync(self._path)
 
+        # After each page of records, replay the changes so far, so that all pages end up at the same moment.
         reader = TransactionReader(session, self._server_path, session.last_zxid, is_recursive=True)
         try:
             await self._read_metadata(moment)
             before: str | None = ""
             while before is not None:
                 before = await self._read_page(moment, before)
-                await self._follow(reader, partial(_apply_to, moment), session.last_zxid, is_strict=is_strict)
+                await self._follow(
+                    reader, partial(_apply_to, moment), session.last_zxid, needs_full_history=needs_full_history
+                )
             if session.lifetime.expiries != expiries:
                 raise SessionExpired  # a page may have come from a server that lagged behind
         except BaseException:

@@ -126,13 +126,13 @@ async def test_sdk_logs_in_if_kerberos_is_slower_than_an_attempt(
     server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Kerberos looks up the server's name for each login, which takes seconds if the first name server is down."""
-    begin = sasl._begin
+    begin = sasl._create_security_context
 
     def begin_slowly(service: str, host: str) -> tuple[Any, bytes]:
         time.sleep(2)
         return begin(service, host)
 
-    monkeypatch.setattr(sasl, "_begin", begin_slowly)
+    monkeypatch.setattr(sasl, "_create_security_context", begin_slowly)
     async with connect(server.address, auth=TICKET, session_timeout=2, connect_timeout=TEST_TIMEOUT):
         assert "Kerberos has no ticket yet" in caplog.text
 
