@@ -114,8 +114,11 @@ class Client(BaseClient):
         and not reentrant. See `coord_client.recipes.lock` for read/write locks and semaphores.
 
         If the lock is lost, for example in a network partition, the block is stopped, and the `with` statement raises
-        `LockLost`. Async code is cancelled before another client can get the lock. A thread cannot be cancelled: it
-        stops at its next blocking call to the client, or at `held.check()`.
+        `LockLost`. In a partition, async code is cancelled before another client can get the lock. A thread cannot be
+        cancelled: it stops at its next blocking call to the client, or at `held.check()`.
+
+        Protect important writes with the fencing token. A thread, a paused process, a blocked event loop or a holder
+        that an operator has revoked can still be running when the next holder begins.
 
         A `with` block has no grace period by default, so `stop_on_signals` interrupts it at once. To let it finish its
         current step, set `grace_period` longer than the slowest step, and end the block when `held.should_stop()`
@@ -128,7 +131,7 @@ class Client(BaseClient):
         - `permits`: maximum number of simultaneous holders, as in a semaphore. Clients that pass different numbers
           exclude each other.
         - `name`: the holder's name, as other clients see it. The default is the client's name.
-        - `timeout`: seconds to wait for the lock; 0 for a try-lock. The default, None, waits without a limit.
+        - `timeout`: seconds to wait for the lock; 0 for a try-lock. The default, None, waits until it is granted.
         - `max_hold`: seconds after which the lock is lost and freed, even if its holder hangs. `Held.renew` restarts
           this timer. The default, None, sets no limit.
         - `margin`: seconds before the lock's deadline at which the block is stopped, for work that takes time to stop.
@@ -146,7 +149,8 @@ class Client(BaseClient):
 
         - `ValueError`: `margin` is too long, or arguments contradict each other, such as `shared` and several permits.
         - `WaitTimeout`, from the `with` statement: another holder kept the lock until the timeout.
-        - `OperationTimeout`, from the `with` statement: no server answered until the timeout.
+        - `OperationTimeout`, from the `with` statement: no server answered in time. Even without a `timeout`, the first
+          answer must arrive within the client's `retry_timeout`.
         - `LockLost`, from the `with` statement: the lock was lost during the block.
         """
         return Lock(
@@ -186,7 +190,8 @@ class Client(BaseClient):
         Arguments:
 
         - `paths`: the locks' znodes. A repeated path is locked once.
-        - `timeout`: seconds to wait for all locks together; 0 for a try-lock. The default, None, waits without a limit.
+        - `timeout`: seconds to wait for all locks together; 0 for a try-lock. The default, None, waits until they
+          are granted.
         - `max_hold`: seconds after which a lock is lost and freed. Each lock has its own timer, which starts with the
           block. The default, None, sets no limit.
         - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
@@ -197,6 +202,7 @@ class Client(BaseClient):
         Raises:
 
         - `WaitTimeout`: another holder kept one of the locks until the timeout.
+        - `OperationTimeout`: no server answered in time, as for `lock`.
         - `LockLost`: any of the locks was lost during the block.
         """
         locks = [
@@ -232,13 +238,13 @@ class Client(BaseClient):
 
         - `path`: the election's znode. It is created if it does not exist.
         - `name`: the candidate's name, as other clients see it. The default is the client's name.
-        - `timeout`: seconds to wait for the leadership. The default, None, waits without a limit.
+        - `timeout`: seconds to wait for the leadership. The default, None, waits until this client is elected.
         - `grace_period`: seconds that the leader's work may continue in a graceful shutdown. The default, None, means
           0 s for a `with` block, and 20 s for a function passed to `run` or `running`.
         - `max_hold`, `margin`: the same as for `lock`.
         - `layout`: "kazoo" lets kazoo's `Election` take part, and "curator" lets Curator's `LeaderSelector` take part.
 
-        Returns an `Election`. Its `with` statement yields a `Leadership`.
+        Returns an `Election`. Its `with` statement yields a `Leadership`, and raises the same errors as a `lock`.
         """
         return Election(
             client=self,
@@ -282,8 +288,8 @@ class Client(BaseClient):
         Raises:
 
         - `WaitTimeout`: with `wait`, this worker got no period until the timeout.
-        - `OperationTimeout`: no server answered until the timeout. If this worker was just claiming a period, that
-          period is skipped.
+        - `OperationTimeout`: no server answered within `timeout` or the client's `retry_timeout`. If this worker was
+          just claiming a period, that period is skipped.
         - `LockLost`: the job's lock was lost during the block.
         """
         return once_per(self, path, interval, wait=wait, timeout=timeout, grace_period=grace_period)

@@ -203,7 +203,8 @@ class Grant:
 
         Raises:
 
-        - `LockLost`: the grant is lost or released.
+        - `LockLost`: the grant is lost or released. Inside the grant's block, async code is cancelled instead, and a
+          thread gets `ScopeEnded`.
         """
         require_seconds(seconds=seconds)
         with anyio.move_on_after(seconds):

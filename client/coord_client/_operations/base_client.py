@@ -544,7 +544,7 @@ class BaseClient:
             answer = await client.reads("linearizable").get("/app/config")
             print(answer.value.data, answer.age_ms)
 
-        The consistency levels are:
+        These reads require a coord server. The consistency levels are:
 
         - "session": the client sees its own writes, and never an older state than before. Plain reads do the same.
         - "any": the state that the server has. With `connect(read_only=True)`, the server needs no quorum.
@@ -554,8 +554,7 @@ class BaseClient:
         Arguments:
 
         - `consistency`: one of these levels; "session" by default.
-        - `max_age`: maximum age of the server's state, in seconds. The default accepts any age. Requires a coord
-          server.
+        - `max_age`: maximum age of the server's state, in seconds. The default accepts any age.
 
         Returns a `coord_client.reads.Reads` with the methods `get`, `exists` and `get_children`.
         """
