@@ -281,6 +281,13 @@ class Grant:
         return ends_at
 
     @property
+    def _remaining_grace_period(self) -> float:
+        """Seconds that are left of the grace period; all of it until a graceful shutdown begins."""
+        if self._grace_ends_at == inf:
+            return self._grace_period
+        return max(self._grace_ends_at - self._now(), 0.0)
+
+    @property
     def _next_transition_at(self) -> float:
         """Time of the next transition, unless the grant is extended."""
         is_in_grace_period = self._stop_cancels_work and not self._life.is_cancelled_by_stop

@@ -146,9 +146,9 @@ class Grants:
 
     @property
     def max_shutdown_time(self) -> float:
-        """Seconds that a stop may take from now on: the longest grace period, the cleanup, and the release."""
-        max_grace_period = max((grant._grace_period for grant in self.held), default=0)
-        return max_grace_period + CLEANUP_AFTER_STOP + RELEASE_TIME
+        """Seconds that a stop may take from now on: the rest of the grace periods, the cleanup, and the release."""
+        max_remaining = max((grant._remaining_grace_period for grant in self.held), default=0)
+        return max_remaining + CLEANUP_AFTER_STOP + RELEASE_TIME
 
     @property
     def are_all_tasks_cancelled(self) -> bool:

@@ -1,6 +1,7 @@
 """Details of planned stops, in virtual time. `tests/client/test_planned_stops.py` has the table of all grants."""
 
 import asyncio
+import signal
 import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
@@ -26,6 +27,7 @@ from coord_client import (
     connect,
 )
 from coord_client._connecting import open_client
+from coord_client._signals import Shutdown
 from coord_protocol.address import Address
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
@@ -75,6 +77,26 @@ async def test_default_grace_period_ends_the_worker_within_30_seconds() -> None:
     assert 20 <= anyio.current_time() - stopped_at < 27
     async with client_of(server) as client, client.queue("/jobs").take(timeout=0) as item:
         assert item.attempt == 2
+
+
+@on_both_backends
+async def test_close_after_a_signal_gives_a_hung_job_no_second_grace_period() -> None:
+    async def hang() -> None:
+        with pytest.raises(LockLost):
+            async with client.queue("/jobs").take():
+                await anyio.sleep(3600)
+
+    interrupted = anyio.Event()
+    async with anyio.create_task_group() as tasks, client_of(InlineServer()) as client:
+        await client.queue("/jobs").put(b"")
+        tasks.start_soon(hang)
+        await anyio.sleep(1)
+
+        signalled_at = anyio.current_time()
+        Shutdown([client], interrupted.set).on_signal(signal.SIGTERM)
+        await interrupted.wait()
+
+    assert 20 <= anyio.current_time() - signalled_at < 28
 
 
 @on_both_backends
