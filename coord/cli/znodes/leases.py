@@ -27,15 +27,17 @@ _MAX_ID: Final = 2**63 - 1
 def parse_id(text: str) -> int:
     """Parse the id of a lease or session, in hexadecimal as commands and logs print it, or in decimal.
 
-    The id of a session that was imported from ZooKeeper may be negative.
+    The id of a session that was imported from ZooKeeper may be negative, and is then printed as an unsigned number.
 
-    >>> parse_id("0x1A"), parse_id("26"), parse_id("-0x1a")
-    (26, 26, -26)
+    >>> parse_id("0x1A"), parse_id("26"), parse_id("-0x1a"), parse_id(format_id(-26))
+    (26, 26, -26, -26)
     """
     try:
         number = int(text, 16 if text.lower().startswith(("0x", "-0x")) else 10)
     except ValueError:
         number = 0  # rejected below
+    if _MAX_ID < number < 2**64:
+        number -= 2**64
     if not 0 < abs(number) <= _MAX_ID:
         raise ValueError(f"{text!r} is not an id: expected a hexadecimal number like 0x1a2b, or a decimal one")
     return number
