@@ -59,13 +59,13 @@ def _verify_files(paths: tuple[Path, ...]) -> None:
 
     are_all_intact = True
     for path in paths:
-        with progress_bar("checking"):
-            try:
+        try:
+            with progress_bar("checking"):
                 summary = verify_path(path)
-            except DATA_ERRORS as error:
-                are_all_intact = False
-                print_lines([f"{path}: {error}"])
-            else:
-                print_lines([f"{path}: intact, {summary}"])
+        except DATA_ERRORS as error:
+            are_all_intact = False
+            print_lines([f"{path}: {error}"])
+        else:
+            print_lines([f"{path}: intact, {summary}"])
     if not are_all_intact:
         raise Failure("at least one path is damaged, or could not be checked", ExitCode.NO)

@@ -403,7 +403,8 @@ async def _show_progress(client: Client) -> ServerStatus:
 
             progress = _format_progress(status)
             spinner.update(Text(progress))
-            if not console.is_terminal and trio.current_time() >= next_report_at:  # only a terminal shows the spinner
+            has_spinner = console.is_interactive
+            if not has_spinner and trio.current_time() >= next_report_at:
                 next_report_at += WAIT_REPORT_INTERVAL
                 click.echo(f"waiting: {progress}", err=True)
             await trio.sleep(POLL_INTERVAL)
