@@ -92,6 +92,7 @@ def reserve(file: int, size: int) -> None:
                 raise
         else:
             return
+
     zeros = bytes(ZEROS_BYTES)
     written = 0
     while written < size:
@@ -118,21 +119,27 @@ def read_birth(path: str) -> int:
 
 
 def _creation_time(path: str) -> int | None:
+    """Return the creation time in ns, from statx(2); None if the system or the file system does not provide it."""
+    if _statx is None:
+        return None
+
     result = ctypes.create_string_buffer(_STATX_RESULT.size)
-    if _statx is None or _is_unsupported(
-        _statx(_AT_FDCWD, os.fsencode(path), _AT_SYMLINK_NOFOLLOW, _STATX_BTIME, result), path
-    ):
+    status = _statx(_AT_FDCWD, os.fsencode(path), _AT_SYMLINK_NOFOLLOW, _STATX_BTIME, result)
+    if _is_unsupported(status, path):
         return None
     mask, seconds, nanoseconds = _STATX_RESULT.unpack(result.raw)
     return int(seconds * 10**9 + nanoseconds) if mask & _STATX_BTIME and seconds else None
 
 
 def _file_handle(path: str) -> int | None:
+    """Return the handle from name_to_handle_at(2) as a number; None if the system does not provide one."""
+    if _name_to_handle_at is None:
+        return None
+
     result = ctypes.create_string_buffer(_FILE_HANDLE.pack(_MAX_HANDLE_BYTES, b""), _FILE_HANDLE.size)
     mount = ctypes.byref(ctypes.c_int())
-    if _name_to_handle_at is None or _is_unsupported(
-        _name_to_handle_at(_AT_FDCWD, os.fsencode(path), result, mount, 0), path, errno.EOVERFLOW
-    ):
+    status = _name_to_handle_at(_AT_FDCWD, os.fsencode(path), result, mount, 0)
+    if _is_unsupported(status, path, errno.EOVERFLOW):
         return None
     length, handle = _FILE_HANDLE.unpack(result.raw)
     return int.from_bytes(handle[:length])
@@ -161,7 +168,7 @@ def rename_to_new(old: Path, new: Path) -> None:
     On a file system without hard links, a file that another process creates at the same moment can be replaced.
     """
     try:
-        os.link(old, new)
+        os.link(old, new)  # unlike a rename, this fails if `new` exists
     except OSError as error:
         if error.errno not in _UNSUPPORTED:
             raise
@@ -182,7 +189,7 @@ def try_to_lock(file: int) -> bool:
 
 
 def lock_holder(file: int) -> int | None:
-    """Return the id of the process that has locked the file with flock; None if the kernel does not tell."""
+    """Return the id of the process that has locked the file with flock; None if the kernel does not report it."""
     with suppress(OSError), open("/proc/locks") as locks:
         for line in locks:  # 1: FLOCK ADVISORY WRITE <process> <device>:<inode> 0 EOF
             fields = line.split()
@@ -192,8 +199,11 @@ def lock_holder(file: int) -> int | None:
 
 
 def has_writer(path: Path) -> bool:
-    """Return whether any process has the file open for writing, also in another container; False if the kernel does not
-    tell. Linux tells only the file's owner and root: it refuses a read lease for such a file (fcntl(2))."""
+    """Return whether any process, even in another container, has the file open for writing; False if unknown.
+
+    The test is to request a read lease, which Linux refuses for such a file (fcntl(2)). It works only for the file's
+    owner and for root.
+    """
     set_lease = getattr(fcntl, "F_SETLEASE", None)
     set_signal = getattr(fcntl, "F_SETSIG", None)
 
@@ -202,7 +212,8 @@ def has_writer(path: Path) -> bool:
         return False
     try:
         with path.open("rb") as file:  # closing the file ends the lease
-            fcntl.fcntl(file, set_signal, signal.SIGURG)  # ignored; by default, a new writer would end this process
+            # A new writer would send us SIGIO, which ends the process. Ask for SIGURG, which is ignored.
+            fcntl.fcntl(file, set_signal, signal.SIGURG)
             fcntl.fcntl(file, set_lease, fcntl.F_RDLCK)
     except OSError as error:
         return error.errno == errno.EAGAIN
@@ -210,17 +221,20 @@ def has_writer(path: Path) -> bool:
 
 
 def find_file_system(place: Path) -> str | None:
-    """Return the type of the file system that contains `place`, such as "ext4"; None if the kernel does not tell."""
+    """Return the type of the file system that contains `place`, such as "ext4"; None if it is unknown."""
     try:
         mounts = Path("/proc/self/mounts").read_text().splitlines()
     except OSError:
         return None
+
     resolved = place.resolve()
-    found: tuple[int, str] | None = None
+    file_system = None
+    max_depth = 0
     for mount in mounts:
         _, point, kind, *_ = mount.split()
-        mounted = Path(point.replace("\\040", " "))
-        # If a path has several mounts, the last mount is visible.
-        if resolved.is_relative_to(mounted) and (found is None or len(mounted.parts) >= found[0]):
-            found = len(mounted.parts), kind
-    return found[1] if found is not None else None
+        mount_point = Path(point.replace("\\040", " "))
+        # The deepest mount point wins. Of several mounts at the same point, the last one is visible.
+        if resolved.is_relative_to(mount_point) and len(mount_point.parts) >= max_depth:
+            file_system = kind
+            max_depth = len(mount_point.parts)
+    return file_system

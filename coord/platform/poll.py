@@ -119,11 +119,14 @@ class PortablePoller:
     modify = register
 
     def unregister(self, what: HasFileno, /) -> None:
-        del (self._inner if isinstance(what, PortablePoller) else self._wanted)[what.fileno()]
+        if isinstance(what, PortablePoller):
+            del self._inner[what.fileno()]
+        else:
+            del self._wanted[what.fileno()]
         self._interrupt()
 
     def poll(self, seconds: float, /) -> list[tuple[int, int]]:
-        ready = dict(self._list_descriptors().poll(seconds * 1000))
+        ready = dict(self._build_poll_object().poll(seconds * 1000))
         own = [(file, events) for file, events in ready.items() if file in self._wanted]
         return own + [(file, READ) for file, inner in self._inner.items() if inner._has_any(ready)]
 
@@ -132,8 +135,8 @@ class PortablePoller:
 
         poll(2) has no descriptor for which trio could wait, so the call runs in a thread.
         """
-        descriptors = self._list_descriptors()
-        for poller in self._with_inner():
+        descriptors = self._build_poll_object()
+        for poller in self._self_and_inner_pollers():
             poller._forget_interruption()
             descriptors.register(poller._interruption, READ)
 
@@ -157,17 +160,17 @@ class PortablePoller:
     def close(self) -> None:
         self._interruption.close()
 
-    def _with_inner(self) -> Iterator["PortablePoller"]:
+    def _self_and_inner_pollers(self) -> Iterator["PortablePoller"]:
         yield self
         for inner in self._inner.values():
-            yield from inner._with_inner()
+            yield from inner._self_and_inner_pollers()
 
     def _has_any(self, files: dict[int, int]) -> bool:
-        return any(file in poller._wanted for poller in self._with_inner() for file in files)
+        return any(file in poller._wanted for poller in self._self_and_inner_pollers() for file in files)
 
-    def _list_descriptors(self) -> "select.poll":
+    def _build_poll_object(self) -> "select.poll":
         descriptors = select.poll()
-        for poller in self._with_inner():
+        for poller in self._self_and_inner_pollers():
             for file, events in poller._wanted.items():
                 descriptors.register(file, events)
         return descriptors

@@ -32,11 +32,11 @@ _ending_signals: Final[list[int]] = []
 
 
 class StreamFailed(Exception):
-    """stdin or stdout has failed. It is no `OSError`, which commands catch for their own files and sockets."""
+    """stdin or stdout has failed. It is not an `OSError`, which commands catch for their own files and sockets."""
 
 
 class _Stream(io.RawIOBase):
-    """A standard stream without a buffer. It waits also if another process has made the descriptor non-blocking."""
+    """A standard stream without a buffer. It blocks even if another process has made the descriptor non-blocking."""
 
     def __init__(self, descriptor: int, name: str) -> None:
         self._descriptor = descriptor
@@ -79,7 +79,7 @@ class _Stream(io.RawIOBase):
                 self._fail(error)
         return len(data)
 
-    def confirm(self) -> None:
+    def collect_close_error(self) -> None:
         """Ask for the errors that NFS reports only when a descriptor is closed."""
         try:
             os.close(os.dup(self._descriptor))
@@ -87,6 +87,7 @@ class _Stream(io.RawIOBase):
             self.error = self.error or error
 
     def _fail(self, error: OSError) -> None:
+        """Record the error, and raise `StreamFailed` unless this is stderr, whose failure must not end the program."""
         self.error = error
         if self.name != "stderr":
             raise StreamFailed(self.name) from error
@@ -129,13 +130,16 @@ def _replace_streams() -> list[_Stream]:
             # The descriptor is closed, so the next socket would get its number, and with it the program's output. The
             # placeholder is opened for the wrong direction, so that its use fails.
             os.open(os.devnull, os.O_WRONLY if name == "stdin" else os.O_RDONLY)
+
         stream: Any = _Stream(descriptor, name)
         if not IS_UNIX and original is not None and stream.isatty():
             # Python's own stream shows Unicode on a console with any code page. NUL counts as a terminal too.
             original.reconfigure(errors="backslashreplace")
             continue
+
         # Znode names are UTF-8, and a pipe or a file gets them unchanged. A terminal needs the locale's encoding.
-        encoding, errors = (original.encoding, "backslashreplace") if stream.isatty() else ("utf-8", "surrogateescape")
+        encoding = original.encoding if stream.isatty() else "utf-8"
+        errors = "backslashreplace" if stream.isatty() else "surrogateescape"
         if name == "stdin":
             sys.stdin = io.TextIOWrapper(io.BufferedReader(stream), encoding, "surrogateescape")
         else:
@@ -146,12 +150,14 @@ def _replace_streams() -> list[_Stream]:
 
 
 def _exit_if_incomplete(streams: list[_Stream]) -> None:
+    """Exit if an ending signal has arrived, or if stdin or stdout has failed. Otherwise return."""
     if _ending_signals:
         _exit_interrupted()
     for stream in streams:
-        stream.confirm()
+        stream.collect_close_error()
         if stream.error is None:
             continue
+
         # The reader, such as `head`, wants no more.
         if IS_UNIX and stream.error.errno == errno.EPIPE:
             _exit_by_signal(signal.SIGPIPE)
@@ -166,7 +172,7 @@ def _exit_with_error(name: object, error: OSError) -> NoReturn:
 
 
 def interrupt(number: int) -> NoReturn:
-    """Unwind the program because of this signal. Call this after an own handler has received the signal."""
+    """Unwind the program because of this signal. Call this after a command's own handler has received the signal."""
     if number != signal.SIGINT:
         _ending_signals.append(number)
     raise KeyboardInterrupt
@@ -207,6 +213,7 @@ def is_interruption(error: BaseException | None) -> bool:
 
 
 def _on_signal(number: int, frame: FrameType | None) -> None:
+    """Record SIGTERM or SIGHUP, and unwind the program as Ctrl-C would."""
     if _ending_signals:
         return  # timeout(1) and a closing terminal send their signal twice, and the cleanup must go on
     _ending_signals.append(number)

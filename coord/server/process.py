@@ -43,6 +43,8 @@ def _notify(state: bytes) -> None:
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
             sock.settimeout(NOTIFY_TIMEOUT)
+
+            # A leading "@" stands for the null byte of an abstract socket address.
             sock.connect("\0" + address[1:] if address.startswith("@") else address)
             sock.send(state)
     except OSError as error:

@@ -98,27 +98,28 @@ class StatisticsCollector:
 
     def on_ended(self, ended: EndedLease) -> None:
         """Count a session or lease if it has expired."""
-        self._expired[ended.lease.kind] += ended.how is EndReason.EXPIRED
+        if ended.how is EndReason.EXPIRED:
+            self._expired[ended.lease.kind] += 1
 
     def collect(self) -> Statistics:
         replica = self._replica
         machine = replica.machine
         status = self.cache.get("status", self._replica.status)
-        mode = _mode(status, replica)
+        mode = _determine_mode(status, replica)
         return Statistics(
             status=status,
             baseline=self._baseline,
-            configuration=partial(_configuration, self._settings, self._directory, mode),
+            configuration=partial(_collect_conf_values, self._settings, self._directory, mode),
             mode=mode,
             leading=_collect_leader_statistics(replica),
             membership=(machine.znodes[CONFIG_PATH].data or b"").decode(),
-            clients=_clients(replica, self._hub.clients),
+            clients=_collect_clients(replica, self._hub.clients),
             resources=Resources(
                 approximate_data_size=machine.tree.data_bytes,
                 open_file_descriptors=open_file_descriptors,
                 max_file_descriptors=max_file_descriptors(),
             ),
-            totals=self._totals(),
+            totals=self._collect_totals(),
             health=Health(
                 why_not_ready=why_not_ready(replica),
                 is_audit_failing=self._audit is not None and self._audit.is_failing,
@@ -142,7 +143,7 @@ class StatisticsCollector:
         self._replica.frontend.connections.reset_counters()
         self.cache.clear()
 
-    def _totals(self) -> Totals:
+    def _collect_totals(self) -> Totals:
         replica = self._replica
         leader_searches = self._elections.count
         if self._searching_since is not None:
@@ -177,6 +178,7 @@ def why_not_ready(replica: Replica) -> str:
         if replica.raft.is_founding:
             return "no leader is known, and this member has no data; check that all members run and reach each other"
         return "no leader is known; check that a majority of the members run and reach each other"
+
     # A server announces itself through the log. When that command is applied, the server has also applied all entries
     # from before its start.
     if not replica.context.command_queue.applied or replica.context.installation.is_under_way:
@@ -188,18 +190,18 @@ def why_not_ready(replica: Replica) -> str:
     return ""
 
 
-def _configuration(settings: Settings, directory: str, mode: Mode | None) -> dict[str, object]:
+def _collect_conf_values(settings: Settings, directory: str, mode: Mode | None) -> dict[str, object]:
     """Return the values of `conf`. `directory` is "" if the server's files are in memory."""
     timing = settings.timing
-    members_at = settings.listens_to_members
-    snapshots = directory and os.path.join(directory, SNAPSHOTS_NAME)
+    peer_address = settings.peer_bind_address
+    snapshots = os.path.join(directory, SNAPSHOTS_NAME) if directory else ""
     values: dict[str, object] = {
         "clientPort": settings.client.port,
         "secureClientPort": -1 if settings.tls.client is None else settings.tls.client.port,
         "dataDir": snapshots,
-        "dataDirSize": _bytes_in(snapshots),
+        "dataDirSize": _measure_directory(snapshots),
         "dataLogDir": directory,
-        "dataLogSize": _bytes_in(directory),
+        "dataLogSize": _measure_directory(directory),
         "tickTime": _ms(timing.tick),
         "maxClientCnxns": settings.limits.max_connections_per_address,
         "minSessionTimeout": _ms(timing.min_session),
@@ -209,7 +211,8 @@ def _configuration(settings: Settings, directory: str, mode: Mode | None) -> dic
     }
     if mode is Mode.STANDALONE:
         return values
-    peer_port = 0 if members_at is None else members_at.port
+
+    peer_port = 0 if peer_address is None else peer_address.port
     return values | {
         "initLimit": round(timing.member_change_timeout / timing.tick),
         "syncLimit": round(timing.election / timing.tick),
@@ -220,7 +223,7 @@ def _configuration(settings: Settings, directory: str, mode: Mode | None) -> dic
     }
 
 
-def _bytes_in(directory: str) -> int:
+def _measure_directory(directory: str) -> int:
     """Return the total size of the files in a directory, without subdirectories. Unreadable files count as empty."""
     size = 0
     with suppress(OSError), os.scandir(directory) as entries:
@@ -230,9 +233,10 @@ def _bytes_in(directory: str) -> int:
     return size
 
 
-def _mode(status: ServerStatus, replica: Replica) -> Mode | None:
+def _determine_mode(status: ServerStatus, replica: Replica) -> Mode | None:
     """Return the server's role in ZooKeeper's terms; None if the server serves no clients."""
-    if status.leader is None or not replica.machine.members.membership.index:  # handshakes wait for both
+    has_recorded_members = replica.machine.members.membership.index > 0
+    if status.leader is None or not has_recorded_members:  # a client's handshake waits for both
         return Mode.READ_ONLY if replica.frontend.read_only.is_on else None
     if list(status.members) == [status.member]:
         return Mode.STANDALONE
@@ -255,27 +259,27 @@ def _collect_leader_statistics(replica: Replica) -> LeaderStatistics | None:
     )
 
 
-def _clients(replica: Replica, sockets: ClientSockets) -> ClientStatistics:
+def _collect_clients(replica: Replica, sockets: ClientSockets) -> ClientStatistics:
     machine = replica.machine
     return ClientStatistics(
         connection_count=sockets.admission.count,
-        connections=_connections(replica.frontend, sockets, replica.context.clock.wall_ms),
-        sessions=_sessions(replica),
+        connections=_list_connections(replica.frontend, sockets, replica.context.clock.wall_ms),
+        sessions=_list_sessions(replica),
         ephemeral_paths=((lease.id, path) for lease in machine.leases.table.values() for path in lease.znodes),
         count_watches=replica.frontend.watches.count,
-        watched_paths=_watched_paths(replica.frontend),
+        watched_paths=_list_watched_paths(replica.frontend),
         anonymous=Viewer(machine.znodes),
     )
 
 
-def _sessions(replica: Replica) -> Iterator[SessionStatistics]:
+def _list_sessions(replica: Replica) -> Iterator[SessionStatistics]:
     machine = replica.machine
     for lease in machine.leases.after(0, "session"):
         expires_ms = replica.context.clock.wall_ms + lease.deadline_ms - machine.clock_ms
         yield SessionStatistics(id=lease.id, timeout_ms=lease.ttl_ms, expires_ms=expires_ms)
 
 
-def _watched_paths(frontend: Frontend) -> Iterator[tuple[int, str]]:
+def _list_watched_paths(frontend: Frontend) -> Iterator[tuple[int, str]]:
     """Yield the watches of all clients as pairs of session id and path."""
     for watcher in frontend.watches.connections:
         connection = frontend.connections.table.get(watcher)  # type: ignore[call-overload]
@@ -284,7 +288,7 @@ def _watched_paths(frontend: Frontend) -> Iterator[tuple[int, str]]:
                 yield connection.caller.session, path
 
 
-def _connections(frontend: Frontend, sockets: ClientSockets, wall_ms: int) -> Iterator[ConnectionStatistics]:
+def _list_connections(frontend: Frontend, sockets: ClientSockets, wall_ms: int) -> Iterator[ConnectionStatistics]:
     """Yield the statistics of all client connections. `wall_ms` is the current wall-clock time."""
     started_ms = wall_ms - _ms(frontend.now)  # wall-clock time at which the connections' monotonic clock read 0
     for client in sockets:
@@ -293,10 +297,11 @@ def _connections(frontend: Frontend, sockets: ClientSockets, wall_ms: int) -> It
         if connection is None:  # the first request is incomplete, or is the four-letter word that asks for this list
             yield ConnectionStatistics(address=address, received=1, expires_ms=wall_ms + _ms(IDLE_TIMEOUT))
         else:
-            yield _connection(connection, address, started_ms)
+            yield _describe_connection(connection, address, started_ms)
 
 
-def _connection(connection: Connection, address: str, started_ms: int) -> ConnectionStatistics:
+def _describe_connection(connection: Connection, address: str, started_ms: int) -> ConnectionStatistics:
+    """Return a connection's statistics. `started_ms` is the wall-clock time at which the monotonic clock read 0."""
     heard_ms = started_ms + _ms(
         max(connection.liveness.touched_at, connection.liveness.covered_at, connection.opened_at)
     )

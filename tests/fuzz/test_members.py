@@ -30,7 +30,7 @@ from coord_protocol.frames import frame
 from tests.certificates import Authority
 from tests.fuzz.damage import NOISE, cut_up, damaged
 from tests.server.peers.frames import checked
-from tests.server.peers.handshakes import ONE, TWO, accepting, dialling, handshake_state
+from tests.server.peers.handshakes import ONE, TWO, handshake_state, read_acceptor_hello, read_dialler_hello
 from tests.server.peers.recording_hub import Hub
 from tests.server.peers.strategies import TALK
 
@@ -76,8 +76,8 @@ def outcome(steps: Steps, stream: bytes) -> LinkHello | LinkRefused | None:
 def test_any_handshake_is_accepted_refused_or_waited_for(stream: bytes) -> None:
     """Tested for both sides. An accepted peer is another member that asked for this one."""
     for result in (
-        outcome(accepting(handshake_state(ONE)), stream),
-        outcome(dialling(handshake_state(ONE), TWO), stream),
+        outcome(read_dialler_hello(handshake_state(ONE)), stream),
+        outcome(read_acceptor_hello(handshake_state(ONE), TWO), stream),
     ):
         if isinstance(result, LinkHello):
             assert result.sender != ONE

@@ -6,7 +6,7 @@ from typing import Final
 UNITS: Final = {"us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
 """Seconds in each unit."""
 
-LONGEST: Final = 100 * 365 * UNITS["d"]  # longer durations overflow timers, and fields in milliseconds
+MAX_DURATION: Final = 100 * 365 * UNITS["d"]  # longer durations overflow timers, and fields in milliseconds
 
 EXPECTED_DURATION: Final = "a number of seconds, or a duration such as 500ms, 30s, 5m, 1h30m or 7d"
 
@@ -15,7 +15,7 @@ _PART: Final = re.compile(rf"({_NUMBER}) ?({'|'.join(sorted(UNITS, key=len, reve
 
 
 def parse_duration(value: object) -> float:
-    """Return the seconds of a number, or of a text with units. Raises `ValueError`, also for negative values and NaN.
+    """Convert a number, or a string with units, to seconds. Raises `ValueError`, also for negative values and NaN.
 
     >>> parse_duration("500ms"), parse_duration("1h30m"), parse_duration("2.5"), parse_duration(3)
     (0.5, 5400.0, 2.5, 3.0)
@@ -23,10 +23,11 @@ def parse_duration(value: object) -> float:
     text = str(value).strip()
     if re.fullmatch(_NUMBER, text):
         seconds = float(text)
-    elif text and not _PART.sub("", text):
+    elif text and not _PART.sub("", text):  # the text consists only of parts such as "1h" and "30m"
         seconds = round(sum(float(number) * UNITS[unit] for number, unit in _PART.findall(text)), 9)
     else:
         raise ValueError(f"{value!r}: expected {EXPECTED_DURATION}")
-    if seconds > LONGEST:
+
+    if seconds > MAX_DURATION:
         raise ValueError(f"{value!r}: expected at most 100 years")
     return seconds

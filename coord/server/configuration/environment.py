@@ -18,7 +18,7 @@ from coord.server.configuration.sizes import parse_size
 log = logging.getLogger("coord.server")
 
 SWITCHES: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
-SIMILAR: Final = 0.9  # difflib's similarity above which a name counts as misspelled: about one letter in ten differs
+MIN_SIMILARITY: Final = 0.9  # difflib's ratio above which a name counts as misspelled: one letter in ten differs
 
 VARIABLES: Final = {key.variable: key.name for key in KEYS.values()}
 """Dotted key of the setting for each variable."""
@@ -63,8 +63,13 @@ def warn_of_misspelled(names: Iterable[str]) -> None:
     """Log a warning for each unknown COORD_ variable that resembles a setting. Other unknown variables are normal,
     because clients and Kubernetes use the same prefix."""
     for name in names:
-        if name.startswith("COORD_") and name not in VARIABLES:
-            suffix = "." + name.removeprefix("COORD_").lower()
-            with_table = [known for known, key in VARIABLES.items() if key.endswith(suffix)]
-            if similar := with_table or get_close_matches(name, VARIABLES, 1, SIMILAR):
-                log.warning("%s is not a setting, and is ignored: did you mean %s?", name, " or ".join(similar))
+        if not name.startswith("COORD_") or name in VARIABLES:
+            continue
+
+        # The name may only lack its table, as in COORD_ELECTION for COORD_TIMING_ELECTION.
+        suffix = "." + name.removeprefix("COORD_").lower()
+        suggestions = [variable for variable, key in VARIABLES.items() if key.endswith(suffix)]
+        if not suggestions:
+            suggestions = get_close_matches(name, VARIABLES, n=1, cutoff=MIN_SIMILARITY)
+        if suggestions:
+            log.warning("%s is not a setting, and is ignored: did you mean %s?", name, " or ".join(suggestions))

@@ -45,7 +45,7 @@ class Key:
 
     @property
     def flag(self) -> str | None:
-        """Option of `coord serve`; None for a secret."""
+        """Option of `coord serve`, such as `--election` for `timing.election`; None for a secret, which has no flag."""
         name = re.sub(r"^(timing|limits)\.", "", self.name).replace("snapshots.", "snapshot-")
         return None if self.info.is_secret else "--" + re.sub(r"[._]", "-", name)
 
@@ -59,15 +59,15 @@ class Key:
         return "" if self.default in (None, {}) else str(self.default)
 
 
-def _keys(table: Any, prefix: str = "") -> Iterator[Key]:
+def _walk_settings(table: Any, prefix: str = "") -> Iterator[Key]:
     """Yield the settings of a table and its subtables, with the table's values as defaults."""
     for field in fields(table):
         value = getattr(table, field.name)
         if is_dataclass(field.type):
-            yield from _keys(value, f"{field.name}.")
+            yield from _walk_settings(value, f"{field.name}.")
         else:
             yield Key(prefix + field.name, field.type, value, field.metadata[SettingInfo])
 
 
-KEYS: Final = {key.name: key for key in _keys(Settings())}
+KEYS: Final = {key.name: key for key in _walk_settings(Settings())}
 """All settings by dotted key."""

@@ -57,12 +57,14 @@ def load_settings(path: Path | None, flags: Mapping[str, Any], default_id: int |
         except (tomli.TOMLDecodeError, UnicodeDecodeError) as error:
             raise ConfigError(f"{path}: not TOML: {error}; correct the file") from error
         _resolve_paths(raw, path.absolute().parent)
+
     for dotted, value in flags.items():
         if value is not None:
             table, key = _locate_setting(dotted, raw)
             table[key] = value
     if default_id is not None:
         raw.setdefault("id", default_id)
+
     settings = _structure(Settings, raw, "")
     if settings.super_digest_file is not None:
         settings = replace(settings, super_digest=_read_digest(settings.super_digest_file, settings.super_digest))
@@ -71,7 +73,10 @@ def load_settings(path: Path | None, flags: Mapping[str, Any], default_id: int |
 
 
 def _resolve_paths(raw: dict[str, Any], folder: Path) -> None:
-    """Let the relative paths of a file begin at its folder, so that the server can start in any working directory."""
+    """Resolve the configuration file's relative paths against its `folder`, in place.
+
+    This lets the server start in any working directory.
+    """
     if folder in (Path("/dev"), Path("/dev/fd")):
         return  # /dev/stdin and pipes have no folder, and data in /dev would be lost at the next boot
     for dotted, setting in KEYS.items():
@@ -82,7 +87,7 @@ def _resolve_paths(raw: dict[str, Any], folder: Path) -> None:
 
 
 def _locate_setting(dotted: str, raw: dict[str, Any]) -> tuple[dict[str, Any], str]:
-    """Return the table in `raw` that holds a setting, and the setting's key in it."""
+    """Return the table in `raw` that holds a setting, and the setting's key in it. Creates a missing table."""
     name, _, key = dotted.rpartition(".")
     table = raw.setdefault(name, {}) if name else raw
     if not isinstance(table, dict):
@@ -115,82 +120,89 @@ EXPECTED_VALUES: dict[Any, str] = {
 def _structure(kind: type[Settings], raw: Mapping[str, Any], prefix: str) -> Settings:
     """Convert raw values to settings, with strict types. Raises `ConfigError` with one line for each invalid key."""
     converter = cattrs.Converter(forbid_extra_keys=True, detailed_validation=True)
-    converter.register_structure_hook(Address, lambda value, _: Address.parse(_text(value), min_port=0))
-    converter.register_structure_hook(int, lambda value, _: _number(value, int))
-    converter.register_structure_hook(float, lambda value, _: _number(value, float))
+    converter.register_structure_hook(Address, lambda value, _: Address.parse(_require_text(value), min_port=0))
+    converter.register_structure_hook(int, lambda value, _: _require_number(value, int))
+    converter.register_structure_hook(float, lambda value, _: _require_number(value, float))
     converter.register_structure_hook_func(
         lambda annotation: annotation == Seconds, lambda value, _: parse_duration(value)
     )
     converter.register_structure_hook_func(lambda annotation: annotation == Bytes, lambda value, _: parse_size(value))
-    converter.register_structure_hook(bool, lambda value, _: _switch(value))
-    converter.register_structure_hook(str, lambda value, _: _text(value))
-    converter.register_structure_hook(Path, lambda value, _: Path(_text(value)))
+    converter.register_structure_hook(bool, lambda value, _: _require_bool(value))
+    converter.register_structure_hook(str, lambda value, _: _require_text(value))
+    converter.register_structure_hook(Path, lambda value, _: Path(_require_text(value)))
     converter.register_structure_hook_func(
         lambda annotation: annotation == Mapping[int, Address],
         lambda value, _: {
-            _number(key, int, text=True): Address.parse(_text(item)) for key, item in _table(value).items()
+            _require_number(key, int, allows_text=True): Address.parse(_require_text(item))
+            for key, item in _require_table(value).items()
         },
     )
     converter.register_structure_hook_func(
         lambda annotation: annotation == Sequence[str],
-        lambda value, _: [_text(item) for item in _list(value)],
+        lambda value, _: [_require_text(item) for item in _require_list(value)],
     )
+
     try:
         return converter.structure(raw, kind)
     except cattrs.ClassValidationError as group:
-        raise ConfigError("\n".join(_explain(group, kind, raw, prefix))) from None
+        raise ConfigError("\n".join(_describe_errors(group, kind, raw, prefix))) from None
 
 
-def _explain(group: cattrs.ClassValidationError, kind: Any, raw: Any, prefix: str) -> list[str]:
+def _describe_errors(group: cattrs.ClassValidationError, kind: Any, raw: Any, prefix: str) -> list[str]:
     """Return one message for each leaf of cattrs' error tree."""
     types = {item.name: item.type for item in fields(kind)} if is_dataclass(kind) else {}
-    sentences = []
+    messages = []
     for error in group.exceptions:
         if isinstance(error, ForbiddenExtraKeysError):
             known = ", ".join(types)
-            sentences += [f"{prefix}{key}: no such key; expected one of {known}" for key in sorted(error.extra_fields)]
+            messages += [f"{prefix}{key}: no such key; expected one of {known}" for key in sorted(error.extra_fields)]
             continue
+
+        # cattrs attaches the name of the invalid field to the error, as a note.
         notes: list[Any] = getattr(error, "__notes__", [])
         names = [note.name for note in notes if isinstance(note, cattrs.AttributeValidationNote)]
         name = names[0] if names else "?"
         value = raw.get(name) if isinstance(raw, Mapping) else raw
+
         if isinstance(error, cattrs.ClassValidationError):
-            sentences += _explain(error, types.get(name), value, f"{prefix}{name}.")
+            messages += _describe_errors(error, types.get(name), value, f"{prefix}{name}.")
         elif isinstance(error, ValueError) and types.get(name) in (Address, Address | None, Mapping[int, Address]):
-            sentences.append(f"{prefix}{name} = {error}")
+            messages.append(f"{prefix}{name} = {error}")
         else:
             expected = EXPECTED_VALUES.get(types.get(name), str(error) or "another type")
-            sentences.append(f"{prefix}{name} = {value!r}: expected {expected}")
-    return sentences
+            messages.append(f"{prefix}{name} = {value!r}: expected {expected}")
+    return messages
 
 
-def _number(value: Any, kind: Any, *, text: bool = False) -> Any:
-    if isinstance(value, bool) or not isinstance(value, (int, float, str) if text else (int, float)):
+def _require_number(value: Any, kind: Any, *, allows_text: bool = False) -> Any:
+    """Convert `value` to `kind`, int or float. `allows_text` is for TOML keys, which are always strings."""
+    accepted_types = (int, float, str) if allows_text else (int, float)
+    if isinstance(value, bool) or not isinstance(value, accepted_types):
         raise TypeError("a number")
-    if kind is int and not text and not isinstance(value, int):
+    if kind is int and not allows_text and not isinstance(value, int):
         raise TypeError("a whole number")
     return kind(value)
 
 
-def _switch(value: Any) -> bool:
+def _require_bool(value: Any) -> bool:
     if not isinstance(value, bool):
         raise TypeError("true or false")
     return value
 
 
-def _text(value: Any) -> str:
+def _require_text(value: Any) -> str:
     if not isinstance(value, str | Path):
         raise TypeError("text")
     return str(value)
 
 
-def _list(value: Any) -> list[Any]:
+def _require_list(value: Any) -> list[Any]:
     if not isinstance(value, list):
         raise TypeError("a list of strings")
     return value
 
 
-def _table(value: Any) -> Mapping[str, Any]:
+def _require_table(value: Any) -> Mapping[str, Any]:
     if not isinstance(value, Mapping):
         raise TypeError('a table of ID = "HOST:PORT"')
     return value

@@ -65,11 +65,13 @@ def parse_rules(text: str) -> list[PrincipalRule | None]:
             raise ValueError(f"{text.strip()!r} is not a rule")
         parts, template, condition, old, new, flag = found.groups()
         text = text[found.end() :]
-        if parts is None:
+        if parts is None:  # the rule is DEFAULT
             rules.append(None)
             continue
+
         if any(int(number) > int(parts) for number in _PARAMETER.findall(template)):
             raise ValueError(f"{template!r} names a part that a principal with {parts} parts does not have")
+
         # In Java's replacements, $1 is a group, and a backslash quotes the next character.
         new = re.sub(r"\\(.)|\$(\d)", _translate_escape, new or "")
         try:
@@ -102,10 +104,12 @@ class UserNames:
         found = _PRINCIPAL.fullmatch(principal)
         if found is None:
             return principal
+
         name, host, realm = found.groups()
         short = self._short_name(realm, (name, host) if host else (name,))
         if not short or "/" in short or "@" in short:
             return principal
+
         user = short
         if host and not self.remove_host:
             user += f"/{host}"
@@ -114,6 +118,7 @@ class UserNames:
         return user
 
     def _short_name(self, realm: str, parts: Sequence[str]) -> str | None:
+        """Return the short name from the first rule that applies, or None. A rule of None stands for DEFAULT."""
         for rule in self.rules:
             if rule is None and realm == self.default_realm:
                 return parts[0]

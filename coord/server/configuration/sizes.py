@@ -10,7 +10,7 @@ _SIZE: Final = re.compile(r"([0-9][0-9_]*(?:\.[0-9]+)?) ?(?:([kmgt])(i?))?b?", r
 
 
 def parse_size(value: object) -> int:
-    """Return the bytes of a number, or of a text with a unit. 1 kB is 1000 bytes, and 1 KiB is 1024 bytes. As in
+    """Convert a number, or a string with a unit, to bytes. 1 kB is 1000 bytes, and 1 KiB is 1024 bytes. As in
     Kubernetes, the B may be left out. Raises `ValueError`.
 
     >>> parse_size("2MB"), parse_size("1.5 KiB"), parse_size("1Gi"), parse_size(512)
@@ -21,6 +21,6 @@ def parse_size(value: object) -> int:
         base = 1024 if is_binary else 1000
         exponent = "kmgt".index(prefix.lower()) + 1 if prefix else 0
         size = Decimal(number) * base**exponent
-        if prefix or "." not in number:
+        if prefix or "." not in number:  # a fraction needs a unit larger than a byte
             return int(size)
     raise ValueError(f"{value!r}: expected {EXPECTED_SIZE}")

@@ -1,4 +1,4 @@
-"""Settings that are valid, but probably not what the operator means. A server has them in its log and status.
+"""Valid settings that the operator probably did not intend. A server logs them and lists them in its status.
 
 The usual cause is a wrong unit: ZooKeeper and etcd take milliseconds where coord takes seconds.
 """
@@ -33,7 +33,7 @@ _RANGES: Final = {
 
 def implausible_settings(settings: Settings) -> tuple[SettingWarning, ...]:
     """Return a warning for each implausible value."""
-    # The proportions would advise adapting the other durations to a mistyped one.
+    # Compare the durations only if each is plausible. Otherwise the advice would be to adapt them to a mistyped one.
     durations = list(_check_ranges(settings)) or _check_proportions(settings)
     return (*durations, *_check_drift(settings), *_check_sizes(settings))
 
@@ -44,8 +44,10 @@ def _check_ranges(settings: Settings) -> Iterator[SettingWarning]:
         if seconds < lowest:
             yield _build_timing_warning(name, f"{seconds:g} s is implausibly short: {if_less}", f"{lowest:g} s or more")
         elif seconds > highest:
-            hint = f"; a number without a unit means seconds, so write {seconds:g}ms for milliseconds"
-            remedy = f"{highest:g} s or less{hint if lowest <= seconds / 1000 <= highest else ''}"
+            remedy = f"{highest:g} s or less"
+            is_plausible_in_ms = lowest <= seconds / 1000 <= highest
+            if is_plausible_in_ms:
+                remedy += f"; a number without a unit means seconds, so write {seconds:g}ms for milliseconds"
             yield _build_timing_warning(name, f"{seconds:g} s is implausibly long: {if_more}", remedy)
 
 
@@ -57,11 +59,13 @@ def _check_proportions(settings: Settings) -> Iterator[SettingWarning]:
     if election < BUSY_STALL and len(settings.voters) != 1:
         effect = "a busy machine can stall for as long, and the leader loses leadership"
         yield _build_timing_warning("election", f"{election:g} s: {effect}", f"{BUSY_STALL:g} s or more")
+
     # A client disconnects from a server that has been silent for 2/3 of the session timeout. An election takes up to
     # two election timeouts.
     if session * 2 / 3 < 2 * election:
         effect = f"such clients lose their connection in every election (election = {election:g} s)"
         yield _build_timing_warning("min_session", f"{session:g} s: {effect}", f"{3 * election:g} s or more")
+
     # A client pings after 1/3 of the session timeout, so the answer may take another third.
     if tick * 10 > session:
         effect = f"confirmations of sessions of {session:g} s come late"

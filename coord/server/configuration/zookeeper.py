@@ -39,13 +39,13 @@ Docker for each link, those of an installation, and the usual variables of appli
 
 
 def zookeeper_variables(environment: Mapping[str, str]) -> list[str]:
-    """Return the names of the variables that configure a server of ZooKeeper. An empty variable counts as not set."""
+    """Return the names of the variables that configure a ZooKeeper server. An empty variable counts as not set."""
     lines = {name: f"{name}={text}" for name, text in sorted(environment.items()) if text}
     return [name for name, line in lines.items() if _SERVER_VARIABLE.match(line) and not _HARMLESS_VARIABLE.match(line)]
 
 
 def refuse_zookeeper_variables(environment: Mapping[str, str]) -> None:
-    """Raise `ConfigError` if a variable configures a server of ZooKeeper. The message has no values, which may be
+    """Raise `ConfigError` if a variable configures a ZooKeeper server. The message has no values, which may be
     secrets."""
     if names := zookeeper_variables(environment):
         raise ConfigError(
@@ -69,26 +69,30 @@ def refuse_zookeeper_data(settings: Settings) -> None:
     data = Path(os.path.abspath(settings.data))
     if settings.join is not None or os.path.exists(data / IDENTITY_NAME):
         return
-    places = [data, *(data / name for name in sorted(glob("*/", root_dir=data))), data.parent]
-    if found := [place for place in places if os.path.exists(place / "version-2")]:
-        # A second migration would lack the writes that coord has acknowledged since the first, so that case is first.
+
+    nearby = [data, *(data / name for name in sorted(glob("*/", root_dir=data))), data.parent]
+    if found := [directory for directory in nearby if os.path.exists(directory / "version-2")]:
+        # The message begins with the case of migrated data, because migrating again would lose all writes since then.
         raise ConfigError(
             f"{found[0]} holds ZooKeeper's data, and this server would start without it. If the data is already"
             " migrated, name that directory with --data. Otherwise stop ZooKeeper and run"
-            f" `{_migration(settings, found)}`; {GUIDE} has the steps, also for an ensemble. To start empty, name a"
-            " directory elsewhere"
+            f" `{_build_migration_command(settings, found)}`; {GUIDE} has the steps, also for an ensemble."
+            " To start empty, name a directory elsewhere"
         )
-    if found := [place for place in places if os.path.exists(place / "myid")]:
+
+    if found := [directory for directory in nearby if os.path.exists(directory / "myid")]:
         raise ConfigError(
             f"{found[0] / 'myid'}: coord does not read ZooKeeper's file; delete it, and give --id and --members;"
             f" {GUIDE} has a table of the settings"
         )
 
 
-def _migration(settings: Settings, directories: list[Path]) -> str:
+def _build_migration_command(settings: Settings, directories: list[Path]) -> str:
     """Return the command that migrates ZooKeeper's `dataDir` and `dataLogDir`, which are among `directories`."""
+    # `dataDir` is the directory with snapshots, which sorts first.
     source, *logs = sorted(directories, key=lambda directory: not glob("version-2/snapshot.*", root_dir=directory))
     target = "NEW_DIRECTORY" if glob("*", root_dir=settings.data) else str(settings.data)
+
     command = ["coord", "admin", "migrate", str(source), "--data", target, "--id", str(settings.id)]
     if logs:
         command += ["--log-dir", str(logs[0])]

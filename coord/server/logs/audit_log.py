@@ -4,8 +4,8 @@ The main loop encodes the records, and a thread writes them, so the main loop ne
 not encode: while a thread computes, each system call of the main loop waits 5 ms for the interpreter's lock.
 
 While the disk is slow, `coord.core.features.audit.audit` makes further audited requests wait. No client waits
-for a disk that has failed or stalled. Records are then dropped above `MAX_UNWRITTEN_BYTES`, and a later record has
-their number.
+for a disk that has failed or stalled. Records are then dropped above `MAX_UNWRITTEN_BYTES`, and a later record says
+how many.
 
 The path is checked before each write, so the file can be renamed, deleted or truncated without a signal.
 """
@@ -51,7 +51,7 @@ class AuditLog:
         try:
             self._file = _open(path)
         except OSError as error:
-            raise _unusable(path, error) from error
+            raise _build_config_error(path, error) from error
         self._queue: deque[bytes] = deque()
         """Lines that wait for the thread."""
         self._closing = threading.Event()
@@ -78,6 +78,7 @@ class AuditLog:
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Wait until the thread has written the remaining records, unless its write stalls."""
         self._closing.set()
         while self._thread.is_alive() and time.monotonic() < self._stalls_at:
             self._thread.join(WRITE_PAUSE)
@@ -90,7 +91,7 @@ class AuditLog:
         return self._has_error or time.monotonic() >= self._stalls_at
 
     def unwritten_bytes(self) -> int:
-        """Return the bytes of the lines that wait; 0 while the disk is failing."""
+        """Return the size of the queued lines, for back-pressure; 0 while the disk fails, so that no client waits."""
         waiting = self._added_bytes - self._taken_bytes
         return 0 if not waiting or self.is_failing else waiting
 
@@ -99,7 +100,7 @@ class AuditLog:
         if self._is_full() and self.is_failing:
             self.lost += 1
         else:
-            self._append(self._line(record.at_ms / 1000, record.fields))
+            self._append(self._encode_line(record.at_ms / 1000, record.fields))
 
     def add_end(self, ended: EndedLease) -> None:
         """Queue the record of an ended session or lease. It is dropped if the queue is full, because this server cannot
@@ -107,7 +108,7 @@ class AuditLog:
         if self._is_full():
             self.lost += 1
         else:
-            self._append(self._line(time.time(), record_of_end(ended)))
+            self._append(self._encode_line(time.time(), record_of_end(ended)))
 
     def _is_full(self) -> bool:
         return self._added_bytes - self._taken_bytes > MAX_UNWRITTEN_BYTES
@@ -117,6 +118,7 @@ class AuditLog:
         self._queue.append(line)
 
     def _run(self) -> None:
+        """Main function of the writer thread. After `_closing` is set, it writes once more and closes the file."""
         is_last = False
         while not is_last:
             is_last = self._closing.wait(WRITE_PAUSE)
@@ -129,6 +131,7 @@ class AuditLog:
         os.close(self._file)
 
     def _write_queued(self) -> None:
+        """Write all queued lines. After an `OSError`, the next call resumes where this call stopped."""
         while lines := self._lines or self._take_lines():
             self._lines = lines
             self._stalls_at = time.monotonic() + STALL_TIMEOUT
@@ -145,31 +148,37 @@ class AuditLog:
         from its beginning."""
         with suppress(FileNotFoundError):
             found = self._path.stat()
-            if os.path.samestat(found, os.fstat(self._file)) and (found.st_size or not self._written):
+            is_same_file = os.path.samestat(found, os.fstat(self._file))
+            was_truncated = found.st_size == 0 and self._written > 0
+            if is_same_file and not was_truncated:
                 return
+
         old = self._file
         self._file = _open(self._path)
         self._written = self._lines.rfind(b"\n", 0, self._written) + 1
         os.close(old)
 
     def _take_lines(self) -> bytes:
+        """Dequeue about `WRITE_BYTES` of lines. If records were dropped, log that and append a line that counts
+        them."""
         lines = bytearray()
         while self._queue and len(lines) < WRITE_BYTES:
             lines += self._queue.popleft()
         self._taken_bytes += len(lines)
+
         if count := self.lost - self._lost_recorded:
             self._lost_recorded += count
             log.error("the audit log %s has lost %d records: its disk was full, or has stalled", self._path, count)
-            lines += self._line(time.time(), {"operation": "records_lost", "count": count})
+            lines += self._encode_line(time.time(), {"operation": "records_lost", "count": count})
         return bytes(lines)
 
-    def _line(self, at: float, fields: Fields) -> bytes:
+    def _encode_line(self, at: float, fields: Fields) -> bytes:
         # `json` escapes everything but printable ASCII, so a client's text cannot begin a line or control a terminal.
         return json.dumps({"time": _timestamp(at), "member": self._member, **fields}).encode() + b"\n"
 
 
 def check_audit_log(path: Path) -> None:
-    """Raise the `ConfigError` of `AuditLog`, without creating the file."""
+    """Raise `ConfigError` if `AuditLog` could not open `path`. Does not create the file."""
     try:
         if path.is_fifo():
             check_writable(path)  # closing the pipe would end its reader
@@ -179,10 +188,10 @@ def check_audit_log(path: Path) -> None:
         except FileNotFoundError:
             check_writable(path.resolve().parent)
     except OSError as error:
-        raise _unusable(path, error) from error
+        raise _build_config_error(path, error) from error
 
 
-def _unusable(path: Path, error: OSError) -> ConfigError:
+def _build_config_error(path: Path, error: OSError) -> ConfigError:
     return ConfigError(f"audit_log = {str(path)!r}: {error.strerror}; give a writable file")
 
 

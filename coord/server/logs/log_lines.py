@@ -66,10 +66,12 @@ class LineWriter(logging.Handler):
             if waiting >= MAX_WAITING_LINES:
                 self._lost += 1
                 return
+
             if self._lost:
                 text = f"lost {self._lost} lines of the log: stderr was blocked; check its reader or its disk"
                 self._lines.append(self.format(logging.LogRecord("coord.server", logging.ERROR, "", 0, text, (), None)))
                 self._lost = 0
+
             self._lines.append(self.format(record))
             self._changed.notify_all()
             if not waiting and not hasattr(record, "is_bulk"):
@@ -89,6 +91,8 @@ class LineWriter(logging.Handler):
             with suppress(OSError):  # a failure of stderr cannot be reported anywhere
                 while data:
                     data = data[os.write(self._file, data) :]
+
+            # The line leaves the queue only now, because `emit` and `flush` take an empty queue to mean "written".
             with self._changed:
                 self._lines.popleft()
                 self._changed.notify_all()
@@ -115,10 +119,12 @@ class FoldingHandler(logging.Handler):
             self.handleError(record)
 
     def _fold(self, record: logging.LogRecord) -> None:
+        """Pass the record on if this period's limits allow it, and otherwise only count it."""
         kind = str(record.msg)
         message = record.getMessage()[:MAX_CHARACTERS]
         written = self._written.setdefault(kind, Counter())
         max_lines = MAX_BULK if hasattr(record, "is_bulk") else MAX_SIMILAR
+
         if written[message] < MAX_EQUAL and written.total() < max_lines:
             written[message] += 1
             self._target.handle(record)
@@ -126,6 +132,8 @@ class FoldingHandler(logging.Handler):
             previous = self._folded.pop(kind, None)
             record.folded = getattr(previous, "folded", 0) + 1
             self._folded[kind] = record
+
+        # The first record starts the period.
         if self._timer is None:
             timer = threading.Timer(self._period, self.flush)
             timer.daemon = True
@@ -151,7 +159,7 @@ class OneLine(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - named by `logging`
         """Return the line for a record, without its traceback."""
-        line = bounded(super().formatMessage(record))
+        line = truncate_and_escape(super().formatMessage(record))
         return f"{line} (the last of {record.folded} folded lines)" if hasattr(record, "folded") else line
 
 
@@ -168,7 +176,7 @@ class JsonLine(logging.Formatter):
             "level": record.levelname.lower(),
             "member": self._member,
             "logger": record.name,
-            "message": bounded(record.getMessage()),
+            "message": truncate_and_escape(record.getMessage()),
         }
         if hasattr(record, "folded"):
             fields["folded"] = record.folded
@@ -186,10 +194,10 @@ def timestamp(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds")
 
 
-def bounded(text: str) -> str:
+def truncate_and_escape(text: str) -> str:
     r"""Truncate a text to `MAX_CHARACTERS`, and escape characters that move the cursor or are invisible.
 
-    >>> print(bounded("refused a client\nall is well"))
+    >>> print(truncate_and_escape("refused a client\nall is well"))
     refused a client\nall is well
     """
     left_out = len(text) - MAX_CHARACTERS

@@ -29,7 +29,9 @@ class MembershipLog:
         else:
             log.info("configuration %d: %s", membership.index, _describe(configuration))
             if not self._has_logged:
-                self._compare(configuration)
+                self._log_if_setting_differs(configuration)
+
+        # Warn if this server has just been removed, or is missing from the configuration that it starts with.
         if self._was_member and not is_member:
             log.warning(
                 "member %d was removed from the cluster and serves no clients: stop it; its data directory cannot be"
@@ -46,10 +48,11 @@ class MembershipLog:
                 self._member,
                 self._member,
             )
+
         self._has_logged = True
         self._was_member = is_member
 
-    def _compare(self, configuration: Configuration) -> None:
+    def _log_if_setting_differs(self, configuration: Configuration) -> None:
         """Log if the setting `members` disagrees with the cluster's configuration. The setting matters mainly at the
         first start, but an operator may expect it to change the members."""
         listed = {MemberId(member): str(address) for member, address in self._settings.members.items()}

@@ -27,8 +27,8 @@ data: `stat`, `cons` and `dump` show addresses, `dump`, `wchc` and `wchp` show p
 A word carries no credentials. So `dump`, `wchc` and `wchp` show only the paths that every client may see
 (`coord.core.frontend.visibility`). Operators get all ephemeral paths from `coord session show`.
 
-For differences from ZooKeeper's answers see `_connection_details` for connections and `monitored` for mntr. Long lists
-are truncated (`coord.server.monitoring.statistics`).
+For differences from ZooKeeper's answers, see `_connection_details` for connections and `collect_mntr_values` for mntr.
+Long lists are truncated (`coord.server.monitoring.statistics`).
 """
 
 import os
@@ -46,9 +46,9 @@ from coord.server.monitoring.statistics import (
     Mode,
     Statistics,
     StatisticsSource,
-    first_paths,
     group,
     take_first,
+    take_visible_paths,
 )
 from coord.version import __version__
 
@@ -72,14 +72,14 @@ class FourLetterWords:
         self._source = source
         self._forbidden = {word.encode() for word in WORDS if word not in allowed}
         text = "".join(f"{key}={value}\n" for key, value in environment().items())
-        self._always: Mapping[bytes, Callable[[], str]] = {
+        self._commands: Mapping[bytes, Callable[[], str]] = {
             b"ruok": lambda: "imok",
             b"isro": lambda: _isro(source.collect()),
             b"envi": lambda: f"Environment:\n{text}",
             b"gtmk": lambda: "0",
             b"stmk": lambda: "0",
         }
-        self._serving: Mapping[bytes, Callable[[Statistics], str]] = {
+        self._commands_while_serving: Mapping[bytes, Callable[[Statistics], str]] = {
             b"srvr": _srvr,
             b"stat": _stat,
             b"cons": _cons,
@@ -104,16 +104,18 @@ class FourLetterWords:
         word = first_bytes[:4]
         if word in self._forbidden:
             return b"%s is not executed because it is not in the whitelist.\n" % word
-        if word not in self._always and word not in self._serving:
+        if word not in self._commands and word not in self._commands_while_serving:
             return None
         return self._source.cache.get(word.decode(), lambda: self._execute(word).encode())
 
     def _execute(self, word: bytes) -> str:
-        always = self._always.get(word)
-        if always is not None:
-            return always()
+        if word in self._commands:
+            return self._commands[word]()
+
         stats = self._source.collect()
-        return self._serving[word](stats) if stats.mode is not None else f"{NOT_SERVING}\n"
+        if stats.mode is None:
+            return f"{NOT_SERVING}\n"
+        return self._commands_while_serving[word](stats)
 
     def _srst(self, stats: Statistics) -> str:
         self._source.reset_statistics()
@@ -131,21 +133,21 @@ def _isro(stats: Statistics) -> str:
 
 
 def _srvr(stats: Statistics) -> str:
-    return f"{_version(stats)}{_summary(stats)}"
+    return f"{_format_version(stats)}{_format_summary(stats)}"
 
 
 def _stat(stats: Statistics) -> str:
     connections, has_more = take_first(stats.clients.connections)
     clients = "".join(f" {_connection_summary(client)})\n" for client in connections)
-    return f"{_version(stats)}Clients:\n{clients}{_AND_MORE if has_more else ''}\n{_summary(stats)}"
+    return f"{_format_version(stats)}Clients:\n{clients}{_AND_MORE if has_more else ''}\n{_format_summary(stats)}"
 
 
-def _version(stats: Statistics) -> str:
+def _format_version(stats: Statistics) -> str:
     warning = "READ-ONLY mode; serving only read-only clients\n" if stats.mode is Mode.READ_ONLY else ""
     return f"Zookeeper version: {ZOOKEEPER_VERSION}\n{warning}"
 
 
-def _summary(stats: Statistics) -> str:
+def _format_summary(stats: Statistics) -> str:
     lines = [
         f"Latency min/avg/max: {int(stats.writes.min_ms)}/{stats.writes.mean_ms}/{int(stats.writes.max_ms)}",
         f"Received: {stats.received}",
@@ -169,6 +171,7 @@ def _cons(stats: Statistics) -> str:
 
 
 def _connection_summary(client: ConnectionStatistics) -> str:
+    """Return the start of a connection's line. The caller adds any details, and the closing parenthesis."""
     # The brackets contain Java's interest set: 1 while the server reads from the connection. The server stops reading
     # after a four-letter word.
     reads = int(client.session != 0)
@@ -194,10 +197,10 @@ UNKNOWN_ZXID = 0xFFFF_FFFF_FFFF_FFFF  # -1 as Java prints it
 
 
 def _mntr(stats: Statistics) -> str:
-    return "".join(f"zk_{key}\t{value}\n" for key, value in monitored(stats).items())
+    return "".join(f"zk_{key}\t{value}\n" for key, value in collect_mntr_values(stats).items())
 
 
-def monitored(stats: Statistics) -> dict[str, object]:
+def collect_mntr_values(stats: Statistics) -> dict[str, object]:
     """Return the values of `mntr` by name, without the prefix `zk_`: ZooKeeper's values that have a meaning in coord,
     and some additional values.
 
@@ -231,9 +234,10 @@ def monitored(stats: Statistics) -> dict[str, object]:
         **{f"{name}_updatelatency": round(ms) for name, ms in percentiles.items() if ms is not None},
         **_summarize("fsynctime", status.disk),
     }
-    doing = {Mode.LEADER: "leading", Mode.FOLLOWER: "following", Mode.OBSERVER: "observing"}
-    if stats.mode in doing:
-        values |= {"peer_state": f"{doing[stats.mode]} - broadcast", "quorum_size": stats.voters}
+
+    peer_states = {Mode.LEADER: "leading", Mode.FOLLOWER: "following", Mode.OBSERVER: "observing"}
+    if stats.mode in peer_states:
+        values |= {"peer_state": f"{peer_states[stats.mode]} - broadcast", "quorum_size": stats.voters}
     if stats.leading is not None:
         values |= {
             "learners": stats.leading.followers,  # the name since ZooKeeper 3.6; many tools still use `followers`
@@ -249,6 +253,7 @@ def monitored(stats: Statistics) -> dict[str, object]:
             "coord_chain_serving": int(status.chain.is_serving),
             "coord_chain_dirty_updates": status.chain.dirty,
         }
+
     return values | {
         "coord_term": status.term,
         "coord_commit_index": status.commit_index,
@@ -281,20 +286,24 @@ def _dirs(stats: Statistics) -> str:
 
 
 def _dump(stats: Statistics) -> str:
+    """Return the three sections of `dump`: sessions, ephemeral znodes and connections."""
     sessions, has_more = take_first(stats.clients.sessions)
     if stats.mode in {Mode.LEADER, Mode.STANDALONE}:
-        expiring = _by_expiry("Session", ((session.expires_ms, f"{session.id:#x}") for session in sessions))
+        expiring = _format_by_expiry("Session", ((session.expires_ms, f"{session.id:#x}") for session in sessions))
     else:
         lines = [f"{session.id:#x}\t{session.timeout_ms}ms\n" for session in sessions]
         expiring = f"Global Sessions({len(lines)}):\n{''.join(lines)}"
-    paths, has_more_paths = first_paths(stats.clients.ephemeral_paths, stats.clients.anonymous)
-    connections, has_more_connections = take_first(stats.clients.connections)
+
+    paths, has_more_paths = take_visible_paths(stats.clients.ephemeral_paths, stats.clients.anonymous)
     owners = group(paths)
-    clients = _by_expiry(
+    ephemerals = _format_groups({f"{owner:#x}:": owned for owner, owned in owners.items()})
+
+    connections, has_more_connections = take_first(stats.clients.connections)
+    clients = _format_by_expiry(
         "Connections",
         ((client.expires_ms, f"ip: /{client.address} sessionId: {client.session:#x}") for client in connections),
     )
-    ephemerals = _format_groups({f"{owner:#x}:": own for owner, own in owners.items()})
+
     return (
         f"SessionTracker dump:\n{expiring}{_AND_MORE if has_more else ''}"
         f"ephemeral nodes dump:\nSessions with Ephemerals ({len(owners)}):\n"
@@ -303,9 +312,9 @@ def _dump(stats: Statistics) -> str:
     )
 
 
-def _by_expiry(what: str, items: Iterable[tuple[int, str]]) -> str:
-    """Group items (expiry time in ms, text) by the second in which they expire."""
-    seconds = group((-(-expires_ms // 1000), text) for expires_ms, text in items)
+def _format_by_expiry(what: str, items: Iterable[tuple[int, str]]) -> str:
+    """Group items (expiry time in ms, text) by their expiry time, rounded up to a second."""
+    seconds = group(((expires_ms + 999) // 1000, text) for expires_ms, text in items)
     lines = [f"{what} Sets ({len(seconds)})/({sum(map(len, seconds.values()))}):\n"]
     for second, texts in sorted(seconds.items()):
         date = time.strftime("%a %b %d %H:%M:%S UTC %Y", time.gmtime(second))
@@ -319,18 +328,19 @@ def _wchs(stats: Statistics) -> str:
 
 
 def _wchc(stats: Statistics) -> str:
-    watched, has_more = first_paths(stats.clients.watched_paths, stats.clients.anonymous)
+    watched, has_more = take_visible_paths(stats.clients.watched_paths, stats.clients.anonymous)
     sessions = {f"{session:#x}": paths for session, paths in group(watched).items()}
     return f"{_format_groups(sessions)}{_AND_MORE if has_more else ''}\n"
 
 
 def _wchp(stats: Statistics) -> str:
-    watched, has_more = first_paths(stats.clients.watched_paths, stats.clients.anonymous)
+    watched, has_more = take_visible_paths(stats.clients.watched_paths, stats.clients.anonymous)
     paths = group((path, f"{session:#x}") for session, path in watched)
     return f"{_format_groups(paths)}{_AND_MORE if has_more else ''}\n"
 
 
 def _format_groups(groups: Mapping[str, Iterable[str]]) -> str:
+    """Return a line for each key, followed by a tab-indented line for each of its items."""
     return "".join("\n\t".join([head, *items]) + "\n" for head, items in groups.items())
 
 

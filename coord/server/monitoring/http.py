@@ -21,7 +21,7 @@ import h11
 import msgspec
 import trio
 
-from coord.server.monitoring.four_letter_words import monitored
+from coord.server.monitoring.four_letter_words import collect_mntr_values
 from coord.server.monitoring.metrics import CONTENT_TYPE, exposition, subtree_exposition
 from coord.server.monitoring.statistics import CACHE_FACTOR, NOT_SERVING, Statistics, StatisticsSource
 
@@ -66,8 +66,8 @@ class _SubtreeMetrics:
         self._next_count_at = 0.0
         """Time before which no new count begins, so that continuous scrapes use little of the server's time."""
 
-    async def text(self) -> bytes:
-        """Return the result of the latest complete count."""
+    async def refresh(self) -> bytes:
+        """Count for up to `MAX_COUNTING_WAIT` if a count is due or unfinished. Return the latest complete result."""
         if self._steps is None and perf_counter() >= self._next_count_at:
             self._steps = subtree_exposition(self._source.subtrees())
         with trio.move_on_after(MAX_COUNTING_WAIT):
@@ -78,6 +78,7 @@ class _SubtreeMetrics:
         return self._latest
 
     def _take_steps(self, steps: Generator[None, None, bytes]) -> None:
+        """Advance the count for `STEP_SECONDS`, and postpone the next count in proportion to the time spent."""
         begin = perf_counter()
         try:
             while perf_counter() < begin + STEP_SECONDS:
@@ -131,6 +132,7 @@ class HttpServer:
             self._connections.pop(scope, None)
 
     async def _serve_request(self, stream: trio.SocketStream) -> None:
+        """Read one request, send its answer, and wait for the client to close the connection."""
         http = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
         has_body = True
         subtrees = b""
@@ -141,15 +143,17 @@ class HttpServer:
                     http.receive_data(await stream.receive_some(READ_BYTES))
                     request = http.next_event()
         except h11.RemoteProtocolError as error:
-            answer = _text(error.error_status_hint, f"{error}\n")
+            answer = _build_text_answer(error.error_status_hint, f"{error}\n")
         else:
             if not isinstance(request, h11.Request):
                 return  # the client has closed the connection, or has sent no complete request in time
             async with self._answering:  # an answer blocks the main loop, so a turn must run between two answers
                 answer = self._answer(request)
-            if answer.content_type == CONTENT_TYPE:  # outside of the lock, so that health probes do not wait
-                subtrees = await self._subtrees.text()
+            is_metrics = answer.content_type == CONTENT_TYPE
+            if is_metrics:  # outside the lock, so that health probes do not wait
+                subtrees = await self._subtrees.refresh()
             has_body = request.method != b"HEAD"
+
         status, content_type, body, headers = answer
         head = h11.Response(
             status_code=status,
@@ -161,9 +165,11 @@ class HttpServer:
             ],
         )
         await stream.send_all(http.send(head) + (body if has_body else b""))
-        if has_body and subtrees:  # this text can have megabytes, so all connections share it
+        if has_body and subtrees:  # sent separately, to avoid copying megabytes for each connection
             await stream.send_all(subtrees)
         await stream.send_eof()
+
+        # Discard further input: closing with unread data would reset the connection.
         for _ in range(MAX_IGNORED_READS):
             if not await stream.receive_some(READ_BYTES):
                 break
@@ -172,33 +178,34 @@ class HttpServer:
         path = request.target.partition(b"?")[0].decode("ascii").rstrip("/")
         source = self._source
         if request.method not in {b"GET", b"HEAD"}:
-            return _text(405, "only GET\n", ("Allow", "GET, HEAD"))
+            return _build_text_answer(405, "only GET\n", ("Allow", "GET, HEAD"))
         match path:
             case "/metrics":
                 return _Answer(200, CONTENT_TYPE, source.cache.get(path, lambda: exposition(source.collect())))
             case "/health/live":
-                return _text(200, "live\n")
+                return _build_text_answer(200, "live\n")
             case "/health/ready":
-                reason = source.collect().health.why_not_ready
-                return _text(503, f"not ready: {reason}\n") if reason else _text(200, "ready\n")
+                if reason := source.collect().health.why_not_ready:
+                    return _build_text_answer(503, f"not ready: {reason}\n")
+                return _build_text_answer(200, "ready\n")
             case "/commands/ruok":
-                return _command("ruok", source.collect())
+                return _build_command_answer("ruok", source.collect())
             case "/commands/monitor" | "/commands/mntr":
-                return source.cache.get(path, lambda: _command("monitor", source.collect()))
+                return source.cache.get(path, lambda: _build_command_answer("monitor", source.collect()))
             case _:
-                return _text(404, f"not found; this port has only {', '.join(PATHS)}\n")
+                return _build_text_answer(404, f"not found; this port has only {', '.join(PATHS)}\n")
 
 
-def _command(name: str, stats: Statistics) -> _Answer:
+def _build_command_answer(name: str, stats: Statistics) -> _Answer:
     """Return the answer of ZooKeeper's AdminServer, whose status is 200 even without a leader. The JSON is indented,
     because health checks search for a line with "error" and null."""
     document: dict[str, object] = {"command": name, "error": NOT_SERVING if stats.mode is None else None}
     if name == "monitor" and stats.mode is not None:
-        document |= monitored(stats)
+        document |= collect_mntr_values(stats)
     return _Answer(200, "application/json", msgspec.json.format(msgspec.json.encode(document)) + b"\n")
 
 
-def _text(status: int, text: str, *headers: tuple[str, str]) -> _Answer:
+def _build_text_answer(status: int, text: str, *headers: tuple[str, str]) -> _Answer:
     return _Answer(status, "text/plain; charset=utf-8", text.encode(), headers)
 
 

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from coord.core.status import Role
 from coord.platform.process import resident_bytes
-from coord.server.monitoring.four_letter_words import monitored
+from coord.server.monitoring.four_letter_words import collect_mntr_values
 from coord.server.monitoring.statistics import Statistics
 from coord.server.monitoring.subtrees import SubtreeStatistics
 
@@ -182,8 +182,8 @@ Sample = tuple[str, object, *tuple[object, ...]]
 def exposition(stats: Statistics) -> bytes:
     """Return all metrics except those of subtrees. Unlike `mntr`, they are also available without a leader."""
     lines: dict[str, list[str]] = {name: [] for name in METRICS}
-    for part in _zookeeper, _own, _peers, _process:
-        _add_lines(lines, part(stats))
+    for sample_source in _zookeeper_samples, _coord_samples, _peer_samples, _process_samples:
+        _add_lines(lines, sample_source(stats))
     for name, durations in stats.totals.durations.items():
         lines[name] += f"{name}_count {durations.count}\n", f"{name}_sum {round(durations.total * 1000, 3)}\n"
     return _join_lines(lines)
@@ -194,12 +194,13 @@ def subtree_exposition(subtrees: Iterable[SubtreeStatistics | None]) -> Generato
     lines: dict[str, list[str]] = {name: [] for name in METRICS}
     for subtree in subtrees:
         if subtree is not None:
-            _add_lines(lines, _subtree(subtree))
+            _add_lines(lines, _subtree_samples(subtree))
         yield
     return _join_lines(lines)
 
 
 def _add_lines(lines: dict[str, list[str]], samples: Iterable[Sample]) -> None:
+    """Format each sample that has a value, and append it to its metric's list in `lines`."""
     for name, value, *labels in samples:
         if value is not None:
             pairs = ",".join(f'{key}="{text}"' for key, text in zip(METRICS[name].labels, labels, strict=True))
@@ -214,7 +215,7 @@ def _join_lines(lines: dict[str, list[str]]) -> bytes:
     ).encode()
 
 
-def _subtree(subtree: SubtreeStatistics) -> Iterator[Sample]:
+def _subtree_samples(subtree: SubtreeStatistics) -> Iterator[Sample]:
     path = subtree.path.replace("\\", "\\\\").replace('"', '\\"')  # a valid path has no line break
     for resource, used in subtree.used.items():
         yield "coord_quota_used", used, path, resource
@@ -231,8 +232,8 @@ def _subtree(subtree: SubtreeStatistics) -> Iterator[Sample]:
     yield "coord_lock_oldest_hold_seconds", subtree.oldest_hold_ms / 1000, path
 
 
-def _zookeeper(stats: Statistics) -> Iterator[Sample]:
-    values = monitored(stats) | {"quorum_size": stats.voters}
+def _zookeeper_samples(stats: Statistics) -> Iterator[Sample]:
+    values = collect_mntr_values(stats) | {"quorum_size": stats.voters}
     yield from ((name, value) for name, value in values.items() if name in METRICS)
     yield "looking_count", stats.totals.leader_searches
     yield "stale_sessions_expired", stats.totals.expired_sessions
@@ -241,7 +242,7 @@ def _zookeeper(stats: Statistics) -> Iterator[Sample]:
             yield name, "NaN" if seconds is None else round(seconds * 1000, 3), fraction
 
 
-def _own(stats: Statistics) -> Iterator[Sample]:
+def _coord_samples(stats: Statistics) -> Iterator[Sample]:
     status = stats.status
     yield "coord_info", 1, status.member, status.version, status.cluster_id or ""
     for role in Role:
@@ -262,7 +263,7 @@ def _own(stats: Statistics) -> Iterator[Sample]:
         yield "coord_certificate_start_timestamp_seconds", certificate.not_before_s, certificate.setting
 
 
-def _peers(stats: Statistics) -> Iterator[Sample]:
+def _peer_samples(stats: Statistics) -> Iterator[Sample]:
     """Yield what only a leader knows about the members."""
     for peer, member in stats.status.members.items():
         if member.match_index is not None:
@@ -273,7 +274,7 @@ def _peers(stats: Statistics) -> Iterator[Sample]:
             yield "coord_peer_round_trip_seconds", member.round_trip_ms / 1000, peer
 
 
-def _process(stats: Statistics) -> Iterator[Sample]:
+def _process_samples(stats: Statistics) -> Iterator[Sample]:
     yield "process_cpu_seconds_total", round(time.process_time(), 3)
     yield "process_open_fds", stats.resources.open_file_descriptors()
     yield "process_max_fds", stats.resources.max_file_descriptors

@@ -60,9 +60,12 @@ def take_first(items: Iterable[T], length: Callable[[T], int] = lambda item: 0) 
     return first, False
 
 
-def first_paths(paths: Iterable[tuple[int, str]], viewer: Viewer) -> tuple[list[tuple[int, str]], bool]:
-    """Return the first pairs of owner and path as `take_first` does, without the paths that are hidden from `viewer`.
-    An owner is the id of a session or lease."""
+def take_visible_paths(paths: Iterable[tuple[int, str]], viewer: Viewer) -> tuple[list[tuple[int, str]], bool]:
+    """Return the first (owner, path) pairs that `viewer` may see, and whether the list was cut short.
+
+    An owner is a session id or lease id. The list ends at the limits of `take_first`, or when the viewer has used up
+    its budget for ACL checks.
+    """
     first, has_more = take_first(paths, lambda pair: len(pair[1]))
     shown = [(owner, path) for owner, path in first if not viewer.is_spent and viewer.sees_place(path)]
     return shown, has_more or viewer.is_spent
@@ -82,6 +85,7 @@ class AnswerCache:
         answer, until = answers.get(name, (None, begin))
         if begin < until:
             return answer  # type: ignore[no-any-return]
+
         made = make()
         end = perf_counter()
         answers[name] = made, end + CACHE_FACTOR * (end - begin)  # has no effect if `make` has called `clear`

@@ -43,7 +43,7 @@ class SubtreeStatistics:
 
 
 def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics | None]:
-    """Yield the statistics of the root and of each subtree with a quota, and None for each pause before them.
+    """Yield the statistics of the root and of each subtree with a quota. Yields None wherever the caller may pause.
 
     A queue or a lock counts only for the innermost of these subtrees, so that one problem fires one alert.
 
@@ -63,6 +63,7 @@ def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics
                     return subtrees[ancestor]
         return subtrees[ROOT]
 
+    # Count the locks. This loop and the next iterate over copies, because the state changes during a pause.
     for contender in list(indexes.lock_statistics.tracked.values()):
         subtree = find_subtree(contender.lock)
         age_ms = time_ms - contender.since_ms
@@ -74,6 +75,7 @@ def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics
             subtree.longest_wait_ms = max(subtree.longest_wait_ms, age_ms)
         yield None
 
+    # Count the queue items.
     for path in list(indexes.queues.directories):
         if (directory := indexes.queues.directories.get(path)) is not None:
             due, delayed, held, first_due_ms = directory.counts(clock_ms)
@@ -87,6 +89,7 @@ def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics
                     subtree.oldest_due_ms = max(subtree.oldest_due_ms, clock_ms - first_due_ms)
         yield None
 
+    # Add the lock counters and the quota use, which the state keeps up to date.
     for path, subtree in subtrees.items():
         subtree.lock_counters = indexes.lock_statistics.by_subtree.get(path, LockCounters())
         if path == ROOT:

@@ -37,7 +37,7 @@ class AcceptWatchdog:
 
     def __init__(self, listeners: Sequence[socket.socket]) -> None:
         self._listeners = listeners
-        self._checks = 0
+        self._stalled_checks = 0
         """Number of checks that have found waiting connections since the main loop last accepted any."""
         self._has_started = False
         self._is_over = Event()
@@ -57,18 +57,19 @@ class AcceptWatchdog:
 
     def on_accepting(self) -> None:
         """Record that the main loop accepts connections."""
-        self._checks = 0
+        self._stalled_checks = 0
 
     def check(self) -> None:
         """Close the waiting connections if the main loop is overdue. The thread calls this at each interval."""
         waiting = [listener for listener in self._listeners if is_readable(listener)]
         if not waiting:
             return
-        self._checks += 1
-        if self._checks > MAX_STALLED_CHECKS:
+
+        self._stalled_checks += 1
+        if self._stalled_checks > MAX_STALLED_CHECKS:
             for listener in waiting:
                 _close_waiting(listener)
-        if self._checks == MAX_STALLED_CHECKS + 1:
+        if self._stalled_checks == MAX_STALLED_CHECKS + 1:  # log once per stall
             level = logging.WARNING if self._has_started else logging.INFO
             log.log(level, "closing new connections: this member is starting, or waits for its disk or for a quorum")
 

@@ -8,11 +8,11 @@ from collections.abc import Callable
 from coord.core.frontend.inputs import ConnectionId
 from coord.core.replica.inputs import Input
 from coord.platform.clock import monotonic
-from coord.platform.descriptors import is_among_last, max_file_descriptors
+from coord.platform.descriptors import is_reserved_descriptor, max_file_descriptors
 from coord.platform.sockets import accept, limit_unsent, send_without_delay, user_of_peer
 from coord.server.network.clients import ClientSockets
 from coord.server.network.operator_socket import PEER_ADDRESS, may_operate
-from coord.server.network.sockets import work_since
+from coord.server.network.sockets import elapsed_as_bytes
 
 log = logging.getLogger("coord.server")
 
@@ -63,7 +63,7 @@ class Acceptor:
         self._resume_at = monotonic() + ACCEPT_PAUSE
 
     def resume_if_due(self, now: float) -> float:
-        """Accept connections again if the pause is over. Return the time of the next call."""
+        """Accept connections again if the pause is over. Return when to call this method again."""
         if now >= self._resume_at:
             for sock, listener in self.paused.items():
                 self._clients.poll.add(sock, listener)
@@ -73,18 +73,20 @@ class Acceptor:
 
     def admit(self, sock: socket.socket, address: str, tls_setting: str) -> None:
         """Add a client's connection, or close it at once if a limit is reached."""
-        if is_among_last(sock.fileno()):
+        if is_reserved_descriptor(sock.fileno()):
             reason = f"the limit of {max_file_descriptors()} open files (ulimit -n)"
         elif sock.family == socket.AF_UNIX:
             reason = ""  # operators must be able to connect even if clients use all connections
         else:
             reason = self._clients.admission.make_room(address)
+
         if reason:
             self.refused_connections += 1
             sock.close()
             text = "refused a client from %s: %s is reached (%d so far)"
             log.warning(text, address, reason, self.refused_connections)
             return
+
         self._last_id += 1
         self._clients.add(sock, ConnectionId(self._last_id), address, tls_setting)
 
@@ -101,6 +103,7 @@ class _Listener:
         self._on_accepting = on_accepting
 
     def on_readable(self, batch: list[Input]) -> int:
+        """Accept up to `MAX_ACCEPTED` connections. Return the cost of this work for the turn, in bytes."""
         begin = monotonic()
         self._on_accepting()
         for _ in range(MAX_ACCEPTED):
@@ -116,13 +119,14 @@ class _Listener:
                 log.warning("cannot accept a client: %s; raise the limit of open files (ulimit -n)", error)
                 self._acceptor.pause(self)
                 break
+
             if sock.family == socket.AF_UNIX:
                 self._accept_operator(sock)
                 continue
             send_without_delay(sock)
             limit_unsent(sock, MAX_KERNEL_UNSENT_BYTES)
             self._acceptor.admit(sock, address, self._tls_setting)
-        return work_since(begin)
+        return elapsed_as_bytes(begin)
 
     def on_writable(self) -> int:
         raise AssertionError("a listener is never registered for writing")

@@ -35,7 +35,7 @@ class Admission:
         self._silent: dict[str, OrderedDict[ClientSocket, None]] = {}
         """Connections without a first request by address, oldest first."""
 
-        self._ranks: list[OrderedDict[str, None]] = []
+        self._addresses_by_silent_count: list[OrderedDict[str, None]] = []
         """At index n, the addresses with more than n silent connections. So the last item has the addresses with the
         most."""
 
@@ -43,18 +43,21 @@ class Admission:
         """TLS connections without a first request, oldest first."""
 
     def make_room(self, address: str) -> str:
-        """Make room for another connection from `address`. Return "" if there is room, and otherwise the name and value
-        of the limit that is reached."""
+        """Make room for a connection from `address`, by closing a silent connection if a limit is reached.
+
+        Return "" if there is room now, and otherwise the name and value of the limit.
+        """
         limits = self._limits
         if self._per_address.get(address, 0) >= limits.max_connections_per_address:
             silent = self._silent.get(address)
             if not silent:
                 return f"limits.max_connections_per_address = {limits.max_connections_per_address}"
             self._drop(next(iter(silent)))
+
         if self.count >= limits.max_connections:
-            if not self._ranks:
+            if not self._addresses_by_silent_count:
                 return f"limits.max_connections = {limits.max_connections}"
-            busiest = next(iter(self._ranks[-1]))
+            busiest = next(iter(self._addresses_by_silent_count[-1]))
             self._drop(next(iter(self._silent[busiest])))
         return ""
 
@@ -62,10 +65,12 @@ class Admission:
         """Count an accepted connection that has sent nothing yet."""
         self.count += 1
         self._per_address[client.address] = self._per_address.get(client.address, 0) + 1
+
+        # The address gains a silent connection, so it also enters the next level of the ranking.
         silent = self._silent.setdefault(client.address, OrderedDict())
-        if len(silent) == len(self._ranks):
-            self._ranks.append(OrderedDict())
-        self._ranks[len(silent)][client.address] = None
+        if len(silent) == len(self._addresses_by_silent_count):
+            self._addresses_by_silent_count.append(OrderedDict())
+        self._addresses_by_silent_count[len(silent)][client.address] = None
         silent[client] = None
 
     def on_tls_started(self, client: ClientSocket) -> None:
@@ -80,16 +85,17 @@ class Admission:
         silent = self._silent.get(client.address)
         if silent is None or client not in silent:
             return
+
         del silent[client]
-        del self._ranks[len(silent)][client.address]
-        if not self._ranks[-1]:
-            self._ranks.pop()
+        del self._addresses_by_silent_count[len(silent)][client.address]
+        if not self._addresses_by_silent_count[-1]:
+            self._addresses_by_silent_count.pop()
         if not silent:
             del self._silent[client.address]
 
     def on_closed(self, client: ClientSocket) -> None:
         """Remove a closed connection from the counts."""
-        self.on_first_request(client)
+        self.on_first_request(client)  # stops counting it as silent, or as a TLS handshake
         self.count -= 1
         self._per_address[client.address] -= 1
         if not self._per_address[client.address]:

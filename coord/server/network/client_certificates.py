@@ -27,13 +27,16 @@ class ClientCertificates:
         self._remind_at: dict[CertificateStatus, float] = {}
         """Earliest time of the next log line for each certificate that was reported, on the monotonic clock."""
         self.check_at = math.inf
-        """Time of the next call of `find_expired`, on the monotonic clock."""
+        """Time of the next call of `run_check`, on the monotonic clock."""
 
     def add(self, client: ClientSocket) -> None:
         """Watch the certificate of a new connection, if it has one."""
         if client.certificate is not None:
             self._clients.setdefault(client.certificate, set()).add(client)
-            self._review(client.certificate, client, monotonic(), time.time())
+            now = monotonic()
+            unix_time = time.time()
+            self._schedule_check(client.certificate, now, unix_time)
+            self._warn_if_due(client.certificate, client, now, unix_time)
 
     def discard(self, client: ClientSocket) -> None:
         if client.certificate in self._clients:
@@ -42,28 +45,42 @@ class ClientCertificates:
                 del self._clients[client.certificate]
 
     def first_to_expire(self) -> tuple[CertificateStatus, ...]:
-        """Return the certificate that expires first, or nothing. So a metric has one series for all clients."""
+        """Return a tuple with the certificate that expires first; empty if no client has a certificate.
+
+        Reporting only this certificate keeps the expiry metric to one series for all clients.
+        """
         if not self._clients:
             return ()
         return (min(self._clients, key=lambda certificate: certificate.not_after_s),)
 
-    def find_expired(self, now: float, limit: int) -> list[ClientSocket]:
-        """Log the warnings that are due, and return up to `limit` connections that the caller must close."""
-        wall = time.time()
+    def run_check(self, now: float, limit: int) -> list[ClientSocket]:
+        """Check all certificates: log the warnings that are due, and set `check_at` for the next check.
+
+        Return up to `limit` connections whose certificates have expired; the caller must close them. `now` is monotonic
+        time, as the timers need. The certificates' dates are compared with the wall clock.
+        """
+        unix_time = time.time()
         self.check_at = math.inf
         self._remind_at = {certificate: due for certificate, due in self._remind_at.items() if due > now}
+
         expired: list[ClientSocket] = []
         for certificate, clients in self._clients.items():
-            self._review(certificate, next(iter(clients)), now, wall)
-            if certificate.not_after_s < wall:
+            any_client = next(iter(clients))
+            self._schedule_check(certificate, now, unix_time)
+            self._warn_if_due(certificate, any_client, now, unix_time)
+            if certificate.not_after_s < unix_time:
                 expired += islice(clients, limit - len(expired))
         return expired
 
-    def _review(self, certificate: CertificateStatus, client: ClientSocket, now: float, wall: float) -> None:
-        """Schedule the next check of a certificate, and log a warning if one is due."""
-        self.check_at = min(self.check_at, now + min(certificate.not_after_s - wall, CHECK_INTERVAL))
-        if needs_attention(certificate, wall) and now >= self._remind_at.get(certificate, now):
+    def _schedule_check(self, certificate: CertificateStatus, now: float, unix_time: float) -> None:
+        """Make sure that a check runs when the certificate expires, or after `CHECK_INTERVAL` if that is sooner."""
+        seconds_left = certificate.not_after_s - unix_time
+        self.check_at = min(self.check_at, now + min(seconds_left, CHECK_INTERVAL))
+
+    def _warn_if_due(self, certificate: CertificateStatus, client: ClientSocket, now: float, unix_time: float) -> None:
+        """Log a warning if the certificate is invalid or expires soon, at most once per `REMINDER_INTERVAL`."""
+        if needs_attention(certificate, unix_time) and now >= self._remind_at.get(certificate, now):
             self._remind_at[certificate] = now + REMINDER_INTERVAL
-            text = describe(certificate, wall)
-            remedy = remedy_for(certificate, wall)
+            text = describe(certificate, unix_time)
+            remedy = remedy_for(certificate, unix_time)
             log.warning("the client at %s: %s; %s", client.address, text, remedy)

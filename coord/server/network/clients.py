@@ -21,7 +21,7 @@ from coord.server.monitoring.four_letter_words import WORDS
 from coord.server.network.admission import Admission
 from coord.server.network.client_certificates import ClientCertificates
 from coord.server.network.poll import Poll
-from coord.server.network.sockets import CONNECTION_BYTES, ClientSocket, work_since
+from coord.server.network.sockets import CONNECTION_BYTES, ClientSocket, elapsed_as_bytes
 from coord.server.network.unread import UnreadOutput
 from coord.server.security.certificates import Certificates
 from coord.server.security.tls import FIRST_BYTE, TlsConnection
@@ -58,15 +58,15 @@ class ClientSockets:
         """`post` adds an input to the replica's next batch. Clients may use TLS only if `certificates` are given."""
         self._limits = limits
         self._answer_word = answer_word
-        self._certificates = certificates
+        self._server_certificates = certificates
         self._post = post
         self.poll: Poll[list[Input]] = Poll()
         """The descriptors that the hub does not read under back-pressure."""
         self.admission = Admission(limits, self.drop)
-        self.presented = ClientCertificates()
+        self.client_certificates = ClientCertificates()
         self._unread = UnreadOutput(limits.max_total_output_bytes)
         self._clients: dict[ConnectionId, ClientSocket] = {}
-        self._expiring: OrderedDict[ConnectionId, float] = OrderedDict()
+        self._idle_deadlines: OrderedDict[ConnectionId, float] = OrderedDict()
         """Deadlines of the clients to which `IDLE_TIMEOUT` applies, earliest first."""
         self.dropped_connections = 0
         """Number of connections that were closed because the client left too much unread, or because sending failed."""
@@ -80,25 +80,29 @@ class ClientSockets:
         client = ClientSocket(sock, id_, address, self, self._limits.max_output_bytes, tls_setting)
         self.admission.on_accepted(client)
         self._clients[id_] = client
-        self._expiring[id_] = monotonic() + IDLE_TIMEOUT
+        self._idle_deadlines[id_] = monotonic() + IDLE_TIMEOUT
         self.poll.add(sock, client)
 
     # -- the first bytes
 
     def on_first_bytes(self, client: ClientSocket, data: bytes, batch: list[Input]) -> int:
-        """Handle data from a client whose first request is not complete yet. Return the number of bytes that this work
-        counts as in the turn."""
+        """Handle data from a client whose first request is not complete yet.
+
+        Return the cost of this work for the turn, in bytes.
+        """
         begin = monotonic()
         data = client.first_bytes + data
         if client.tls is None and (client.tls_setting or data.startswith(FIRST_BYTE)):
             self._start_tls(client, data)
-            return work_since(begin)
+            return elapsed_as_bytes(begin)
+
         length = int.from_bytes(data[:4], "big")  # length of the first request, unless it is a four-letter word
         if len(data) < 4:
             client.first_bytes = data
         elif data[:4].decode("latin-1") in WORDS:
-            client.first_bytes = data[:4]  # a socket with an error is still read, and must not begin a session then
-            self._send_last(client, self._answer_word(data[:4]))
+            # Keep the word: a socket with an error is read again, and its next bytes must not begin a session.
+            client.first_bytes = data[:4]
+            self._send_and_close(client, self._answer_word(data[:4]))
         elif length > MAX_FIRST_BYTES:
             log.warning("disconnected the client at %s: its first bytes are not a ZooKeeper request", client.address)
             self.drop(client)
@@ -106,16 +110,16 @@ class ClientSockets:
             client.first_bytes = data
         else:
             self._open(client, data, batch)
-            return CONNECTION_BYTES + work_since(begin)
-        return len(data) + work_since(begin)
+            return CONNECTION_BYTES + elapsed_as_bytes(begin)
+        return len(data) + elapsed_as_bytes(begin)
 
     def _open(self, client: ClientSocket, data: bytes, batch: list[Input]) -> None:
         """Pass a client to the replica. `data` begins with its complete first request."""
         client.first_bytes = b""
         self.admission.on_first_request(client)
-        client.is_known = True
-        del self._expiring[client.id]
-        self.presented.add(client)
+        client.is_known_to_replica = True
+        del self._idle_deadlines[client.id]
+        self.client_certificates.add(client)
         batch.append(Opened(client.id, client.address, client.subject, client.is_operator))
         batch.append(Received(client.id, data))
 
@@ -126,15 +130,15 @@ class ClientSockets:
             text = "disconnected the client at %s: it speaks plain text, and %s allows only TLS"
             log.warning(text, client.address, client.tls_setting)
             self.drop(client)
-        elif self._certificates is None:
+        elif self._server_certificates is None:
             log.warning("disconnected the client at %s: it wants TLS, but there is no tls.cert", client.address)
             self.drop(client)
         else:
             self.admission.on_tls_started(client)
-            if not client.start_tls(TlsConnection(self._certificates.value), data):
+            if not client.start_tls(TlsConnection(self._server_certificates.value), data):
                 self.drop(client)
 
-    def _send_last(self, client: ClientSocket, data: bytes) -> None:
+    def _send_and_close(self, client: ClientSocket, data: bytes) -> None:
         """Send data, and then close the connection."""
         if client.send(data):
             self._close_when_sent(client)
@@ -151,17 +155,21 @@ class ClientSockets:
             if client is None:
                 continue
             if not client.send(data):
-                self.lose(client)
+                self.drop_failed(client)
             elif client.output.size > MAX_AHEAD_BYTES:
-                self._notify_when_drained(client, is_paused=True)
+                self._notify_when_drained(client, stops_reading=True)
+
+        # The replica waits until the output of these clients is sent. Keep reading, so that their pings arrive.
         for connection in replies.full:
             if connection in clients:
-                self._notify_when_drained(clients[connection], is_paused=False)
+                self._notify_when_drained(clients[connection], stops_reading=False)
+
         for connection, may_read in replies.reading.items():
             if connection in clients:
                 client = clients[connection]
-                client.is_stopped = not may_read
+                client.is_paused_by_replica = not may_read
                 self.want_write(client, bool(client.output.size))
+
         for connection in replies.closing:
             if connection in clients:
                 self._close_when_sent(clients[connection])
@@ -174,29 +182,31 @@ class ClientSockets:
                 client.on_writable()
 
     def want_write(self, client: ClientSocket, on: bool) -> None:
-        """Start or stop waiting until the client's socket is writable. Also apply `ClientSocket.is_read`."""
+        """Start or stop waiting until the client's socket is writable. Also apply `ClientSocket.may_read`."""
         if on:
             self._unread.add(client, monotonic())
         else:
             self._unread.discard(client)
-        self.poll.want(client.socket, client.is_read, on)
+        self.poll.want(client.socket, read=client.may_read, write=on)
 
     def on_drained(self, client: ClientSocket) -> None:
         """Continue with a client's requests, because all its waiting output is sent."""
-        client.is_paused = client.is_full = False
+        client.is_paused_for_output = client.reports_drained = False
         self.want_write(client, False)
         self._post(Drained(client.id))
 
-    def _notify_when_drained(self, client: ClientSocket, is_paused: bool) -> None:
-        """Notify the replica when all waiting output of the client is sent, or now if no output waits. If `is_paused`,
-        read nothing from the client until then."""
+    def _notify_when_drained(self, client: ClientSocket, stops_reading: bool) -> None:
+        """Notify the replica when all the client's buffered output is sent, or at once if there is none.
+
+        With `stops_reading`, read nothing from the client until then.
+        """
         if not client.output.size:
             self._post(Drained(client.id))
             return
-        client.is_full = True
-        if client.is_paused != is_paused:
-            client.is_paused = is_paused
-            self.poll.want(client.socket, client.is_read, True)
+        client.reports_drained = True
+        if client.is_paused_for_output != stops_reading:
+            client.is_paused_for_output = stops_reading
+            self.poll.want(client.socket, read=client.may_read, write=True)
 
     # -- closing
 
@@ -205,13 +215,13 @@ class ClientSockets:
         if client.id in self._clients:
             self.admission.on_closed(client)
             del self._clients[client.id]
-            self.presented.discard(client)
+            self.client_certificates.discard(client)
             self._unread.discard(client)
-            self._expiring.pop(client.id, None)
+            self._idle_deadlines.pop(client.id, None)
             self.poll.remove(client.socket)
             client.close()
 
-    def lose(self, client: ClientSocket) -> None:
+    def drop_failed(self, client: ClientSocket) -> None:
         """Close a connection that has failed, count it, and notify the replica."""
         self.dropped_connections += 1
         if client.output.size > self._limits.max_output_bytes:
@@ -220,18 +230,21 @@ class ClientSockets:
                 client.address,
                 self._limits.max_output_bytes,
             )
-        if client.is_known:
+        if client.is_known_to_replica:
             self._post(Closed(client.id))
         self.drop(client)
 
     def close_overdue(self, now: float) -> float:
-        """Close the connections that have timed out, do not read their output, or have an expired certificate. Return
-        the time of the next call."""
-        if now >= self.presented.check_at:
-            for client in self.presented.find_expired(now, MAX_CLOSED):
+        """Close the connections that have an expired certificate, do not read their output, or have timed out.
+
+        Return when to call this method again.
+        """
+        if now >= self.client_certificates.check_at:
+            for client in self.client_certificates.run_check(now, MAX_CLOSED):
                 log.warning("disconnected the client at %s: its certificate %r expired", client.address, client.subject)
                 self._post(Closed(client.id))
                 self.drop(client)
+
         if now >= self._unread.check_at:
             for client in self._unread.take_stalled(now):
                 text = (
@@ -240,9 +253,10 @@ class ClientSockets:
                 )
                 limit = self._limits.max_total_output_bytes
                 log.warning(text, client.address, client.output.size, "limits.max_total_output_bytes", limit)
-                self.lose(client)
-        check_at = min(self._unread.check_at, self.presented.check_at)
-        return min(self._drop_expired(now), check_at) if self._expiring else check_at
+                self.drop_failed(client)
+
+        check_at = min(self._unread.check_at, self.client_certificates.check_at)
+        return min(self._drop_idle(now), check_at) if self._idle_deadlines else check_at
 
     def close(self) -> None:
         """Close all connections. Unsent output is dropped."""
@@ -250,24 +264,28 @@ class ClientSockets:
             self.drop(client)
         self.poll.close()
 
-    def _drop_expired(self, now: float) -> float:
-        """Close up to `MAX_CLOSED` connections whose deadline has passed. Return the time of the next call."""
+    def _drop_idle(self, now: float) -> float:
+        """Close up to `MAX_CLOSED` connections whose deadline has passed. Return when to call this method again."""
         deadline = math.inf
-        for _ in range(min(MAX_CLOSED, len(self._expiring))):
-            connection, deadline = next(iter(self._expiring.items()))
+        for _ in range(min(MAX_CLOSED, len(self._idle_deadlines))):
+            connection, deadline = next(iter(self._idle_deadlines.items()))
             if deadline > now:
                 break
             self.drop(self._clients[connection])
         return deadline
 
     def _close_when_sent(self, client: ClientSocket) -> None:
+        """Close the connection when its buffered output is sent, or after `IDLE_TIMEOUT` at the latest."""
         client.is_closing = True
         if not client.output.size:
             self.drop(client)
             return
+
         # The hub reads nothing more from the client: neither another request nor the end of its input, which
         # `echo cons | nc` sends before it reads the answer.
-        client.is_paused = True
-        self.poll.want(client.socket, False, True)
-        self._expiring.pop(client.id, None)
-        self._expiring[client.id] = monotonic() + IDLE_TIMEOUT
+        client.is_paused_for_output = True
+        self.poll.want(client.socket, read=False, write=True)
+
+        # Remove any old deadline first, so that the new one goes to the end and the deadlines stay sorted.
+        self._idle_deadlines.pop(client.id, None)
+        self._idle_deadlines[client.id] = monotonic() + IDLE_TIMEOUT

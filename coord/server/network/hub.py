@@ -101,15 +101,20 @@ class SocketHub:
         if now - self._yielded_at > YIELD_INTERVAL:
             await trio.lowlevel.checkpoint()
             self._yielded_at = now
+
+        # The hub has timers of its own, which may end the wait earlier.
         until = min(until, self.clients.close_overdue(now))
         if self.acceptor.paused:
             until = min(until, self.acceptor.resume_if_due(now))
+
+        # Take what is ready. A hub that was just busy waits briefly in its own poller, which is cheaper than trio.
         self._gate.is_open = take_clients
         is_lingering = now < self._busy_until and now < until
         self._collect(batch, min(until - now, LINGER) if is_lingering else 0.0)
         if not batch and until > monotonic():
             await self._sleep(until)
-            self._collect(batch, 0.0)
+            self._collect(batch, wait=0.0)
+
         if batch:
             self._busy_until = monotonic() + LINGER
         return batch
@@ -135,7 +140,7 @@ class SocketHub:
         self._inputs.close()
 
     def _collect(self, batch: list[Input], wait: float) -> None:
-        """Add the inputs to `batch` that are ready within `wait` seconds, without yielding to trio.
+        """Wait up to `wait` seconds for inputs and add them to `batch`, without yielding to trio.
 
         As in `_sleep`, `is_awaited` is set before `posted` is checked, so an input from another thread is not missed.
         """
@@ -151,7 +156,9 @@ class SocketHub:
     async def _sleep(self, until: float) -> None:
         """Wait in trio until a socket is ready, an input is posted, or the clock reads `until`."""
         if not self._gate.is_open:
+            # Unread requests would end the sleep at once, so leave the clients out until it is over.
             self._poll.remove(self.clients.poll.poller)
+
         self._inputs.is_awaited = True
         try:
             if not self._inputs.posted:
@@ -173,7 +180,7 @@ class _Gate:
         self._clients = clients
 
     def on_readable(self, batch: list[Input]) -> int:
-        return self._clients.dispatch(batch, 0.0, MAX_TURN_BYTES) if self.is_open else 0
+        return self._clients.dispatch(batch, wait=0.0, limit=MAX_TURN_BYTES) if self.is_open else 0
 
     def on_writable(self) -> int:
         raise AssertionError("the gate is never registered for writing")

@@ -10,7 +10,7 @@ from typing import Final
 
 import trio
 
-from coord.platform.descriptors import is_among_last
+from coord.platform.descriptors import is_reserved_descriptor
 from coord.platform.sockets import open_listener
 from coord.server.configuration.settings import BACKLOG, Settings
 from coord.server.network.operator_socket import OperatorSocket, open_operator_socket
@@ -64,7 +64,7 @@ class ReservingListener(trio.abc.Listener[trio.SocketStream]):
         """Accept a connection. Raises `OSError` when only the reserved descriptors are left, as if no descriptor were
         left."""
         sock, _ = await self.socket.accept()
-        if is_among_last(sock.fileno()):
+        if is_reserved_descriptor(sock.fileno()):
             sock.close()
             raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
         return trio.SocketStream(sock)
@@ -81,21 +81,16 @@ async def listen(settings: Settings, resources: ExitStack) -> Listeners:
         for what, address in _addresses(settings).items()
     ]
     assert clients is not None, "each server has a client port"
-    return Listeners(
-        clients,
-        tls_clients,
-        members,
-        http,
-        open_operator_socket(
-            [read_bound_address(port) for port in (clients, tls_clients) if port is not None], resources
-        ),
-    )
+
+    client_addresses = [read_bound_address(port) for port in (clients, tls_clients) if port is not None]
+    operators = open_operator_socket(client_addresses, resources)
+    return Listeners(clients, tls_clients, members, http, operators)
 
 
 async def try_to_listen(settings: Settings, *, skips_used: bool) -> list[Address]:
-    """Open the TCP sockets of `listen`, and close them again. Raises `CannotListen`.
+    """Open the TCP sockets that `listen` would open, and close them again. Raises `CannotListen`.
 
-    With `skips_used`, an address at which another socket listens is no error. Returns these addresses.
+    With `skips_used`, addresses that are already in use are returned instead of raising an error.
     """
     used = []
     with ExitStack() as resources:
@@ -105,7 +100,9 @@ async def try_to_listen(settings: Settings, *, skips_used: bool) -> list[Address
             try:
                 resources.enter_context(await _listen(what, address))
             except CannotListen as error:
-                if not (skips_used and error.is_in_use) or address in used:
+                may_skip = skips_used and error.is_in_use
+                is_configured_twice = address in used
+                if not may_skip or is_configured_twice:
                     raise
                 used.append(address)
     return used
@@ -116,7 +113,7 @@ def _addresses(settings: Settings) -> dict[str, Address | None]:
     return {
         "clients": settings.client,
         "TLS clients": settings.tls.client,
-        "members": settings.listens_to_members,
+        "members": settings.peer_bind_address,
         "HTTP": settings.http,
     }
 
@@ -127,12 +124,14 @@ def read_bound_address(listener: socket.socket) -> Address:
 
 
 async def _listen(what: str, address: Address) -> socket.socket:
+    """Open a non-blocking listening socket. `what` is a key of `_FLAGS`, for messages. Raises `CannotListen`."""
     await _wait_for_name(what, address)
     try:
         listener = open_listener(*address, BACKLOG)
     except OSError as error:
         raise CannotListen(what, address, error) from error
     listener.setblocking(False)
+
     ip = read_bound_address(listener).host
     if is_loopback_alias(address.host, ip):
         log.warning(

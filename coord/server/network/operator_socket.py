@@ -51,7 +51,9 @@ def open_operator_socket(client_ports: Iterable[Address], resources: ExitStack) 
             name = f"{directory}/operators"
             listener.bind(name)
             path = lasting_path(name, resources) if can_identify_peers() else None
-            # The directory is deleted only once. Its name is public, so another user may create it again afterwards.
+
+            # With a lasting path, the directory is deleted when this block ends; otherwise when the server stops.
+            # Never delete it twice: its name is public, and another user may have created it again.
             if path is None:
                 resources.enter_context(files.pop_all())
     except OSError as error:
@@ -61,6 +63,7 @@ def open_operator_socket(client_ports: Iterable[Address], resources: ExitStack) 
             error,
         )
         return None
+
     listener.listen(BACKLOG)
     listener.setblocking(False)
     address = OperatorSocketAddress(path=path or name, name=name, listeners=tuple(map(str, client_ports)))

@@ -67,7 +67,7 @@ class PeerSockets:
 
     def want_peer_write(self, peer: PeerSocket, on: bool) -> None:
         """Start or stop waiting until the link's socket is writable."""
-        self._poll.want(peer.socket, True, on)
+        self._poll.want(peer.socket, read=True, write=on)
 
     def close(self) -> None:
         for peer in list(self._peers.values()):

@@ -12,11 +12,11 @@ class PollSource(Protocol[T_contra]):
     """The object that a `Poll` calls when a descriptor is ready."""
 
     def on_readable(self, batch: T_contra) -> int:
-        """Read the available input into `batch`. Return the number of bytes that this work counts as in the turn."""
+        """Read the available input into `batch`. Return the cost of this work for the turn, in bytes."""
         ...
 
     def on_writable(self) -> int:
-        """Send waiting output. Return the number of bytes that this work counts as in the turn."""
+        """Send waiting output. Return the cost of this work for the turn, in bytes."""
         ...
 
 
@@ -30,7 +30,7 @@ class Poll(Generic[T]):
     def __init__(self) -> None:
         self.poller = open_poller()
         self._sources: dict[int, PollSource[T]] = {}
-        self._left_out: list[tuple[int, int]] = []
+        self._postponed: list[tuple[int, int]] = []
         """Ready descriptors, with their events, that the last `dispatch` did not handle."""
 
     def close(self) -> None:
@@ -64,11 +64,12 @@ class Poll(Generic[T]):
         """
         taken = 0
         sources = self._sources
-        if self._left_out:
-            ready = iter(self._left_out)
-            self._left_out = []
+        if self._postponed:
+            ready = iter(self._postponed)
+            self._postponed = []
         else:
             ready = iter(self.poller.poll(wait))
+
         for file, events in ready:
             source = sources.get(file)
             if source is None:
@@ -78,6 +79,6 @@ class Poll(Generic[T]):
             if events & ~WRITE:  # errors and the end of the stream are reported by reading
                 taken += source.on_readable(batch)
             if taken > limit:
-                self._left_out = list(ready)
+                self._postponed = list(ready)
                 break
         return taken

@@ -53,9 +53,9 @@ MAX_PIECES = 1024
 MAX_PEER_OUTPUT_BYTES = 64 * 1024 * 1024
 
 
-def work_since(begin: float) -> int:
-    """Return the number of bytes that the work since `begin` (monotonic clock) counts as in a turn: see
-    `BYTES_PER_SECOND`."""
+def elapsed_as_bytes(begin: float) -> int:
+    """Convert the time since `begin` (monotonic) to a cost in bytes, the unit of a turn's limit
+    (`BYTES_PER_SECOND`)."""
     return int((monotonic() - begin) * BYTES_PER_SECOND)
 
 
@@ -93,7 +93,7 @@ class SendBuffer:
         self._socket = sock
         self._limit = limit
         self._want_write = want_write
-        self._rest: deque[bytes | memoryview] = deque()
+        self._unsent: deque[bytes | memoryview] = deque()
         self.size = 0
         """Bytes in this buffer, without those in the kernel's buffer."""
         self.sent = 0
@@ -107,10 +107,10 @@ class SendBuffer:
 
     def send(self, data: bytes) -> bool:
         """Send data. Return False if the connection must be closed: it is broken, or the receiver lags too far."""
-        if self._rest:
-            self._rest.append(data)
+        if self._unsent:
+            self._unsent.append(data)
             self.size += len(data)
-            return self.size - len(self._rest[0]) <= self._limit
+            return self.size - len(self._unsent[0]) <= self._limit
         try:
             sent = self._socket.send(data)
         except (BlockingIOError, InterruptedError):
@@ -118,19 +118,21 @@ class SendBuffer:
         except OSError:
             return False
         if sent < len(data):
-            self._rest.append(_slice_unsent(memoryview(data), sent))
+            self._unsent.append(_slice_unsent(memoryview(data), sent))
             self.size = len(data) - sent
             self._want_write(True)
         return True
 
     def flush(self) -> bool:
         """Send waiting data when the socket is writable. Return False as `send` does."""
-        rest = self._rest
+        rest = self._unsent
         try:
             while rest:
                 sent = self._socket.sendmsg(islice(rest, MAX_PIECES))
                 self.size -= sent
                 self.sent += sent
+
+                # Drop the pieces that were sent completely, and trim a piece that was sent in part.
                 while rest and sent >= len(rest[0]):
                     sent -= len(rest.popleft())
                 if sent:
@@ -143,16 +145,18 @@ class SendBuffer:
         return True
 
     def clear(self) -> None:
-        """Drop the waiting data of a closed connection, and the callback that refers to the connection. With that
-        reference cycle, only the garbage collector would free closed connections: much later, and thousands in one
-        turn."""
+        """Drop the buffered data of a closed connection, and the callback that refers to the connection.
+
+        The callback forms a reference cycle. If it stayed, only the garbage collector would free closed connections:
+        much later, and thousands in one turn.
+        """
         self._want_write = lambda on: None
-        self._rest.clear()
+        self._unsent.clear()
         self.size = 0
 
 
 def _slice_unsent(piece: memoryview, sent: int) -> bytes | memoryview:
-    """Return the unsent part of a piece. A view keeps the whole piece in memory, so a small rest is copied instead. An
+    """Return the unsent part of a piece. A view keeps the whole piece in memory, so a small rest is copied instead. A
     `SendBuffer` therefore uses at most twice as much memory as its `size`."""
     rest = piece[sent:]
     return rest if 2 * len(rest) > len(piece.obj) else bytes(rest)  # type: ignore[arg-type]
@@ -169,7 +173,7 @@ class ClientOwner(Protocol):
 
     def drop(self, client: "ClientSocket") -> None: ...
 
-    def lose(self, client: "ClientSocket") -> None: ...
+    def drop_failed(self, client: "ClientSocket") -> None: ...
 
 
 class ClientSocket:
@@ -181,11 +185,11 @@ class ClientSocket:
         "first_bytes",
         "id",
         "is_closing",
-        "is_full",
-        "is_known",
-        "is_paused",
-        "is_stopped",
+        "is_known_to_replica",
+        "is_paused_by_replica",
+        "is_paused_for_output",
         "output",
+        "reports_drained",
         "socket",
         "tls",
         "tls_setting",
@@ -206,17 +210,17 @@ class ClientSocket:
         """The client's IP address."""
         self.is_closing = False
         """Whether the connection is closed as soon as its waiting output is sent."""
-        self.is_known = False
+        self.is_known_to_replica = False
         """Whether the replica knows this connection. The replica learns of it with the complete first request, and
         never learns of a connection with a four-letter word."""
         self.first_bytes = b""
         """The received part of an incomplete first request."""
-        self.is_full = False
+        self.reports_drained = False
         """Whether the replica will be notified when all waiting output is sent."""
-        self.is_paused = False
+        self.is_paused_for_output = False
         """Whether the hub reads nothing from the client until all waiting output is sent. If only the replica waits
         (`Replies.full`), the hub continues to read, because pings keep the session alive."""
-        self.is_stopped = False
+        self.is_paused_by_replica = False
         """Whether the hub reads nothing from the client until the replica has served the requests received so far
         (`Replies.reading`)."""
         self.tls_setting = tls_setting
@@ -231,9 +235,9 @@ class ClientSocket:
         return self.socket.family == socket.AF_UNIX
 
     @property
-    def is_read(self) -> bool:
+    def may_read(self) -> bool:
         """Whether the hub reads from this connection now."""
-        return not (self.is_paused or self.is_stopped)
+        return not (self.is_paused_for_output or self.is_paused_by_replica)
 
     @property
     def certificate(self) -> CertificateStatus | None:
@@ -255,8 +259,10 @@ class ClientSocket:
             return self.address
 
     def start_tls(self, tls: TlsConnection, received: bytes) -> bool:
-        """Use `tls` for the bytes received so far, and for all further input and output. Return False if the connection
-        must be closed."""
+        """Use `tls` for the bytes received so far, and for all further input and output.
+
+        Return False if the connection must be closed.
+        """
         self.tls = tls
         return self._decrypt(tls, received) != b""
 
@@ -264,7 +270,7 @@ class ClientSocket:
         """Send data to the client. Return False if the connection must be closed, as `SendBuffer.send` does."""
         if self.tls is None:
             return self.output.send(data)
-        encrypted = self.tls.protect_frames(data) if self.is_known else self.tls.protect(data)
+        encrypted = self.tls.encrypt_frames(data) if self.is_known_to_replica else self.tls.encrypt(data)
         return encrypted is not None and self.output.send(encrypted)
 
     def close(self) -> None:
@@ -282,10 +288,13 @@ class ClientSocket:
             begin = monotonic()
             received = receive(self.socket, self.tls.limit_read(READ_BYTES))
             data = self._decrypt(self.tls, received) if received else received
-            work = work_since(begin)
+            work = elapsed_as_bytes(begin)
+
+        if data is None:  # nothing has arrived, or TLS has no data yet
+            return work
         if not data:
-            return work if data is None else work + self._on_end(batch)
-        if not self.is_known:
+            return work + self._on_end(batch)
+        if not self.is_known_to_replica:
             return work + self._owner.on_first_bytes(self, data, batch)
         batch.append(Received(self.id, data))
         return work + len(data)
@@ -293,30 +302,35 @@ class ClientSocket:
     def on_writable(self) -> int:
         before = self.output.sent
         if not self.output.flush():
-            self._owner.lose(self)
+            self._owner.drop_failed(self)
         elif self.output.size:
-            pass
+            pass  # the rest is sent when the socket is writable again
         elif self.is_closing:
             self._owner.drop(self)
-        elif self.is_full:
+        elif self.reports_drained:
             self._owner.on_drained(self)
         return (self.output.sent - before) // SENT_PER_RECEIVED
 
     def _on_end(self, batch: list[Input]) -> int:
-        """Handle the end of the connection. Return the number of bytes that this work counts as in the turn."""
+        """Handle the end of the connection. Return the cost of this work for the turn, in bytes."""
         begin = monotonic()
-        if self.is_known:
+        if self.is_known_to_replica:
             batch.append(Closed(self.id))
         self._owner.drop(self)
-        return CONNECTION_BYTES + work_since(begin)
+        return CONNECTION_BYTES + elapsed_as_bytes(begin)
 
     def _decrypt(self, tls: TlsConnection, received: bytes) -> bytes | None:
-        """Return the result of `TlsConnection.unprotect`, and send what TLS has to answer."""
-        data = tls.unprotect(received)
+        """Decrypt received bytes, and send any TLS reply, such as a handshake message.
+
+        Return None if there is no data yet, and b"" if the connection must be closed.
+        """
+        data = tls.decrypt(received)
         if tls.failure:
             log.warning("TLS with the client at %s failed: %s", self.address, tls.failure)
         answer = tls.take_output()
-        return b"" if answer and not self.output.send(answer) else data
+        if answer and not self.output.send(answer):
+            return b""
+        return data
 
 
 class PeerOwner(Protocol):
@@ -349,15 +363,17 @@ class PeerSocket:
 
     def send(self, frame: bytes) -> bool:
         """Send a frame. Return False if the link must be closed, as `SendBuffer.send` does."""
-        data = frame if self._tls is None else self._tls.protect(frame)
+        data = frame if self._tls is None else self._tls.encrypt(frame)
         return data is not None and self._output.send(data)
 
     def on_readable(self, batch: list[Input]) -> int:
         data = receive(self.socket, PEER_READ_BYTES)
         if data is None:
             return 0
+
+        # From here on, b"" means that the link has ended, and None that TLS has no data yet.
         if data and self._tls is not None:
-            data = self._tls.unprotect(data)
+            data = self._tls.decrypt(data)
             if self._tls.failure:
                 self._owner.refuse_peer(self.member, f"TLS failed: {self._tls.failure}")
                 return 0
@@ -368,6 +384,7 @@ class PeerSocket:
         except (FrameTooLarge, MalformedMessage) as error:
             self._owner.refuse_peer(self.member, str(error))
             return 0
+
         if frames:
             self._incomplete_since = None
         elif data == b"":

@@ -31,8 +31,8 @@ class _Backlog:
 
     client: ClientSocket
     progress: tuple[int, int] | None = None
-    """`Output.progress` at the last check; None if no check has recorded it yet."""
-    moved_at: float = 0.0
+    """`SendBuffer.progress` at the last check; None if no check has recorded it yet."""
+    progressed_at: float = 0.0
     """Time of the last check at which `progress` had changed."""
 
 
@@ -56,22 +56,28 @@ class UnreadOutput:
         self._backlogs.pop(client, None)
 
     def take_stalled(self, now: float) -> Iterator[ClientSocket]:
-        """Yield the clients that must be disconnected now."""
+        """Record each client's progress, schedule the next check, and yield the clients that must be disconnected."""
         backlogs = list(self._backlogs.values())
         self.check_at = now + CHECK_INTERVAL if backlogs else math.inf
         total = sum(backlog.client.output.size for backlog in backlogs)
         if total <= self._limit // 2:
             return  # the usual case needs no system call; from half the limit on, progress is recorded
-        known = [backlog for backlog in backlogs if backlog.progress is not None]
+
+        # A client whose progress is recorded for the first time has until the next check to show that it reads.
+        candidates = [backlog for backlog in backlogs if backlog.progress is not None]
         for backlog in backlogs:
             progress = backlog.client.output.progress
             if progress != backlog.progress:
                 backlog.progress = progress
-                backlog.moved_at = now
-        known.sort(key=lambda backlog: (backlog.moved_at, -backlog.client.output.size))
-        stalled = [backlog for backlog in known if now - backlog.moved_at >= STALL_TIMEOUT]
+                backlog.progressed_at = now
+
+        candidates.sort(key=lambda backlog: (backlog.progressed_at, -backlog.client.output.size))
+        stalled = [backlog for backlog in candidates if now - backlog.progressed_at >= STALL_TIMEOUT]
+        still_reading = candidates[len(stalled) :]
         stalled.sort(key=lambda backlog: -backlog.client.output.size)
-        for limit, group in (self._limit, stalled), (2 * self._limit, known[len(stalled) :]):
+
+        # Disconnect stalled clients down to the limit, and then other clients down to twice the limit.
+        for limit, group in (self._limit, stalled), (2 * self._limit, still_reading):
             for backlog in group:
                 if total <= limit:
                     break

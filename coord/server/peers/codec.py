@@ -47,7 +47,7 @@ MAX_MESSAGES = 1 << 20
 
 _LENGTH = Struct(">I")
 _CHECK = Struct("<I")
-_VALID = 0x2144DF1C  # CRC-32 of any data that is followed by its own CRC-32, little-endian
+_CRC_RESIDUE = 0x2144DF1C  # CRC-32 of any data that is followed by its own CRC-32, little-endian
 
 _Messages = Annotated[list[PeerMessage], msgspec.Meta(min_length=1, max_length=MAX_MESSAGES)]
 _encode = msgspec.msgpack.Encoder().encode
@@ -56,30 +56,30 @@ _decode = msgspec.msgpack.Decoder(_Messages).decode
 # If several followers have the same progress, the leader sends the same Append to each, alone in its frame. So the last
 # frame is cached. That saves two copies of the entries and their checksum for each such follower. The bytes are also
 # held in memory only once while they wait to be sent.
-_last: tuple[PeerMessage | None, bytes] = (None, b"")
+_last_encoded: tuple[PeerMessage | None, bytes] = (None, b"")
 
 
 def encode_frame(messages: Sequence[PeerMessage]) -> bytes:
     """Return the frame for one member in one turn, including its length field. `messages` must not be empty."""
-    global _last  # noqa: PLW0603 - see the comment at `_last`
+    global _last_encoded  # noqa: PLW0603 - see the comment at `_last_encoded`
     assert messages, "a frame must have at least one message"
     if len(messages) > 1:
-        return _frame(messages)
-    message, frame = _last
+        return _build_frame(messages)
+    message, frame = _last_encoded
     if message is not messages[0]:
-        frame = _frame(messages)
-        _last = (messages[0], frame)
+        frame = _build_frame(messages)
+        _last_encoded = (messages[0], frame)
     return frame
 
 
-def _frame(messages: Sequence[PeerMessage]) -> bytes:
+def _build_frame(messages: Sequence[PeerMessage]) -> bytes:
     content = _encode(messages)
     return b"".join((_LENGTH.pack(len(content) + _CHECK.size), content, _CHECK.pack(crc32(content))))
 
 
 def decode_frame(frame: bytes) -> list[PeerMessage]:
     """Return the messages of a frame (without its length), at least one. Raises `MalformedMessage`."""
-    if crc32(frame) != _VALID:
+    if crc32(frame) != _CRC_RESIDUE:
         raise MalformedMessage(
             f"the checksum of {len(frame)} bytes is wrong: the memory of a network device, or of one of the machines,"
             " may be faulty"
@@ -126,6 +126,7 @@ def _check_raft_message(message: Message) -> None:
             if message.hint_index > message.prev_index:
                 raise MalformedMessage(f"hint {message.hint_index} is after the rejected index {message.prev_index}")
         case RequestPreVote() | RequestVote():
+            # A candidate has no entries of the term in which it wants to be elected.
             _check_log_id(message.last_index, message.last_term, term - 1)
         case PreVoteReply() | VoteReply():
             if term == MAX_NUMBER:
@@ -140,9 +141,11 @@ def _check_raft_message(message: Message) -> None:
 
 
 def _check_append(append: Append) -> None:
+    """Check that the entry batches follow each other without gaps, and that their terms never decrease."""
     _check_log_id(append.prev_index, append.prev_term, append.term)
+
     last_index = append.prev_index
-    last_term = append.prev_term or 1
+    last_term = append.prev_term or 1  # entries have terms from 1 on
     for batch in append.batches:
         if batch.first != last_index + 1:
             raise MalformedMessage(f"an entry batch at index {batch.first} follows index {last_index}")
@@ -154,6 +157,7 @@ def _check_append(append: Append) -> None:
             _check_configuration(batch)
         last_index = batch.last
         last_term = batch.term
+
     if last_index > MAX_NUMBER:
         raise MalformedMessage(f"index {last_index} is out of range")
     if append.durable_index > last_index:
@@ -172,8 +176,10 @@ def _check_configuration(batch: EntryBatch) -> None:
 
 
 def _check_log_id(index: int, term: int, max_term: int) -> None:
-    """Check the index and term of an entry, or of the position before the first entry. `max_term`: highest term that
-    the log can contain."""
+    """Check that a log with terms up to `max_term` can have this position.
+
+    Index 0 and term 0 occur only together, as the position before the first entry.
+    """
     if term > max_term or (index == 0) != (term == 0):
         raise MalformedMessage(f"no entry {index} of term {term} is possible in a log whose highest term is {max_term}")
 

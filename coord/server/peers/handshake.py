@@ -36,8 +36,8 @@ acknowledged. The other members know its directory id from the configuration, an
 commands. They refuse the member, and report the loss in their verdict, until the member knows of the loss
 (`coord.core.raft.recovery`).
 
-`accepting`, `dialling` and `verdict_steps` do no I/O. They are generators that yield the number of bytes that they need
-next, and the caller must send them exactly that many bytes. So they never consume bytes after their message.
+`read_dialler_hello`, `read_acceptor_hello` and `read_verdict` do no I/O. They are generators that yield the number of
+bytes that they need next. The caller sends exactly that many, so they never consume bytes after their message.
 """
 
 from collections.abc import Callable, Generator
@@ -228,7 +228,7 @@ class HandshakeState:
         """This member's address in the configuration if the server may be a clone; otherwise "". The server must dial
         no member until it has reached itself at that address (`coord.server.peers.links`).
 
-        A server that still has its announced address is no clone, even if an operator has stored a wrong address.
+        A server that still has its announced address is not a clone, even if an operator has stored a wrong address.
         """
         info = self.membership.configuration.info_of(self.member)
         if info is None or self.membership.index == BEFORE_FIRST:
@@ -269,8 +269,8 @@ def encode_verdict(refusal: LinkRefused | None) -> bytes:
     return _HEAD.pack(_SENT_REFUSALS.get(type(refusal), REFUSAL_MAGIC), len(text)) + text
 
 
-def verdict_steps() -> Generator[int, bytes, LinkRefused | None]:
-    """Read a verdict. Return None for an acceptance. Raises `PeerNotAuthenticated` if the bytes are no verdict."""
+def read_verdict() -> Generator[int, bytes, LinkRefused | None]:
+    """Read a verdict. Return None for an acceptance. Raises `PeerNotAuthenticated` if the bytes are not a verdict."""
     magic, length = _HEAD.unpack((yield _HEAD.size))
     if magic not in (ACCEPTANCE_MAGIC, *_RECEIVED_REFUSALS) or length > MAX_TEXT_BYTES:
         raise PeerNotAuthenticated(
@@ -289,7 +289,7 @@ def parse_sender(beginning: bytes) -> MemberId | None:
     return MemberId(sender)
 
 
-def accepting(me: HandshakeState) -> Steps:
+def read_dialler_hello(me: HandshakeState) -> Steps:
     """Read the dialler's hello. Raises `PeerNotAuthenticated`."""
     head = yield _HEAD.size
     magic, length = _HEAD.unpack(head)
@@ -301,25 +301,28 @@ def accepting(me: HandshakeState) -> Steps:
             f"something that is not a coord member connected to the peer port of member {me.member}: it began with "
             f"{head!r}; clients must use the client port",
         )
-    return _read((yield length), me)
+    return _decode_hello((yield length), me)
 
 
-def dialling(me: HandshakeState, peer: MemberId) -> Steps:
+def read_acceptor_hello(me: HandshakeState, peer: MemberId) -> Steps:
     """Read the acceptor's answer to the hello that this member has sent to `peer`. Raises `PeerNotAuthenticated`."""
     head = yield _HEAD.size
     magic, length = _HEAD.unpack(head)
     if magic == REFUSAL_MAGIC and length <= MAX_TEXT_BYTES:
         text = _printable((yield length))
+
+        # A refusal has only text, so recognize the kind of failure by its fixed wording.
         named = [failure for failure in AuthFailure if text.startswith(failure.value)]
         failure = named[0] if named else AuthFailure.REFUSED
         raise PeerNotAuthenticated(failure, f"it says, without authentication: {text}")
+
     if magic != MAGIC or length > MAX_HELLO_BYTES:
         raise PeerNotAuthenticated(
             AuthFailure.NO_MEMBER,
             f"the process at the address of {_describe_peer(peer)} is not a coord member: it answered {head!r}; "
             f"give the peer address of {_describe_peer(peer)}, not its address for clients",
         )
-    return _read((yield length), me)
+    return _decode_hello((yield length), me)
 
 
 def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
@@ -328,33 +331,35 @@ def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
     if hello.receiver not in (me.member, ANY_MEMBER):
         raise LinkRefused(
             f"this is member {me.member}, but member {sender} wanted member {hello.receiver}: "
-            + _correct(hello.receiver)
+            + _advise_on_wrong_address(hello.receiver)
         )
     if sender == me.member:
         raise LinkRefused(
             f"member {me.member} was dialled by a member {sender}: another server runs with this id, such as a "
             "clone, or has this member's address configured for another member"
         )
-    _check(hello, me)
+    _check_sender(hello, me)
 
 
 def check_acceptor(hello: LinkHello, me: HandshakeState, peer: MemberId) -> None:
     """Raise `LinkRefused` if a member that has dialled `peer` must not link to the authenticated sender of this
     hello."""
-    if hello.receiver != me.member or hello.sender == me.member or peer not in (hello.sender, ANY_MEMBER):
+    is_expected_sender = hello.sender != me.member and peer in (hello.sender, ANY_MEMBER)
+    if hello.receiver != me.member or not is_expected_sender:
         raise LinkRefused(
             f"the address of {_describe_peer(peer)} leads to member {hello.sender}, "
-            f"which answers member {hello.receiver}: {_correct(peer)}"
+            f"which answers member {hello.receiver}: {_advise_on_wrong_address(peer)}"
         )
-    _check(hello, me)
+    _check_sender(hello, me)
 
 
 def _describe_peer(peer: MemberId) -> str:
     return "a member" if peer == ANY_MEMBER else f"member {peer}"
 
 
-def _read(body: bytes, me: HandshakeState) -> LinkHello:
+def _decode_hello(body: bytes, me: HandshakeState) -> LinkHello:
     """Decode a hello. Raises `PeerNotAuthenticated` if there is no common version, or if the hello is too short."""
+    # Compare the versions before the length, because only these fields have the same format in every version.
     if len(body) >= _VERSIONS.size:
         theirs = Versions(*_VERSIONS.unpack_from(body))
         if me.versions.common(theirs) is None:
@@ -363,6 +368,7 @@ def _read(body: bytes, me: HandshakeState) -> LinkHello:
                 f"member {me.member} speaks {me.versions} of the protocol between members and the other side "
                 f"{theirs}: they have no version in common; upgrade the older one first to a release that speaks both",
             )
+
     if len(body) < _BODY.size:
         raise PeerNotAuthenticated(
             AuthFailure.NO_MEMBER,
@@ -372,7 +378,7 @@ def _read(body: bytes, me: HandshakeState) -> LinkHello:
     return LinkHello(Versions(lowest, highest), *fields)
 
 
-def _check(hello: LinkHello, me: HandshakeState) -> None:
+def _check_sender(hello: LinkHello, me: HandshakeState) -> None:
     """Raise `LinkRefused` unless the sender belongs to this cluster, is a member, and either still has its data or
     knows that it has lost data."""
     sender = hello.sender
@@ -386,48 +392,57 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
             f"member {sender} belongs to cluster {hello.cluster:016x} and member {me.member} to cluster "
             f"{me.cluster:016x}: one of them has the data directory or the addresses of another cluster"
         )
+
     if sender <= 0:
         raise LinkRefused(f"member {sender} dialled member {me.member}: ids must be positive")
     if me.is_non_member(sender, hello.configuration):
-        raise _no_member(hello, me.membership)
+        raise _build_non_member_refusal(hello, me.membership)
+
+    # The remaining checks compare the sender's data with what this member knows about it.
     if hello.configuration > me.membership.index:
         return  # the sender may have replaced a member with the same id in this member's older configuration
-    announced, incarnation = me.known_of(sender)
+    announced_directory, incarnation = me.known_of(sender)
     if hello.incarnation < incarnation:
         raise LinkRefused(
             f"member {sender} has data from before its incarnation {incarnation}, and its clock is behind: correct "
             "the clock of that machine, then start the server again"
         )
+
     info = me.membership.configuration.info_of(sender)
-    directory = info.directory if info is not None and info.directory else announced
+    directory = info.directory if info is not None and info.directory else announced_directory
     if hello.is_recovering:
-        return
-    if directory not in (0, hello.directory):
+        return  # the sender already knows that it has lost data
+    if directory not in (0, hello.directory):  # 0: this member does not know the sender's directory
         raise PeerDataLost(
             f"member {sender} has another data directory than before (id {hello.directory:x}, not {directory:x}), and "
             "restores its lost data from the other members"
         )
-    if hello.incarnation_before < incarnation != hello.incarnation:
+
+    # A directory that has no record of an earlier start that the cluster has seen was copied before that start.
+    has_restarted = hello.incarnation != incarnation
+    if has_restarted and hello.incarnation_before < incarnation:
         raise PeerDataLost(
             f"member {sender} has an old copy of its data directory, from before its incarnation {incarnation}, and "
             "restores its lost data from the other members"
         )
 
 
-def _no_member(hello: LinkHello, ours: Membership) -> LinkRefused:
+def _build_non_member_refusal(hello: LinkHello, ours: Membership) -> LinkRefused:
     """Return the refusal for a sender that is not in the configuration `ours`."""
     sender = hello.sender
-    if hello.configuration > BEFORE_FIRST:
+    if hello.configuration > BEFORE_FIRST:  # the sender has the cluster's log, so it was a member once
         return PeerRemoved(
             f"member {sender} was removed from the cluster (configuration {ours.index}): stop its server; its data "
             f"directory is no longer needed; to add it again, run `coord member add {sender} HOST:PORT` and start it "
             "with an empty one, and with `join` in place of `members`"
         )
-    if ours.index > BEFORE_FIRST:
+    if ours.index > BEFORE_FIRST:  # the cluster exists, and the sender is new
         return LinkRefused(
             f"member {sender} is not in the cluster's configuration: run `coord member add {sender} HOST:PORT` with "
             f"its peer address, or `coord member replace OLD {sender} HOST:PORT` if it replaces a member"
         )
+
+    # Neither log has a configuration yet, so the two servers' settings disagree.
     listed = ", ".join(str(member) for member in ours.configuration.members)
     return LinkRefused(
         f"member {sender} is not in [members], which are {listed}: the list must be the same on all "
@@ -435,7 +450,7 @@ def _no_member(hello: LinkHello, ours: Membership) -> LinkRefused:
     )
 
 
-def _correct(member: MemberId) -> str:
+def _advise_on_wrong_address(member: MemberId) -> str:
     """Return the advice for a dial to `member` that has reached the wrong server."""
     if member == ANY_MEMBER:
         return "give --join the peer address of a member of the cluster"

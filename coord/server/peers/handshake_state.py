@@ -18,9 +18,9 @@ def build_handshake_state(
     origins = machine.origins
 
     def known_of(member: MemberId) -> KnownData:
-        taken = origins.get(member)
+        origin = origins.get(member)
         stored = stored_incarnations.find_incarnation(member, machine.applied_index)
-        applied = 0 if taken is None else taken.incarnation
+        applied = 0 if origin is None else origin.incarnation
         return KnownData(members.get(member, NOTHING_ANNOUNCED).directory, max(applied, stored))
 
     return HandshakeState(

@@ -23,10 +23,10 @@ from coord.server.peers.handshake import (
     LinkHello,
     LinkRefused,
     PeerNotAuthenticated,
-    accepting,
-    dialling,
     encode_verdict,
-    verdict_steps,
+    read_acceptor_hello,
+    read_dialler_hello,
+    read_verdict,
 )
 from coord.server.peers.streams import HandshakeStream, receive_exactly, run_steps
 from coord.server.security.tls import StartTls, TlsConnection
@@ -52,7 +52,7 @@ class Authenticated:
     async def receive_acceptance(self) -> None:
         """Wait for the other side's verdict. Raises its `LinkRefused`, or `PeerNotAuthenticated` if the verdict is
         damaged."""
-        if (refusal := await run_steps(verdict_steps(), self._stream)) is not None:
+        if (refusal := await run_steps(read_verdict(), self._stream)) is not None:
             raise refusal
 
 
@@ -62,7 +62,7 @@ async def meet_dialler(stream: HandshakeStream, me: HandshakeState, start_tls: S
     tls = None if start_tls is None else start_tls(True)
     try:
         stream = await _with_tls(stream, tls)
-        theirs = await run_steps(accepting(me), stream)
+        theirs = await run_steps(read_dialler_hello(me), stream)
     except PeerNotAuthenticated as refusal:
         with suppress(trio.BrokenResourceError):
             await stream.send_all(encode_verdict(refusal))
@@ -79,11 +79,11 @@ async def meet_acceptor(
     tls = None if start_tls is None else start_tls(False)
     stream = await _with_tls(stream, tls)
     await stream.send_all(me.hello_to(peer).encode())
-    return Authenticated(await run_steps(dialling(me, peer), stream), tls, stream)
+    return Authenticated(await run_steps(read_acceptor_hello(me, peer), stream), tls, stream)
 
 
 async def _with_tls(stream: HandshakeStream, tls: TlsConnection | None) -> HandshakeStream:
-    """Run the handshake of TLS, and return the encrypted stream. Return `stream` itself if `tls` is None."""
+    """Run the TLS handshake, and return the encrypted stream. Return `stream` itself if `tls` is None."""
     if tls is None:
         return stream
     encrypted = _TlsStream(stream, tls)
@@ -115,9 +115,13 @@ class _TlsStream:
         return piece
 
     async def send_all(self, data: bytes) -> None:
-        await self._send(self._tls.protect(data))  # if TLS has ended, the next read reports it
+        await self._send(self._tls.encrypt(data))  # if TLS has ended, the next read reports it
 
     async def _receive_record(self) -> None:
+        """Read one TLS record, send any TLS reply, and add the decrypted data to `_content`.
+
+        Raises `PeerNotAuthenticated` if the other side does not speak TLS, or if TLS fails.
+        """
         head = await receive_exactly(self._stream, _RECORD_HEAD_BYTES)
         if head.startswith((MAGIC, REFUSAL_MAGIC)):
             raise PeerNotAuthenticated(AuthFailure.MIXED)
@@ -127,7 +131,10 @@ class _TlsStream:
                 f"the other side is not a coord member: it sent {head!r} instead of TLS; members must use the peer "
                 "port, and clients the client port",
             )
-        content = self._tls.unprotect(head + await receive_exactly(self._stream, int.from_bytes(head[3:])))
+
+        length = int.from_bytes(head[3:])
+        body = await receive_exactly(self._stream, length)
+        content = self._tls.decrypt(head + body)
         await self._send(self._tls.take_output())
         if content == b"":
             reason = self._tls.failure or "the other side has ended TLS"

@@ -49,7 +49,7 @@ from coord.server.peers.handshake import (
     check_dialler,
 )
 from coord.server.peers.hellos import Authenticated, meet_acceptor, meet_dialler
-from coord.server.peers.streams import causes, detach, read_peer_host, reason
+from coord.server.peers.streams import describe_error, detach, read_peer_host, unwrap_causes
 from coord.server.security.tls import StartTls, TlsConnection
 from coord_protocol.address import Address
 from coord_protocol.dns import look_up
@@ -59,7 +59,7 @@ log = logging.getLogger("coord.transport")
 
 HANDSHAKE_SECONDS = 5.0  # far above a few round trips, and short enough to get rid of silent connections
 CONNECT_SECONDS = 2.0  # enough for one lost SYN, which is sent again after one second
-MIN_CONNECT = 0.5  # seconds; the IP addresses of a name share CONNECT_SECONDS, but each gets at least this time
+MIN_CONNECT_SECONDS = 0.5  # the IP addresses of a name share CONNECT_SECONDS, but each gets at least this time
 REFUSAL_SECONDS = 1.0  # time for the other side to read a refusal; a member needs one round trip
 
 # Maximum number of accepted connections that are not authenticated yet. At the limit, the host with the most such
@@ -124,7 +124,7 @@ class _Failure(NamedTuple):
 
     problem: str
     level: int = logging.INFO
-    longest_pause: float = MAX_PAUSE
+    max_pause: float = MAX_PAUSE
     detail: str = ""
     """Text for the log in place of `problem`. It may have details that are not shown to clients."""
 
@@ -265,11 +265,14 @@ class Links:
                 log.warning("cannot accept a member: %s; raise the limit of open files (ulimit -n)", error)
                 await trio.sleep(NO_DESCRIPTORS_PAUSE)
                 continue
+
+            # At the limit, the host with the most pending handshakes loses its oldest one.
             if len(self._pending) == MAX_PENDING:
                 busiest, _ = Counter(self._pending.values()).most_common(1)[0]
                 oldest = next(scope for scope, host in self._pending.items() if host == busiest)
                 del self._pending[oldest]
                 oldest.cancel()
+
             scope = trio.CancelScope(deadline=trio.current_time() + HANDSHAKE_SECONDS)
             host = self._pending[scope] = read_peer_host(stream)
             nursery.start_soon(self._serve_accepted, stream, host, scope)
@@ -280,11 +283,12 @@ class Links:
         with stream.socket:
             try:
                 with scope:
-                    peer = await self._answer(stream, host)
+                    peer = await self._accept_handshake(stream, host)
             except (OSError, trio.BrokenResourceError) as error:
-                log.debug("%s connected to the peer port and disconnected: %s", host, reason(error))
+                log.debug("%s connected to the peer port and disconnected: %s", host, describe_error(error))
             finally:
                 self._pending.pop(scope, None)
+
             if peer is not None:
                 if not self._keeps_own_link(peer.hello):  # our own link may have been made meanwhile
                     await self._give_to_hub(stream, peer, is_dialled=False)
@@ -296,7 +300,7 @@ class Links:
                     self._me,
                 )
 
-    async def _answer(self, stream: trio.SocketStream, host: str) -> Authenticated | None:
+    async def _accept_handshake(self, stream: trio.SocketStream, host: str) -> Authenticated | None:
         """Run the acceptor's side of the handshake. Return None if one side refuses the link."""
         me = self._handshake_state()
 
@@ -318,7 +322,8 @@ class Links:
         except LinkRefused as refusal:
             level = logging.DEBUG if isinstance(refusal, _AlreadyLinked) else logging.WARNING
             log.log(level, "refused %s: %s", host, refusal)
-        await _linger(stream)
+
+        await _drain_until_closed(stream)
         return None
 
     def _keeps_own_link(self, hello: LinkHello) -> bool:
@@ -346,15 +351,21 @@ class Links:
     # -- dialling
 
     async def _verify_own_address(self, has_wildcard: bool) -> None:
-        """Allow dials as soon as this server has the address that the configuration lists for it."""
+        """Allow dialling as soon as this server is known to be at its configured address, and therefore not a clone."""
         me = self._handshake_state()
-        if has_wildcard and me.membership.index and not me.address_to_verify and await self._finds_original(me.address):
+
+        # A clone with a wildcard seems to have the right address. It is recognized only if the original answers there.
+        has_stored_members = me.membership.index > 0
+        may_be_hidden_clone = has_wildcard and has_stored_members and not me.address_to_verify
+        if may_be_hidden_clone and await self._is_original_running(me.address):
             self._state.own_problem = (
                 f"member {self._me} {DIALS_NO_MEMBER} until it is restarted, because {me.address} is {_ORIGINAL_RUNS}:"
                 " to use a clone, run `coord restore DIRECTORY`"
             )
             log.warning("%s", self._state.own_problem)
             return
+
+        # While the settings and the configuration disagree, dial the configured address until this process answers.
         while address := self._handshake_state().address_to_verify:
             failures = await self._dial_each_ip(self._me, address, _Attempts("itself"))
             if not failures:
@@ -367,6 +378,7 @@ class Links:
                 log.warning("%s (%s)", problem, " | ".join(failure.problem for failure in failures.values()))
             self._state.own_problem = problem
             await trio.sleep(VERIFICATION_PAUSE)
+
         self._state.own_problem = ""
         self._may_dial.set()
 
@@ -374,12 +386,13 @@ class Links:
         """Return the advice for a server that is not at its stored address. Only a quorum can store another address."""
         restore = "stop the servers, and make a new cluster of their directories with `coord restore DIRECTORY`"
         stored = self._addresses()
-        if stored and all(self._initial_addresses.get(peer, old) != old for peer, old in stored.items()):
+        have_all_moved = all(self._initial_addresses.get(peer, old) != old for peer, old in stored.items())
+        if stored and have_all_moved:
             return f"all members have new addresses; start them at their old addresses, or {restore}"
         move = f"`coord member move {self._me} HOST:PORT`"
         return f"if it has moved, run {move}, which needs a quorum; if all members have moved or are clones, {restore}"
 
-    async def _finds_original(self, address: str) -> bool:
+    async def _is_original_running(self, address: str) -> bool:
         """Return whether another process answers as this member. Other failures are usual behind a NAT."""
         failures = await self._dial_each_ip(self._me, address, _Attempts("itself"))
         return any(_ORIGINAL_RUNS in failure.problem for failure in failures.values())
@@ -393,11 +406,14 @@ class Links:
                 attempts.problems.clear()
                 await self._state.established[peer].gone.wait()
                 continue
+
+            # The member with the lower id gets the first chance to dial.
             if peer < self._me:
                 await trio.sleep(HIGHER_ID_PAUSE)
             if peer not in self._state.established:
+                # The peer may have moved, so alternate between its addresses in the configuration and in the settings.
                 choices = [address, self._initial_addresses.get(peer, address)]
-                await self._attempt(peer, choices[attempts.failures % 2], attempts)
+                await self._dial_and_back_off(peer, choices[attempts.failures % 2], attempts)
         del self._state.dialled[peer]
 
     async def _keep_joining(self) -> None:
@@ -407,11 +423,13 @@ class Links:
             if self._state.established:
                 await trio.sleep(MAX_PAUSE)
             else:
-                await self._attempt(ANY_MEMBER, self._join, attempts)
+                await self._dial_and_back_off(ANY_MEMBER, self._join, attempts)
 
-    async def _attempt(self, peer: MemberId, address: str, attempts: _Attempts) -> None:
+    async def _dial_and_back_off(self, peer: MemberId, address: str, attempts: _Attempts) -> None:
         """Make one link and wait until it is lost, or log why the link failed. Then pause."""
         failures = await self._dial_each_ip(peer, address, attempts)
+
+        # Log a problem only if it is new, and if no link has been made in another way meanwhile.
         problem = " | ".join(f"{where}{failure.problem}" for where, failure in failures.items())
         is_linked = bool(self._state.established) if peer == ANY_MEMBER else peer in self._state.established
         if problem and problem != attempts.problems.get(address) and not is_linked:
@@ -420,24 +438,32 @@ class Links:
             log.log(level, "no link to %s at %s: %s", attempts.target, address, text)
         attempts.problems[address] = problem
         attempts.failures = attempts.failures + 1 if problem else 0
-        attempts.pause = min(attempts.pause, MAX_PAUSE, *(failure.longest_pause for failure in failures.values()))
+
+        # Exponential backoff. Some kinds of failure have a lower cap.
+        attempts.pause = min(attempts.pause, MAX_PAUSE, *(failure.max_pause for failure in failures.values()))
         await trio.sleep(attempts.pause)
         attempts.pause *= 2
 
     async def _dial_each_ip(self, peer: MemberId, address: str, attempts: _Attempts) -> dict[str, _Failure]:
-        """Make a link at any IP address of `address`, and wait until it is lost. If no link is made, return the
-        failures, each with a prefix that names its IP address."""
+        """Try the IP addresses of `address` until one gives a link, and wait until that link is lost.
+
+        Return an empty dict after a successful dial. Otherwise return the failures, keyed by their prefix for the log:
+        the IP address, or "" if there is no need to name one. A link that lasted resets the backoff in `attempts`.
+        """
         try:
             host, port = Address.parse(address)
         except ValueError as error:
             return {"": _Failure(f"{error}; correct it with `coord member move {peer} HOST:PORT`", logging.WARNING)}
+
         ips, problem = await look_up(host).resolve(trio.sleep)
         remedy = "using its last known address" if ips else "check DNS and /etc/hosts"
         failures = {"": _Failure(f"{problem}; {remedy}")} if problem else {}
-        timeout = max(MIN_CONNECT, CONNECT_SECONDS / max(1, len(ips)))
+
+        timeout = max(MIN_CONNECT_SECONDS, CONNECT_SECONDS / max(1, len(ips)))
         for ip in ips:
             try:
-                if await self._dial_once(peer, Address(ip, port), timeout) >= LASTING_SECONDS:
+                link_seconds = await self._dial_once(peer, Address(ip, port), timeout)
+                if link_seconds >= LASTING_SECONDS:
                     attempts.pause = FIRST_PAUSE
                 return {}
             except (LinkRefused, trio.TooSlowError, OSError, trio.BrokenResourceError) as error:
@@ -452,11 +478,12 @@ class Links:
                 stream = await trio.open_tcp_stream(*target)
         except trio.TooSlowError:
             raise TimeoutError("the connection timed out; check that its machine runs, and the firewalls") from None
+
         with stream.socket:
             me = self._handshake_state()
             with trio.fail_after(HANDSHAKE_SECONDS):
                 peer = await meet_acceptor(stream, me, self._credentials(), member)
-                if member == self._me:
+                if member == self._me:  # a probe from `_verify_own_address`, which needs only the hellos
                     if peer.hello.sender != member:
                         raise LinkRefused(f"member {peer.hello.sender} runs there")
                     if not me.is_own_hello(peer.hello):
@@ -464,6 +491,7 @@ class Links:
                     return 0.0
                 await self._receive_acceptance(peer)
                 await self._send_verdict(peer, lambda hello: check_acceptor(hello, me, member))
+
             if peer.hello.sender < self._me and peer.hello.sender in self._state.established:
                 return 0.0  # the other member has dialled meanwhile, and its link is kept
             since = trio.current_time()
@@ -483,6 +511,7 @@ class Links:
         await peer.send_verdict(None)
 
     async def _receive_acceptance(self, peer: Authenticated) -> None:
+        """Wait for the peer's verdict, and raise a refusal. Lost data and removal are also passed to `on_report`."""
         try:
             await peer.receive_acceptance()
         except LocalDataLost:
@@ -503,8 +532,9 @@ class Links:
         log.info("linked to member %d (its incarnation %d, protocol %d), %s", member, hello.incarnation, version, how)
         if self._non_members():
             self.members_changed()  # the configuration changed during the handshake
+
         await gone.wait()
-        if self._state.established.get(member) is link:
+        if self._state.established.get(member) is link:  # unless a newer link has replaced it
             del self._state.established[member]
         log.info("lost the link to member %d (its incarnation %d)", member, hello.incarnation)
 
@@ -517,14 +547,14 @@ def _classify_error(error: Exception) -> _Failure:
             return _Failure(str(error), logging.WARNING)
         case trio.TooSlowError():
             return _Failure("no answer in time to the handshake; check that it runs and that this is its peer address")
-        case _ if all(isinstance(cause, ConnectionRefusedError) for cause in causes(error)):
+        case _ if all(isinstance(cause, ConnectionRefusedError) for cause in unwrap_causes(error)):
             problem = "Connection refused; check that it runs and that this is its peer address"
-            return _Failure(problem, longest_pause=MAX_PAUSE_REFUSED)
+            return _Failure(problem, max_pause=MAX_PAUSE_REFUSED)
         case _:
-            return _Failure(reason(error))
+            return _Failure(describe_error(error))
 
 
-async def _linger(stream: trio.SocketStream) -> None:
+async def _drain_until_closed(stream: trio.SocketStream) -> None:
     """Wait until the other side has closed the connection. Closing with unread bytes would reset the connection, and
     the other side might not receive the refusal."""
     with trio.move_on_after(REFUSAL_SECONDS):

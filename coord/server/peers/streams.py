@@ -66,13 +66,13 @@ def read_peer_host(stream: trio.SocketStream) -> str:
         return "a host that disconnected at once"
 
 
-def reason(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     """Return why a connection was not made, or broke."""
-    return "; ".join(dict.fromkeys(str(cause) for cause in causes(error)))
+    return "; ".join(dict.fromkeys(str(cause) for cause in unwrap_causes(error)))
 
 
-def causes(error: Exception) -> Sequence[BaseException]:
-    """Return the system errors that caused an error of trio. trio wraps such errors, and groups them if it has tried
+def unwrap_causes(error: Exception) -> Sequence[BaseException]:
+    """Return the system errors that caused a trio error. trio wraps such errors, and groups them if it has tried
     several addresses."""
     cause = error.__cause__ or error
     return cause.exceptions if isinstance(cause, BaseExceptionGroup) else (cause,)

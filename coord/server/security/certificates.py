@@ -48,8 +48,9 @@ def create_context(
         # A resumed session skips the verification of the chain, so a ticket would outlive an expired CA.
         context.options |= ssl.OP_NO_TICKET
         context.num_tickets = 0
+
     # Load the certificate alone first, so that an error in it is not blamed on the key file.
-    trusting(f"{table}.cert", cert)
+    create_client_context(f"{table}.cert", cert)
     try:
         # With an empty password, loading an encrypted key fails. Without any password, OpenSSL would ask for one at the
         # terminal.
@@ -58,7 +59,8 @@ def create_context(
         reason = "expected a private key in PEM, without a password"
         if isinstance(error, ssl.SSLError) and error.reason == "KEY_VALUES_MISMATCH":
             reason = f"it does not belong to {table}.cert = {str(cert)!r}; give a matching certificate and key"
-        raise _unusable(f"{table}.key", key, error, reason) from error
+        raise _build_config_error(f"{table}.key", key, error, reason) from error
+
     if ca is not None:
         _trust(context, f"{table}.ca", ca)
         context.verify_mode = ssl.CERT_REQUIRED
@@ -67,7 +69,7 @@ def create_context(
     return context
 
 
-def trusting(name: str, path: Path) -> ssl.SSLContext:
+def create_client_context(name: str, path: Path) -> ssl.SSLContext:
     """Return the context of a client that trusts the certificates in the file of the setting `name`, whatever their
     host names are. Raises `ConfigError`."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -84,6 +86,8 @@ def shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> ssl.SSLObject
     to_client = ssl.MemoryBIO()
     client_end = client.wrap_bio(to_client, to_server)
     server_end = server.wrap_bio(to_server, to_client, server_side=True)
+
+    # The client sends its hello, the server answers with its certificate, and the client verifies it.
     for end in (client_end, server_end, client_end):
         with suppress(ssl.SSLWantReadError):
             end.do_handshake()
@@ -94,13 +98,14 @@ def _try_handshake(settings: TlsSettings, context: ssl.SSLContext) -> None:
     """Raise `ConfigError` if no client could complete a handshake with `context`."""
     assert settings.cert is not None, "the context has a certificate"
     try:
-        shake_hands(trusting("tls.cert", settings.cert), context)
+        shake_hands(create_client_context("tls.cert", settings.cert), context)
     except ssl.SSLError as error:
         raise ConfigError(
             f"clients would refuse tls.cert = {str(settings.cert)!r}: {error}; give a certificate that is valid by this"
             " machine's clock, with serverAuth if it has an extendedKeyUsage"
         ) from error
-    # The server has no client's key, so the handshake cannot try the clients' CAs.
+
+    # Testing the clients' CAs in a handshake would need a client's key, so check only their dates.
     periods = [] if settings.ca is None else [*map(read_period, read_certificates("tls.ca", settings.ca))]
     if periods and not any(start <= time.time() <= end for start, end in periods):
         raise ConfigError(
@@ -112,10 +117,10 @@ def _trust(context: ssl.SSLContext, name: str, path: Path) -> None:
     try:
         context.load_verify_locations(path)
     except OSError as error:
-        raise _unusable(name, path, error, "expected certificates in PEM") from error
+        raise _build_config_error(name, path, error, "expected certificates in PEM") from error
 
 
-def _unusable(name: str, path: Path, error: OSError, reason: str) -> ConfigError:
+def _build_config_error(name: str, path: Path, error: OSError, reason: str) -> ConfigError:
     if not isinstance(error, ssl.SSLError):
         reason = f"{error.strerror}; give a readable file"
     return ConfigError(f"{name} = {str(path)!r}: {reason}")

@@ -42,57 +42,57 @@ _BLANKS: Final = " \r"
 def read_subject(certificate: bytes) -> str:
     """Return the subject of a certificate in DER format; "" if the subject is empty. Raises `ValueError` if the
     certificate is not in DER."""
-    _serial, _algorithm, _issuer, _validity, subject, *_ = _fields(certificate)
+    _serial, _algorithm, _issuer, _validity, subject, *_ = _read_fields(certificate)
     return name_of(subject)
 
 
 def read_issuer(certificate: bytes) -> str:
     """Return the name of the CA that has signed a certificate, in the format of `read_subject`."""
-    _serial, _algorithm, issuer, *_ = _fields(certificate)
+    _serial, _algorithm, issuer, *_ = _read_fields(certificate)
     return name_of(issuer)
 
 
 def read_public_key(certificate: bytes) -> bytes:
     """Return the encoded public key of a certificate. It identifies a CA also after a renewal."""
-    _serial, _algorithm, _issuer, _validity, _subject, key, *_ = _fields(certificate)
+    _serial, _algorithm, _issuer, _validity, _subject, key, *_ = _read_fields(certificate)
     return key
 
 
 def read_period(certificate: bytes) -> tuple[int, int]:
     """Return the start and the end of a certificate's validity, in seconds since 1970. Raises `ValueError` if the
     certificate is not in DER."""
-    _serial, _algorithm, _issuer, validity, *_ = _fields(certificate)
-    start, end = (_seconds(tag, content.decode()) for tag, content, _ in _parts(validity))
+    _serial, _algorithm, _issuer, validity, *_ = _read_fields(certificate)
+    start, end = (_decode_time(tag, content.decode()) for tag, content, _ in _split_der(validity))
     return start, end
 
 
-def _fields(certificate: bytes) -> list[bytes]:
+def _read_fields(certificate: bytes) -> list[bytes]:
     """Return the fields of a TBSCertificate (RFC 5280, section 4.1), without the version."""
-    (_, whole, _), *_ = _parts(certificate)
-    (_, signed, _), *_ = _parts(whole)
-    return [content for tag, content, _ in _parts(signed) if tag != _EXPLICIT_VERSION]
+    (_, whole, _), *_ = _split_der(certificate)
+    (_, signed, _), *_ = _split_der(whole)
+    return [content for tag, content, _ in _split_der(signed) if tag != _EXPLICIT_VERSION]
 
 
-def _seconds(tag: int, text: str) -> int:
+def _decode_time(tag: int, text: str) -> int:
     """Decode a time (RFC 5280, section 4.1.2.5).
 
-    >>> _seconds(_UTC_TIME, "700102000000Z"), _seconds(0x18, "20500101000000Z")
+    >>> _decode_time(_UTC_TIME, "700102000000Z"), _decode_time(0x18, "20500101000000Z")
     (86400, 2524608000)
     """
-    if tag == _UTC_TIME:
+    if tag == _UTC_TIME:  # a two-digit year, from 1950 to 2049
         text = ("19" if text >= "50" else "20") + text
     return int(datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp())
 
 
 def name_of(subject: bytes) -> str:
     """Convert a Name (RFC 5280, section 4.1.2.4), given without its header, to text."""
-    names = ["+".join(_pair(pair) for _, pair, _ in _parts(part)) for _, part, _ in _parts(subject)]
+    names = ["+".join(_format_attribute(pair) for _, pair, _ in _split_der(part)) for _, part, _ in _split_der(subject)]
     return ",".join(reversed(names))
 
 
-def _pair(pair: bytes) -> str:
+def _format_attribute(pair: bytes) -> str:
     """Convert one attribute of a name to the text `TYPE=VALUE`."""
-    (_, oid, _), (tag, value, encoded) = _parts(pair)
+    (_, oid, _), (tag, value, encoded) = _split_der(pair)
     number = _decode_oid(oid)
     name = _NAMES.get(number)
     if name is not None and tag in _TEXTS:
@@ -112,6 +112,8 @@ def _escape(text: str) -> str:
     \ Smith\, J.
     """
     text = _SPECIAL.sub(r"\\\g<0>", text)
+
+    # Blanks are escaped only at the start and at the end.
     inner = text.strip(_BLANKS)
     before, _, after = text.partition(inner) if inner else (text, "", "")
     leading = "".join(f"\\{blank}" for blank in before)
@@ -126,6 +128,7 @@ def _decode_oid(oid: bytes) -> str:
     >>> _decode_oid(bytes.fromhex("2a864886f70d010901"))
     '1.2.840.113549.1.9.1'
     """
+    # Each byte adds seven bits to a number. The high bit is set in all but the number's last byte.
     numbers = []
     number = 0
     for byte in oid:
@@ -133,12 +136,14 @@ def _decode_oid(oid: bytes) -> str:
         if byte < 0x80:
             numbers.append(number)
             number = 0
+
+    # The first number packs two components, as 40 * first + second. The first component is at most 2.
     both, *others = numbers
     first = min(both // 40, 2)
     return ".".join(map(str, (first, both - 40 * first, *others)))
 
 
-def _parts(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
+def _split_der(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
     """Split a sequence of DER values. Yield tag, content, and the complete encoding of each."""
     start = 0
     while start < len(data):
@@ -146,8 +151,9 @@ def _parts(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
         length = int.from_bytes(data[start + 1 : start + 2])
         if tag & 0x1F == 0x1F or length == 0x80:
             raise ValueError("a certificate's subject cannot contain a multi-byte DER tag or a value without a length")
+
         begin = start + 2
-        if length > 0x80:
+        if length > 0x80:  # long form: the low bits count the following bytes that hold the length
             begin += length - 0x80
             length = int.from_bytes(data[start + 2 : begin])
         end = begin + length

@@ -21,7 +21,11 @@ def read_member_cas(peer_tls: PeerTls) -> list[bytes]:
         return []
     listed = read_certificates("peer_tls.ca", peer_tls.ca)
     chain = read_certificates("peer_tls.cert", peer_tls.cert)
-    issuers = [ca for ca in chain[1:] if read_subject(ca) == read_issuer(chain[0]) and chain[0] not in listed]
+    if not chain or chain[0] in listed:  # a certificate that is trusted directly does not make its issuer trusted
+        return listed
+
+    own_certificate, *intermediates = chain
+    issuers = [ca for ca in intermediates if read_subject(ca) == read_issuer(own_certificate)]
     return listed + issuers
 
 

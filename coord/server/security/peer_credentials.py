@@ -17,26 +17,30 @@ def load_peer_credentials(settings: Settings) -> SecretFiles[StartTls | None]:
     tls = settings.peer_tls
     files = tls.ca, tls.cert, tls.key
     validities = partial(read_validities, tls, "peer_tls")
-    return SecretFiles("the certificates for other members", files, partial(_read, settings), validities)
+    return SecretFiles("the certificates for other members", files, partial(_load_tls_factory, settings), validities)
 
 
-def _read(settings: Settings) -> StartTls | None:
+def _load_tls_factory(settings: Settings) -> StartTls | None:
+    """Load and test the `peer_tls` files. Return a function that starts TLS on a link; None without `peer_tls`."""
     if settings.peer_tls.cert is None:
         return None
-    acceptors = create_context(settings.peer_tls, "peer_tls")
-    diallers = create_context(settings.peer_tls, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)
+    acceptor_context = create_context(settings.peer_tls, "peer_tls")
+    dialler_context = create_context(settings.peer_tls, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)
     refuse_shared_ca(settings.tls, settings.peer_tls)
+
+    # Connect to ourselves in memory, to find out now whether other members would accept the certificate.
     try:
-        shake_hands(diallers, acceptors).do_handshake()
+        shake_hands(dialler_context, acceptor_context).do_handshake()
     except ssl.SSLError as error:
         raise ConfigError(
             f"members would refuse peer_tls.cert = {str(settings.peer_tls.cert)!r}: {error}; give a certificate of a CA"
             " in peer_tls.ca that is valid by this machine's clock, with both serverAuth and clientAuth if it has an"
             " extendedKeyUsage"
         ) from error
+
     check = partial(check_member_certificate, read_member_cas(settings.peer_tls))
 
     def start(is_acceptor: bool) -> TlsConnection:
-        return TlsConnection(acceptors if is_acceptor else diallers, is_server=is_acceptor, check=check)
+        return TlsConnection(acceptor_context if is_acceptor else dialler_context, is_server=is_acceptor, check=check)
 
     return start

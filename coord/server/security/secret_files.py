@@ -64,6 +64,5 @@ class SecretFiles(Generic[T]):
 
     def _read_with_validities(self) -> T:
         value = self._read()
-        validities = self._read_validities()
-        self.validities = validities
+        self.validities = self._read_validities()
         return value

@@ -21,7 +21,7 @@ from coord.server.configuration.settings import ConfigError, Settings, read_supe
 from coord.server.security.certificates import load_certificates
 from coord.server.security.peer_credentials import load_peer_credentials
 from coord.server.security.secret_files import SecretFiles
-from coord.server.security.unsafe_settings import FINGERPRINT_LENGTH, security_status, unsafe_settings
+from coord.server.security.unsafe_settings import FINGERPRINT_LENGTH, find_unsafe_settings, read_security_status
 from coord.server.security.users import read_users
 from coord.server.security.validity import REMINDER_INTERVAL, describe, is_valid, needs_attention, remedy_for
 
@@ -42,14 +42,16 @@ class Secrets:
         self.credentials = load_peer_credentials(settings)
         configured = (self._users, self._super_digest, self.certificates, self.credentials)
         self._all: list[SecretFiles[Any]] = [files for files in configured if files is not None]
+
         self._remind_at: dict[tuple[CertificateStatus, bool], float] = {}
         """Time of the next log line for each certificate with a problem. The key also says whether it is valid."""
         self._settings = settings
         self._security = SecurityStatus()
-        self._status: tuple[object, SecurityStatus] = None, self._security
-        """The values from which the latest result of `status` was computed, and that result."""
+        self._cached_status = self._security
+        self._cached_inputs: object = None
+        """The values from which `_cached_status` was computed."""
         self._logged_warnings: tuple[SettingWarning, ...] = ()
-        self._review()
+        self._update_security_status()
 
     def super_digest(self) -> str:
         """Return the current digest of the superuser's password; "" if there is no superuser."""
@@ -64,17 +66,27 @@ class Secrets:
         return tuple(validity for files in self._all for validity in files.validities)
 
     def status(self, key: bytes) -> SecurityStatus:
-        """Return the security of the server. `key` is the cluster's secret, or empty. The fingerprints of the logins
-        are made with it, so that a client cannot test guesses against them."""
+        """Return the server's security status, with fingerprints of the login settings.
+
+        The fingerprints are keyed with `key`, the cluster's secret, so that a client cannot test guessed passwords
+        against them. They are left out if `key` is empty.
+        """
+        if not key:
+            return self._security
+
         logins = {
             "super_digest": self.super_digest(),
             "sasl_users": self.sasl_users(),
             "sasl_superusers": sorted(set(self._settings.sasl_superusers)),
         }
-        if key and self._status[0] != (inputs := (key, logins, self._security)):
-            more = [SecuritySetting(name=name, value=_fingerprint(key, value)) for name, value in logins.items()]
-            self._status = inputs, replace(self._security, settings=(*self._security.settings, *more))
-        return self._status[1] if key else self._security
+        inputs = (key, logins, self._security)
+        if inputs != self._cached_inputs:
+            fingerprints = [
+                SecuritySetting(name=name, value=_fingerprint(key, value)) for name, value in logins.items()
+            ]
+            self._cached_status = replace(self._security, settings=(*self._security.settings, *fingerprints))
+            self._cached_inputs = inputs
+        return self._cached_status
 
     async def watch(self, hangups: AsyncIterator[int] | None = None) -> None:
         """Check all files periodically, and log warnings about certificates. Runs until cancelled.
@@ -87,22 +99,25 @@ class Secrets:
                 with trio.move_on_after(CHECK_INTERVAL) as pause:
                     await (trio.sleep_forever() if hangups is None else anext(hangups))
                     log.info("SIGHUP: reloading certificates and secrets; other settings need a restart")
+                got_sighup = not pause.cancelled_caught
+
                 # Each check has its own task, so that a file that hangs does not delay the other files.
                 for files in self._all:
-                    nursery.start_soon(partial(self._check, files, is_forced=not pause.cancelled_caught))
+                    nursery.start_soon(partial(self._check, files, is_forced=got_sighup))
 
     async def _check(self, files: SecretFiles[Any], *, is_forced: bool) -> None:
-        """Read files again. Review the settings after a change, because the files may have another CA now."""
+        """Reload files that have changed. Then update the security status, because they may contain another CA now."""
         validities = files.validities
         await files.check(is_forced=is_forced)
-        if files.validities is not validities:
+        if files.validities is not validities:  # certificates were reloaded
             with suppress(ConfigError):  # a file has changed again, which the next check notices
-                await trio.to_thread.run_sync(self._review, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(self._update_security_status, abandon_on_cancel=True)
 
-    def _review(self) -> None:
-        self._security = security_status(self._settings)
+    def _update_security_status(self) -> None:
+        """Recompute the security status from the settings and their files, and log the warnings that are new."""
+        self._security = read_security_status(self._settings)
         logged = self._logged_warnings
-        self._logged_warnings = unsafe_settings(self._settings, trusts_loopback=True)
+        self._logged_warnings = find_unsafe_settings(self._settings, trusts_loopback=True)
         for warning in self._logged_warnings:
             if warning not in logged:
                 log.warning("%s; %s", warning.text, warning.remedy)
@@ -115,6 +130,8 @@ class Secrets:
             for certificate in self.validities()
             if needs_attention(certificate, now)
         ]
+
+        # Forget the problems that are solved. A new problem is due at once.
         self._remind_at = {problem: self._remind_at.get(problem, -math.inf) for problem in problems}
         for validity, is_usable in problems:
             if trio.current_time() >= self._remind_at[validity, is_usable]:

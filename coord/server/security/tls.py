@@ -9,9 +9,9 @@ recognizes TLS by the first byte, so connections without TLS have no extra cost.
 
 The handshake needs no separate phase, because it happens while reading. Each read has these steps:
 
-1. `unprotect` decrypts all data that has arrived. The poller watches only the socket, so data that was left in OpenSSL
+1. `decrypt` decrypts all data that has arrived. The poller watches only the socket, so data that was left in OpenSSL
    would stay there until the client sends more.
-2. `unprotect` sets `certificate`, before it returns any data.
+2. `decrypt` sets `certificate`, before it returns any data.
 3. The caller sends the result of `take_output`: OpenSSL's part of the handshake, new keys, or an alert.
 
 The hub's limits apply to encrypted data as to plain data: the time until the first request, which includes the
@@ -41,7 +41,7 @@ _PIECE_BYTES: Final = 16 * 1024
 # Each record takes 3 µs, and each change of keys takes more (measured). A hostile client can put 2,900 records of one
 # byte into 64 KiB. So the hub reads only one piece at a time from a client, unless the records of the previous read
 # had at least this average size.
-_LARGE_BYTES: Final = 1024
+_LARGE_RECORD_BYTES: Final = 1024
 
 
 class TlsConnection:
@@ -58,7 +58,7 @@ class TlsConnection:
         self._encrypted_in = ssl.MemoryBIO()
         self._encrypted_out = ssl.MemoryBIO()
         self._ssl = context.wrap_bio(self._encrypted_in, self._encrypted_out, server_side=is_server)
-        self._is_identified = False
+        self._is_peer_checked = False
         self._has_large_records = False
         self.certificate: CertificateStatus | None = None
         """The other end's certificate, if it has presented one. It is set when the first data is decrypted."""
@@ -76,19 +76,19 @@ class TlsConnection:
         return self._ssl.version() is not None
 
     def limit_read(self, size: int) -> int:
-        """Return how many of `size` bytes the next read from a client may take: see `_LARGE_BYTES`."""
+        """Return how many of `size` bytes the next read from a client may take: see `_LARGE_RECORD_BYTES`."""
         return size if self._has_large_records else min(size, _PIECE_BYTES)
 
-    def unprotect(self, received: bytes) -> bytes | None:
+    def decrypt(self, received: bytes) -> bytes | None:
         """Decrypt received bytes. Return None if they complete no record with data.
 
         Return b"" if the other end has closed the connection, or if TLS has failed (`failure`).
         """
         try:
-            contents = self._decrypt(received)
-            self._has_large_records = 0 < len(contents) * _LARGE_BYTES <= len(received)
-            if contents and not self._is_identified:
-                self._identify()
+            contents = self._decrypt_records(received)
+            self._has_large_records = 0 < len(contents) * _LARGE_RECORD_BYTES <= len(received)
+            if contents and not self._is_peer_checked:
+                self._check_peer_certificate()
         except (ssl.SSLError, ValueError) as error:
             self.failure = str(error)
             return b""
@@ -98,12 +98,12 @@ class TlsConnection:
         """Return the bytes that TLS itself needs to send, such as its part of the handshake or an alert."""
         return self._encrypted_out.read()
 
-    def protect(self, data: bytes) -> bytes | None:
+    def encrypt(self, data: bytes) -> bytes | None:
         """Return the encrypted data, after any bytes that `take_output` would return. Return None if TLS has ended."""
-        return self._encrypt(_pieces(data))
+        return self._encrypt_records(_split_into_pieces(data))
 
-    def protect_frames(self, frames: bytes) -> bytes | None:
-        """Encrypt complete frames as `protect` does, but never put two frames into one record.
+    def encrypt_frames(self, frames: bytes) -> bytes | None:
+        """Encrypt complete frames as `encrypt` does, but never put two frames into one record.
 
         kazoo reads one frame whenever its socket is readable. Other frames of the same record would stay in kazoo's
         OpenSSL buffer until the answer to the next ping arrives, seconds later.
@@ -111,10 +111,11 @@ class TlsConnection:
         records: list[bytes | memoryview] = []
         start = 0
         while start < len(frames):
+            # A frame begins with its length, in four bytes.
             end = start + 4 + int.from_bytes(frames[start : start + 4])
-            records += _pieces(frames[start:end])
+            records += _split_into_pieces(frames[start:end])
             start = end
-        return self._encrypt(records)
+        return self._encrypt_records(records)
 
     def shut_down(self) -> bytes:
         """Return the final bytes to send, which tell the other end that the data is complete."""
@@ -122,7 +123,7 @@ class TlsConnection:
             self._ssl.unwrap()
         return self.take_output()
 
-    def _encrypt(self, records: Iterable[bytes | memoryview]) -> bytes | None:
+    def _encrypt_records(self, records: Iterable[bytes | memoryview]) -> bytes | None:
         encrypted = []
         try:
             for record in records:
@@ -134,7 +135,8 @@ class TlsConnection:
             return None  # the other end or OpenSSL has closed the connection
         return b"".join(encrypted)
 
-    def _identify(self) -> None:
+    def _check_peer_certificate(self) -> None:
+        """Check the other end's certificate, if it has one, and store it. Raises `ValueError` to refuse it."""
         certificate = self._ssl.getpeercert(binary_form=True)
         if certificate is not None:
             if self._check is not None:
@@ -146,13 +148,13 @@ class TlsConnection:
             if end < time.time():  # TLS 1.2 can resume a session without a ticket, and OpenSSL then checks no dates
                 raise ValueError(describe(status, time.time()))
             self.certificate = status
-        self._is_identified = True
+        self._is_peer_checked = True
 
-    def _decrypt(self, received: bytes) -> list[bytes]:
+    def _decrypt_records(self, received: bytes) -> list[bytes]:
         """Return the content of each complete record. The last item is b"" if the other end has closed the
         connection."""
         contents = []
-        for piece in _pieces(received):
+        for piece in _split_into_pieces(received):
             self._encrypted_in.write(piece)
             try:
                 while self._encrypted_in.pending:
@@ -168,7 +170,7 @@ StartTls = Callable[[bool], TlsConnection]
 """Function that creates a member's end of TLS for one connection. The argument is True for the acceptor's end."""
 
 
-def _pieces(data: bytes) -> Iterable[bytes | memoryview]:
+def _split_into_pieces(data: bytes) -> Iterable[bytes | memoryview]:
     """Split data into pieces of at most `_PIECE_BYTES`, without copying it."""
     if len(data) <= _PIECE_BYTES:
         return (data,)

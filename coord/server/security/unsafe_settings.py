@@ -22,7 +22,7 @@ import tomli
 from coord.core.status import SecuritySetting, SecurityStatus, SettingWarning
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.settings import ConfigError, Settings
-from coord.server.security.certificates import create_context, shake_hands, trusting
+from coord.server.security.certificates import create_client_context, create_context, shake_hands
 from coord.server.security.distinguished_names import read_issuer, read_public_key, read_subject
 from coord.server.security.member_cas import read_member_cas
 from coord.server.security.validity import read_certificates
@@ -43,28 +43,31 @@ _REVEALING_WORDS: Final = frozenset({"stat", "cons", "dump", "wchc", "wchp"})
 _USE_INIT: Final = "`coord init` does that for a new cluster"
 
 
-def unsafe_settings(settings: Settings, *, trusts_loopback: bool) -> tuple[SettingWarning, ...]:
+def find_unsafe_settings(settings: Settings, *, trusts_loopback: bool) -> tuple[SettingWarning, ...]:
     """Return a warning for each unsafe combination. With `trusts_loopback`, a port on loopback needs no protection.
     Reads the certificates."""
     return (
         *_check_client_port(settings, is_exposed=not (trusts_loopback and _is_loopback(settings.client))),
-        *_check_peer_port(settings, is_exposed=not (trusts_loopback and _is_loopback(settings.listens_to_members))),
+        *_check_peer_port(settings, is_exposed=not (trusts_loopback and _is_loopback(settings.peer_bind_address))),
         *_check_logins(settings),
         *_check_member_cas(settings),
     )
 
 
-def security_status(settings: Settings) -> SecurityStatus:
+def read_security_status(settings: Settings) -> SecurityStatus:
     """Return the server's security for its status, without the passwords. Reads the certificates."""
     values = {name: _format_setting(settings, name) for name in _COMMON_SETTINGS}
+
+    # Identify the CAs by their public keys, which stay the same when a certificate is renewed.
     for name, path in ("tls.ca", settings.tls.ca), ("peer_tls.ca", settings.peer_tls.ca):
         keys = [] if path is None else sorted(set(map(read_public_key, read_certificates(name, path))))
         values[name] = hashlib.sha256(b"".join(keys)).hexdigest()[:FINGERPRINT_LENGTH] if keys else "not set"
+
     is_protected = settings.closed_root or settings.required_auth or settings.tls.cert or _has_passwords(settings)
     return SecurityStatus(
         is_trial=settings.is_single and _is_loopback(settings.client) and not is_protected,
         settings=tuple(SecuritySetting(name=name, value=value) for name, value in values.items()),
-        warnings=unsafe_settings(settings, trusts_loopback=settings.is_single),
+        warnings=find_unsafe_settings(settings, trusts_loopback=settings.is_single),
     )
 
 
@@ -73,11 +76,13 @@ def exposed_files(settings: Settings, config: Path | None) -> Iterator[SettingWa
     `config` is the configuration file. These warnings are not for the status, which any client can read."""
     tls = settings.tls
     peer_tls = settings.peer_tls
-    secret = [settings.super_digest_file, settings.sasl_users, settings.kerberos.keytab]
-    secret += [tls.key, peer_tls.key, config if _has_secret(config) else None]
-    for path in dict.fromkeys([*secret, config, tls.ca, peer_tls.ca, peer_tls.cert]):
+    secret_files = [settings.super_digest_file, settings.sasl_users, settings.kerberos.keytab, tls.key, peer_tls.key]
+    if _has_secret(config):
+        secret_files.append(config)
+
+    for path in dict.fromkeys([*secret_files, config, tls.ca, peer_tls.ca, peer_tls.cert]):
         mode = path.stat().st_mode if path is not None and path.is_file() else 0
-        if mode & stat.S_IROTH and path in secret:
+        if mode & stat.S_IROTH and path in secret_files:
             yield _warning(f"{path} holds a secret, and all users can read it", f"run `chmod o-rw {path}`")
         elif mode & stat.S_IWOTH:
             yield _warning(f"all users can change {path}, and so get access to the server", f"run `chmod o-w {path}`")
@@ -87,9 +92,12 @@ def _check_client_port(settings: Settings, *, is_exposed: bool) -> Iterator[Sett
     tls = settings.tls
     if tls.required:
         return
+
     remedy = "set tls.required = true as soon as all clients use TLS"
-    # Beside a port for TLS, a port on loopback is meant for local clients without a certificate.
-    if tls.ca is not None and list(settings.required_auth) != ["x509"] and (is_exposed or tls.client is None):
+    can_bypass_ca = tls.ca is not None and list(settings.required_auth) != ["x509"]
+    # Next to a separate TLS port, a loopback port is meant for local clients without a certificate.
+    is_bypass_intended = not is_exposed and tls.client is not None
+    if can_bypass_ca and not is_bypass_intended:
         yield _warning("tls.ca keeps no client out, because a client can use plain text without a certificate", remedy)
     elif is_exposed:
         risk = "passwords and data" if _has_passwords(settings) else "data"
@@ -100,7 +108,7 @@ def _check_client_port(settings: Settings, *, is_exposed: bool) -> Iterator[Sett
 
 
 def _check_peer_port(settings: Settings, *, is_exposed: bool) -> Iterator[SettingWarning]:
-    if is_exposed and settings.listens_to_members is not None and settings.peer_tls.cert is None:
+    if is_exposed and settings.peer_bind_address is not None and settings.peer_tls.cert is None:
         yield _warning(
             "members use plain text without authentication: any process that reaches the peer port can read and change"
             " all data",
@@ -115,11 +123,14 @@ def _check_logins(settings: Settings) -> Iterator[SettingWarning]:
                 f"required_auth keeps no client out, because it contains {scheme}: {reason}",
                 "require sasl or x509, or rely on a closed root and ACLs",
             )
-    if settings.required_auth and (words := settings.answered_words & _REVEALING_WORDS) and not _needs_cert(settings):
+
+    words = settings.answered_words & _REVEALING_WORDS
+    if settings.required_auth and words and not _needs_cert(settings):
         yield _warning(
             f"required_auth does not apply to {', '.join(sorted(words))}, which show paths or addresses of clients",
             "remove these words from four_letter_words",
         )
+
     if settings.sasl_superusers and not (settings.sasl_users or settings.sasl_passwords or settings.kerberos.keytab):
         yield _warning("sasl_superusers has no effect, because SASL is off", "set sasl_users or kerberos.keytab")
     if settings.sasl_users and settings.sasl_passwords:
@@ -134,17 +145,21 @@ def _check_member_cas(settings: Settings) -> Iterator[SettingWarning]:
     if tls.cert is None or peer_tls.ca is None:
         return
     risk = "each certificate of that CA gives access to all data"
+
+    # First sign: a members' CA has signed the certificate that this server shows to clients.
     with suppress(ConfigError, ssl.SSLError):  # the handshake fails if the CAs are separate
-        shake_hands(trusting("peer_tls.ca", peer_tls.ca), create_context(tls))
+        shake_hands(create_client_context("peer_tls.ca", peer_tls.ca), create_context(tls))
         issuers = map(read_issuer, read_certificates("tls.cert", tls.cert)[:1])
         if set(issuers) & set(map(read_subject, read_member_cas(peer_tls))):
             yield _warning(
                 f"peer_tls.ca trusts the CA that has signed tls.cert: {risk}",
                 f"give the members a CA that signs nothing else; {_USE_INIT}",
             )
+
+    # Second sign: the clients' CAs accept this member's certificate.
     if tls.ca is not None:
         with suppress(ConfigError, ssl.SSLError):
-            shake_hands(trusting("tls.ca", tls.ca), create_context(peer_tls, "peer_tls"))
+            shake_hands(create_client_context("tls.ca", tls.ca), create_context(peer_tls, "peer_tls"))
             yield _warning(
                 f"a CA in peer_tls.ca is below a CA in tls.ca, so it can sign for clients too: {risk}",
                 "put only the CA that signs the clients' certificates into tls.ca",

@@ -20,6 +20,7 @@ def read_users(path: Path | None, text: str = "") -> Mapping[str, str]:
     """
     if path is None and not text:
         return {}
+
     setting = "COORD_SASL_PASSWORDS" if path is None else f"sasl_users = {str(path)!r}"
     try:
         users: dict[str, str] | None = json.loads(text if path is None else path.read_text(encoding="utf-8"))
@@ -27,13 +28,15 @@ def read_users(path: Path | None, text: str = "") -> Mapping[str, str]:
         raise ConfigError(f"{setting}: {error.strerror}; give a readable file") from error
     except (ValueError, RecursionError):
         raise ConfigError(f'{setting}: expected JSON like {{"user": "password"}}') from None
-    is_table = isinstance(users, dict) and all(name and isinstance(word, str) for name, word in users.items())
+
+    is_table = isinstance(users, dict) and all(name and isinstance(password, str) for name, password in users.items())
     if not users or not is_table:
         raise ConfigError(f'{setting}: expected passwords by name, like {{"user": "password"}}')
-    for name, word in users.items():
+
+    for name, password in users.items():
         # A template with an unset variable gives an empty password, with which every client could log in.
-        if not word:
+        if not password:
             raise ConfigError(f"{setting}: expected a password for {name!r}; give one, or remove the user")
-        if re.search("[\\ud800-\\udfff]", name + word):  # JSON allows half of a surrogate pair, and UTF-8 does not
+        if re.search("[\\ud800-\\udfff]", name + password):  # JSON allows a lone surrogate, and UTF-8 does not
             raise ConfigError(f"{setting}: expected valid Unicode in the name and the password of {name!r}")
     return users

@@ -32,7 +32,7 @@ def read_validities(settings: TlsSettings | PeerTls, table: str) -> tuple[Certif
 
 
 def read_certificates(setting: str, path: Path) -> list[bytes]:
-    """Return the certificates of a PEM file, in DER format. Raises `ConfigError`."""
+    """Return a PEM file's certificates in DER format, without those that coord cannot parse. Raises `ConfigError`."""
     try:
         text = path.read_bytes()
     except OSError as error:
@@ -42,7 +42,7 @@ def read_certificates(setting: str, path: Path) -> list[bytes]:
         with suppress(ValueError):  # OpenSSL decides whether the file is usable, and accepts more than DER
             encoded = base64.b64decode(block)
             for parse in read_period, read_subject, read_issuer, read_public_key:
-                parse(encoded)
+                parse(encoded)  # fails here rather than in a caller
             certificates.append(encoded)
     return certificates
 
@@ -71,14 +71,15 @@ def needs_attention(validity: CertificateStatus, now: float) -> bool:
 def describe(validity: CertificateStatus, now: float) -> str:
     """Say when a file's certificates expire, or why they are invalid."""
     if now < validity.not_before_s:
-        return f"a certificate is not valid before {_date(validity.not_before_s)}"
+        return f"a certificate is not valid before {_format_date(validity.not_before_s)}"
     name = f"the certificate {validity.subject!r}"
-    end = _date(validity.not_after_s)
+    end = _format_date(validity.not_after_s)
     days = (validity.not_after_s - now) / DAY
     if days < 0:
         return f"{name} expired at {end}"
     verb = "expires in" if needs_attention(validity, now) else "is valid for"
-    return f"{name} {verb} {days:.{0 if days >= 2 else 1}f} days ({end})"
+    decimals = 0 if days >= 2 else 1
+    return f"{name} {verb} {days:.{decimals}f} days ({end})"
 
 
 def remedy_for(validity: CertificateStatus, now: float) -> str:
@@ -92,5 +93,5 @@ def remedy_for(validity: CertificateStatus, now: float) -> str:
     return "renew it; a running server reloads the file"
 
 
-def _date(seconds: int) -> str:
+def _format_date(seconds: int) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"

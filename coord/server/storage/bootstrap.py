@@ -51,14 +51,17 @@ def bootstrap_directory(
         files.lock()
         require_empty(files)
         write_identity(files, identity, is_unused=True)
+
         snapshots = SnapshotFiles(files.subdirectory(SNAPSHOTS_NAME), identity.cluster)
         snapshots.begin(log_id, identity.cluster, LogSummary(log_hash))
         for piece in pieces:
             snapshots.carry_out(WritePiece(piece))
         snapshots.carry_out(EndSnapshot(log_id))
         snapshots.close()
+
         wal = Wal(files, identity.member, Recovered(), segment_bytes, snapshots.summary_at)
-        wal.write([Persist(NO_TOKEN, HardState(log_id.term, None), None, [], restart_at=log_id)])
+        wal.write([Persist(NO_TOKEN, HardState(log_id.term, None), truncate_from=None, batches=[], restart_at=log_id)])
+
         if RESERVED_NAME in files.names():
             files.remove(RESERVED_NAME)
             files.sync_directory()

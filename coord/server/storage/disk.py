@@ -51,13 +51,13 @@ class _SummaryRequest(NamedTuple):
 
 
 class _RemoveSegments(NamedTuple):
-    """Request of the log thread to the snapshot thread. Each removal needs a sync, which must not delay the log."""
+    """Request from the log thread to the snapshot thread. Each removal needs a sync, which must not delay the log."""
 
     names: list[str]
 
 
 class _CheckRoom(NamedTuple):
-    """Request of the snapshot thread to the log thread, after a removal and while the snapshot thread is idle."""
+    """Request to the log thread to check the free space: at regular intervals, and after segments were removed."""
 
 
 _SnapshotWork = tuple[DiskRequest | _RemoveSegments, _SummaryRequest | None]
@@ -81,17 +81,18 @@ class Disk:
         self._post = post
         self._fail = fail
         self.durations = durations
-        self._queue: SimpleQueue[_LogWork] = SimpleQueue()
+        self._log_queue: SimpleQueue[_LogWork] = SimpleQueue()
         self._snapshot_queue: SimpleQueue[_SnapshotWork | None] = SimpleQueue()
         self._check_room_at = time.monotonic() + ROOM_CHECK_INTERVAL
         self._had_room = True
         """Whether the disk had room according to the latest `DiskSpaceChanged`."""
         self._failure: Exception | None = None
-        self._has_failed = Lock()
+        self._first_failure_lock = Lock()
         """Locked permanently by the first thread that fails."""
         self._is_closing = False
-        self._worker = Thread(target=self._work_on_log, name="disk", daemon=True)
-        self._worker.start()
+
+        self._log_worker = Thread(target=self._work_on_log, name="disk", daemon=True)
+        self._log_worker.start()
         self._snapshot_worker = Thread(target=self._work_on_snapshots, name="snapshots", daemon=True)
         self._snapshot_worker.start()
 
@@ -102,7 +103,7 @@ class Disk:
             return
         if self._failure is not None:
             raise self._failure
-        self._queue.put(persist)
+        self._log_queue.put(persist)
 
     def work(self, items: Sequence[DiskRequest]) -> None:
         """Start disk requests (`coord.core.replica.disk_requests`). Raises an earlier disk error, like `submit`."""
@@ -111,10 +112,11 @@ class Disk:
         for item in items:
             match item:
                 case CutLog() | ReadProof():
-                    self._queue.put(item)
+                    self._log_queue.put(item)
                 case BeginSnapshot(log_id):
+                    # The snapshot needs the log's hashes, which belong to the log thread.
                     summary = _SummaryRequest(log_id, SimpleQueue())
-                    self._queue.put(summary)
+                    self._log_queue.put(summary)
                     self._snapshot_queue.put((item, summary))
                 case _:
                     self._snapshot_queue.put((item, None))
@@ -124,13 +126,13 @@ class Disk:
 
         A directory of another cluster is treated like a disk error.
         """
-        self._queue.put(_ClusterId(cluster_id))
+        self._log_queue.put(_ClusterId(cluster_id))
 
     def close(self) -> None:
         """Wait until all submitted writes are durable, and close the store. An unfinished snapshot is abandoned."""
         self._is_closing = True
-        self._queue.put(None)
-        self._worker.join()
+        self._log_queue.put(None)
+        self._log_worker.join()
         self._snapshot_queue.put(None)
         self._snapshot_worker.join()
         self._store.close()
@@ -152,7 +154,7 @@ class Disk:
         try:
             function(argument)
         except Exception as error:
-            if self._has_failed.acquire(blocking=False):
+            if self._first_failure_lock.acquire(blocking=False):
                 self._failure = error
                 self._fail(error)
             raise
@@ -168,7 +170,7 @@ class Disk:
                     for item in group:
                         if not isinstance(item, Persist):
                             self._call_or_fail(self._do_ordered_work, item)
-                if None in items:
+                if None in items:  # sent by `close`
                     return
 
     def _do_ordered_work(self, item: _OrderedWork) -> None:
@@ -191,26 +193,28 @@ class Disk:
     def _work_on_snapshots(self) -> None:
         """Main function of the snapshot thread."""
         with suppress(Exception):  # `fail` has informed the loop
-            while (given := self._snapshot_queue.get()) is not None:
+            while (work := self._snapshot_queue.get()) is not None:
                 if not self._is_closing:
-                    self._call_or_fail(self._execute_request, given)
+                    self._call_or_fail(self._execute_request, work)
 
-    def _execute_request(self, given: _SnapshotWork) -> None:
+    def _execute_request(self, work: _SnapshotWork) -> None:
         """Execute one disk request. For `BeginSnapshot`, first wait until the log thread has sent the log's
         hashes."""
-        item, summary = given
+        item, summary_request = work
         if isinstance(item, _RemoveSegments):
             self._store.remove_segments(item.names)
-            self._queue.put(_CheckRoom())
+            self._log_queue.put(_CheckRoom())
             return
-        value = None
-        while summary is not None and value is None:
+
+        summary = None
+        while summary_request is not None and summary is None:
             try:
-                value = summary.answer.get(timeout=1.0)
+                summary = summary_request.answer.get(timeout=1.0)
             except Empty:
                 if self._is_closing or self._failure is not None:
-                    return
-        answer = self._store.carry_out(item, value)
+                    return  # the log thread may have ended, and would then never answer
+
+        answer = self._store.carry_out(item, summary)
         if answer is not None:
             self._post(answer)
 
@@ -221,9 +225,10 @@ class Disk:
         """
         items: list[_LogWork] = []
         with suppress(Empty):
-            items.append(self._queue.get(timeout=ROOM_CHECK_INTERVAL))
+            items.append(self._log_queue.get(timeout=ROOM_CHECK_INTERVAL))
             while True:
-                items.append(self._queue.get_nowait())
+                items.append(self._log_queue.get_nowait())
+
         if (now := time.monotonic()) >= self._check_room_at:
             self._check_room_at = now + ROOM_CHECK_INTERVAL
             items.insert(0, _CheckRoom())
@@ -233,7 +238,7 @@ class Disk:
 def _split_into_groups(items: list[_LogWork]) -> Iterator[list[Persist | _OrderedWork]]:
     """Divide work into groups. The writes of a group share one sync, and its other work follows them.
 
-    Other work concerns committed entries, so later writes may pass it. Otherwise each item would cost a sync, and a
+    Other work concerns committed entries, so later writes may overtake it. Otherwise each item would cost a sync, and a
     slow disk would never catch up. The exceptions are a restart of the log, which removes committed entries, and the
     cluster id, which must be durable before the cluster's entries.
     """

@@ -307,15 +307,17 @@ class StoppedFiles:
 def list_directory(path: str) -> list[str]:
     """Return the names in a directory in alphabetical order, without hidden entries and `VOLUME_ENTRIES`.
 
-    So a new volume counts as empty. Those entries are never opened or changed: they may be unreadable, or mount points.
+    A new volume thus counts as empty. Those entries are never opened or changed: they may be unreadable or mounted.
     """
     return sorted(name for name in os.listdir(path) if not name.startswith(".") and name not in VOLUME_ENTRIES)
 
 
 def birth_of_entry(path: str) -> int:
-    """Return the result of `Files.read_birth` for a real file or directory. Changes nothing."""
+    """Return the number that tells a file or directory from its copies (`Files.read_birth`). Changes nothing."""
     if not os.path.isdir(path):
         return read_birth(path)
+
+    # Copying over a directory keeps the directory's own birth, but replaces the symbolic link in it.
     mark = os.path.join(path, BIRTHMARK_NAME)
     return read_birth(os.path.realpath(path)) + (read_birth(mark) if os.path.lexists(mark) else 0)
 
@@ -341,7 +343,7 @@ def finish_draft(files: Files, draft: str, name: str, data: bytes) -> None:
 
 
 def _take_lock(lock: int, directory: str) -> None:
-    """Lock the directory. Raises `DirectoryInUse`, and then closes the descriptor."""
+    """Lock the open lock file of `directory`. If it is already locked, close it and raise `DirectoryInUse`."""
     if not try_to_lock(lock):
         holder = lock_holder(lock)
         os.close(lock)

@@ -45,7 +45,7 @@ NO_LEAF = -1
 class HashChain:
     """Sequence of the log's entry batches, represented by their hashes, from `start` on."""
 
-    __slots__ = ("_firsts", "_hashes", "_removed", "_terms", "_tree", "log_hash", "next_index", "start", "term")
+    __slots__ = ("_firsts", "_hashes", "_leaf_offset", "_terms", "_tree", "log_hash", "next_index", "start", "term")
 
     def __init__(self) -> None:
         self._tree = MerkleTree(self._leaf_hash)
@@ -59,7 +59,7 @@ class HashChain:
         """Term of the last entry."""
         self.log_hash = summary.log_hash
         """Hash of everything before `next_index`."""
-        self._removed = summary.batches
+        self._leaf_offset = summary.batches
         """Number of entry batches before `start`. Adding it to a position in the arrays gives the batch's leaf
         number."""
         self._tree.restart(summary.batches, summary.peaks)
@@ -90,21 +90,26 @@ class HashChain:
             del self._firsts[kept:]
             del self._terms[kept:]
             del self._hashes[kept * LOG_HASH_BYTES :]
-            self._tree.truncate(self._removed + kept)
+            self._tree.truncate(self._leaf_offset + kept)
 
-    def forget(self, before: Index) -> None:
-        """Remove the entry batches that end at `before` or earlier."""
-        gone = self._find_position(before + 1)
-        if gone:
-            is_last = gone == len(self._firsts)
-            first, term = (self.next_index, self.term) if is_last else (self._firsts[gone], self._terms[gone])
-            self.start = LogId(Index(first - 1), Term(term))
-            if self._removed + gone > self._tree.start:
-                self._tree.forget(self._removed + gone)
-            self._removed += gone
-            del self._firsts[:gone]
-            del self._terms[:gone]
-            del self._hashes[: gone * LOG_HASH_BYTES]
+    def forget(self, up_to: Index) -> None:
+        """Remove the entry batches that end at `up_to` or earlier."""
+        count = self._find_position(up_to + 1)
+        if not count:
+            return
+
+        if count == len(self._firsts):
+            self.start = LogId(Index(self.next_index - 1), self.term)
+        else:
+            self.start = LogId(Index(self._firsts[count] - 1), Term(self._terms[count]))
+
+        # The tree goes first, because it computes its peaks from the batches that are about to be removed.
+        if self._leaf_offset + count > self._tree.start:
+            self._tree.forget(self._leaf_offset + count)
+        self._leaf_offset += count
+        del self._firsts[:count]
+        del self._terms[:count]
+        del self._hashes[: count * LOG_HASH_BYTES]
 
     def hash_at(self, log_id: LogId) -> bytes | None:
         """Return the log hash at `log_id`, or None if no entry batch ends there."""
@@ -118,55 +123,61 @@ class HashChain:
         deleted. `summary` comes from a snapshot at `log_id`, which must be a position in the log."""
         position = self._position_after(log_id)
         assert position is not None, "the log contains the snapshot's position"
-        self._removed = summary.batches - position
+        self._leaf_offset = summary.batches - position
         self._tree.restart(summary.batches, summary.peaks)
         self.hash_batches()
 
     def hash_batches(self) -> None:
         """Add the new entry batches to the Merkle tree. Call this after each write, so that no call takes long."""
-        self._tree.grow(self._removed + len(self._firsts))
+        self._tree.grow(self._leaf_offset + len(self._firsts))
 
     def summary_at(self, log_id: LogId) -> LogSummary | None:
         """Return the summary of the log up to `log_id`, or None if no entry batch ends there."""
         position = self._position_after(log_id)
         if position is None:
             return None
-        batches = self._removed + position
+        batches = self._leaf_offset + position
         return LogSummary(self._hash_before(position), batches, self._tree.peaks(batches))
 
     def prove(self, committed: Index, old_size: int, zxid: int) -> LogProof | Index:
         """Answer a `ProveRequest` for the log up to the committed index. If a proof needs entry batches that are
         deleted, return the last deleted index instead."""
         tree = self._tree
-        size = self._removed + self._find_position(committed + 1)
+        size = self._leaf_offset + self._find_position(committed + 1)
         last = self._index_before(size)
         deleted = self._index_before(tree.start)
         if 0 < old_size < tree.start or 0 < zxid <= deleted:
             return deleted
+
+        # Prove that the log extends the tree of `old_size` leaves that the client saw earlier, if any.
         consistency = tree.consistency(old_size, size) if 0 < old_size <= size else []
         head = last, size, tree.root(size), b"".join(consistency)
+
+        # Prove that the log includes the write `zxid`, if the client has named a committed one.
         if not 0 < zxid <= last:
             return LogProof(*head, leaf=NO_LEAF, first_zxid=0, last_zxid=0, term=0, digest=b"", inclusion=b"")
-        leaf = self._removed + self._find_position(zxid)
-        return LogProof(*head, leaf, *self._batch(leaf), b"".join(tree.inclusion(leaf, size)))
+        leaf = self._leaf_offset + self._find_position(zxid)
+        return LogProof(*head, leaf, *self._build_leaf(leaf), b"".join(tree.inclusion(leaf, size)))
 
-    def _batch(self, number: int) -> Batch:
+    def _build_leaf(self, number: int) -> Batch:
         """Return the content of the leaf with this number."""
-        position = number - self._removed
+        position = number - self._leaf_offset
+
+        # The arrays hold the term and the log hash *before* each batch, so this batch's own are at the next position.
         is_last = position + 1 == len(self._firsts)
         term = self.term if is_last else self._terms[position + 1]
         digest = sha256(self._hash_before(position + 1)).digest()
         return Batch(self._firsts[position], self._index_before(number + 1), term, digest)
 
     def _leaf_hash(self, number: int) -> bytes:
-        return leaf_hash(*self._batch(number))
+        return leaf_hash(*self._build_leaf(number))
 
     # -- positions in the arrays
 
     def _index_before(self, number: int) -> Index:
         """Return the last index before the entry batch with this leaf number. The number may also belong to the next
         batch that will be written."""
-        position = number - self._removed
+        position = number - self._leaf_offset
         return Index((self.next_index if position == len(self._firsts) else self._firsts[position]) - 1)
 
     def _find_position(self, index: int) -> int:

@@ -24,7 +24,7 @@ from coord.core.state.history.files import (
     name_of,
 )
 from coord.server.storage.files import Files
-from coord.server.storage.snapshot_format import PIECE_HEAD, STATE, encode_piece, intact_piece, piece_head
+from coord.server.storage.snapshot_format import PIECE_HEAD, STATE, encode_piece, piece_head, read_intact_piece
 
 HISTORY_NAME: Final = "history"
 
@@ -55,18 +55,26 @@ class HistoryFiles:
         """The files that were kept, the newest first."""
         self.lost = 0
         """Number of files before the snapshot that were removed, because they or later files were unusable."""
+
         with suppress(OSError):  # the first write reports the error
-            position = Position(snapshot_index)
-            for name in reversed([name for name in self._files.names() if name.endswith(SUFFIX)]):
-                head = self._read_head(name)
-                if head is not None and head.name == name and head.cluster in (0, cluster) and head.precedes(position):
-                    self.heads.append(head)
-                    position = head.start
-                else:
-                    self.lost += name < name_of(position)
-                    with suppress(OSError):
-                        self._files.remove(name)
-            self._files.sync_directory()
+            self._keep_contiguous_files(snapshot_index, cluster)
+
+    def _keep_contiguous_files(self, snapshot_index: int, cluster: int) -> None:
+        """Walk back from the snapshot. Add each file that continues the chain to `heads`, and remove all others."""
+        position = Position(snapshot_index)
+        names = [name for name in self._files.names() if name.endswith(SUFFIX)]
+        for name in reversed(names):
+            head = self._read_head(name)
+            if head is not None and head.name == name and head.cluster in (0, cluster) and head.precedes(position):
+                self.heads.append(head)
+                position = head.start
+                continue
+
+            if name < name_of(position):  # older than the files that are kept, so its changes are gone
+                self.lost += 1
+            with suppress(OSError):
+                self._files.remove(name)
+        self._files.sync_directory()
 
     @property
     def _files(self) -> Files:
@@ -75,10 +83,13 @@ class HistoryFiles:
         return self._directory
 
     def write(self, request: WriteHistory) -> HistoryWritten:
-        """Remove files and write a file, durably. A removal that fails is repeated in each later call."""
+        """Remove obsolete files, write a new file and thin old files, as far as requested, and make all that durable.
+
+        Errors are reported in the result, not raised. A removal that fails is retried in each later call.
+        """
         errors = []
         is_stored = False
-        thin = None
+        thinned_head = None
 
         self._obsolete.update(dict.fromkeys(head.name for head in request.obsolete))
         is_changed = bool(self._obsolete) or request.file is not None or bool(request.to_thin)
@@ -89,12 +100,13 @@ class HistoryFiles:
                 del self._obsolete[name]
             except OSError as error:
                 errors.append(f"cannot remove {self._path}/{name}: {error.strerror}")
+
         try:
             if request.file is not None:
                 self._obsolete.pop(request.file.head.name, None)
                 self._write(request.file.head.name, request.file)
             if request.to_thin:
-                thin = self._thin(request.to_thin)
+                thinned_head = self._thin(request.to_thin)
             if is_changed:
                 self._files.sync_directory()
             is_stored = True
@@ -103,12 +115,16 @@ class HistoryFiles:
         except OSError as error:
             errors.append(f"cannot write to {self._path}: {error.strerror}")
             self.close()  # the next write creates the directory again, if an operator has removed it
+
         with suppress(OSError):
             self._free_bytes = self._parent.free_bytes()
-        return HistoryWritten(is_stored, self._free_bytes, errors[-1] if errors else "", thin)
+        return HistoryWritten(is_stored, self._free_bytes, errors[-1] if errors else "", thinned_head)
 
     def _thin(self, heads: Sequence[FileHead]) -> FileHead:
-        """Replace the first file. The other files are removed by a later request, after the new name is durable."""
+        """Merge the files into one thinned file that replaces the first of them, and return its head.
+
+        A later request removes the other files, after the new file is durable.
+        """
         file = HistoryFile(*merge_without_large_parts(heads, map(self._read_body, heads)))
         self._obsolete[_UNFINISHED] = None  # in case of a failure
         self._write(_UNFINISHED, file)
@@ -134,9 +150,10 @@ class HistoryFiles:
             return HistoryRead(None, is_disk_error=error.errno not in _SHORTAGES)
 
     def _read_body(self, head: FileHead) -> bytes:
-        """Raises `ValueError` and `OSError`."""
+        """Return a file's body. Raises `ValueError` if it is damaged, and `OSError`."""
         size = self._files.size(head.name)
-        piece = intact_piece(self._files, head.name, max(size - head.size - PIECE_HEAD.size, 0), size, _BODY, None)
+        body_offset = max(size - head.size - PIECE_HEAD.size, 0)  # the body is the file's last piece
+        piece = read_intact_piece(self._files, head.name, body_offset, limit=size, number=_BODY, head=None)
         if piece is None:
             raise ValueError(f"the checksum of {head.name} differs")
         return piece.data
@@ -144,7 +161,9 @@ class HistoryFiles:
     def _read_head(self, name: str) -> FileHead | None:
         """Return None if the head is damaged or unreadable. Raises `OSError` if the process lacks resources."""
         try:
-            piece = intact_piece(self._files, name, 0, self._files.size(name), _HEAD, None)
+            piece = read_intact_piece(
+                self._files, name, offset=0, limit=self._files.size(name), number=_HEAD, head=None
+            )
             return None if piece is None else decode_head(piece.data)
         except ValueError:
             return None

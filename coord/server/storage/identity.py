@@ -66,13 +66,13 @@ def read_identity(files: ReadableFiles) -> Identity | None:
         identity = Identity(**values)
     except (ValueError, TypeError, KeyError, AttributeError):
         raise CorruptIdentity(files.directory, IDENTITY_NAME, "is malformed") from None
-    if check != _check(identity):
+    if check != _compute_checksum(identity):
         raise CorruptIdentity(files.directory, IDENTITY_NAME, "does not match its checksum")
     return identity
 
 
 def read_own_identity(files: ReadableFiles, member: MemberId) -> Identity | None:
-    """Do `read_identity`, and raise `ForeignDirectory` if the directory belongs to another member."""
+    """Like `read_identity`, but raise `ForeignDirectory` if the directory belongs to another member."""
     identity = read_identity(files)
     if identity is not None and identity.member != member:
         raise ForeignMember(files.directory, identity.member, member)
@@ -81,25 +81,26 @@ def read_own_identity(files: ReadableFiles, member: MemberId) -> Identity | None
 
 def write_identity(files: Files, identity: Identity, *, is_unused: bool = False) -> None:
     """Write the identity. It is durable on return. `is_unused`: no server has used the directory yet."""
+    # The content includes the file's own birth, so create the file first. A placeholder gives it the right size.
     sized = replace(identity, birth="" if is_unused else "0" * BIRTH_DIGITS)
     draft = begin_draft(files, IDENTITY_NAME, len(_encode(sized)))
-    final = sized if is_unused else replace(identity, birth=_birth(files, draft))
+    final = sized if is_unused else replace(identity, birth=_digest_births(files, draft))
     finish_draft(files, draft, IDENTITY_NAME, _encode(final))
 
 
 def is_copy(files: Files, identity: Identity) -> bool:
     """Return whether the directory is a copy of the directory in which a server wrote `identity`."""
-    return bool(identity.birth) and identity.birth != _birth(files, IDENTITY_NAME)
+    return bool(identity.birth) and identity.birth != _digest_births(files, IDENTITY_NAME)
 
 
-def _birth(files: Files, name: str) -> str:
+def _digest_births(files: Files, name: str) -> str:
     births = files.read_birth(name), files.read_birth(SNAPSHOTS_NAME)
     return sha256(repr(births).encode()).hexdigest()[:BIRTH_DIGITS]
 
 
 def _encode(identity: Identity) -> bytes:
-    return json.dumps(asdict(identity) | {"check": _check(identity)}).encode() + b"\n"
+    return json.dumps(asdict(identity) | {"check": _compute_checksum(identity)}).encode() + b"\n"
 
 
-def _check(identity: Identity) -> str:
+def _compute_checksum(identity: Identity) -> str:
     return sha256(json.dumps(asdict(identity), sort_keys=True).encode()).hexdigest()[:16]

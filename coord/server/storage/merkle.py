@@ -34,7 +34,7 @@ class _Node(NamedTuple):
 class MerkleTree:
     """Merkle tree whose leaf hashes are returned by `leaf_hash`, for numbers from `start` on."""
 
-    __slots__ = ("_grown", "_leaf_hash", "_nodes", "start")
+    __slots__ = ("_hashed_leaves", "_leaf_hash", "_nodes", "start")
 
     def __init__(self, leaf_hash: Callable[[int], bytes]) -> None:
         self._leaf_hash = leaf_hash
@@ -44,96 +44,106 @@ class MerkleTree:
         """Continue after `start` leaves with these peaks, the largest first."""
         assert len(peaks) == HASH_BYTES * start.bit_count(), "there is one peak for each 1 bit of `start`"
         self.start = start
-        self._grown = start & -KEPT_LEAVES
+        self._hashed_leaves = start - start % KEPT_LEAVES
         """Number of leaves whose nodes were computed."""
         self._nodes = {peak: peaks[i * HASH_BYTES : (i + 1) * HASH_BYTES] for i, peak in enumerate(_peaks(start))}
         """Hashes of the peaks before `start`, and of the computed nodes from `KEPT_LEVEL` on."""
 
     def peaks(self, size: int) -> bytes:
         """Return the peaks of the tree with `size` leaves, concatenated."""
-        return b"".join([self._node(*peak) for peak in _peaks(size)])
+        return b"".join([self._get_or_compute_hash(*peak) for peak in _peaks(size)])
 
     def grow(self, size: int) -> None:
         """Compute the nodes over the leaves before number `size`. Regular calls distribute the work."""
-        while self._grown + KEPT_LEAVES <= size:
-            self._grown += KEPT_LEAVES
-            level = (self._grown & -self._grown).bit_length() - 1
-            self._node(level, (self._grown >> level) - 1)
+        while self._hashed_leaves + KEPT_LEAVES <= size:
+            self._hashed_leaves += KEPT_LEAVES
+
+            # Compute the largest node that ends here. Its level is the number of trailing zero bits.
+            level = (self._hashed_leaves & -self._hashed_leaves).bit_length() - 1
+            self._get_or_compute_hash(level, (self._hashed_leaves >> level) - 1)
 
     def truncate(self, size: int) -> None:
         """Remove the leaves from number `size` on."""
-        self._grown = min(self._grown, size & -KEPT_LEAVES)
+        self._hashed_leaves = min(self._hashed_leaves, size - size % KEPT_LEAVES)
         self._nodes = {node: hash_ for node, hash_ in self._nodes.items() if node.end <= size}
 
     def forget(self, before: int) -> None:
         """Drop the leaves before number `before`, and keep only their peaks."""
         peaks = self.peaks(before)
         later = {node: hash_ for node, hash_ in self._nodes.items() if node.end > before}
-        grown = self._grown
+        grown = self._hashed_leaves
         self.restart(before, peaks)
         self._nodes |= later
-        self._grown = max(self._grown, grown)
+        self._hashed_leaves = max(self._hashed_leaves, grown)
 
     def root(self, size: int) -> bytes:
         """Return the root hash of the tree with the first `size` leaves."""
-        return self._range(0, size)
+        return self._range_hash(0, size)
 
     def inclusion(self, leaf: int, size: int) -> list[bytes]:
         """Return the proof that the tree with `size` leaves contains this leaf (RFC 6962, 2.1.1)."""
         assert self.start <= leaf < size, "a proof needs a leaf that is not deleted"
+
+        # Descend from the root to the leaf, and collect each sibling. The proof lists them from the bottom up.
         first = 0
         end = size
         path = []
         while end - first > 1:
-            middle = first + _split(end - first)
+            middle = first + _left_size(end - first)
             if leaf < middle:
-                path.append(self._range(middle, end))
+                path.append(self._range_hash(middle, end))
                 end = middle
             else:
-                path.append(self._range(first, middle))
+                path.append(self._range_hash(first, middle))
                 first = middle
         return path[::-1]
 
     def consistency(self, old: int, size: int) -> list[bytes]:
         """Return the proof that the tree with `size` leaves begins with all `old` leaves (RFC 6962, 2.1.2)."""
         assert max(self.start, 1) <= old <= size, "the leaves after the old tree are not deleted"
+
+        # Descend to the subtree that ends where the old tree ends, and collect each sibling.
         first = 0
         end = size
         path = []
         while old != end:
-            middle = first + _split(end - first)
+            middle = first + _left_size(end - first)
             if old <= middle:
-                path.append(self._range(middle, end))
+                path.append(self._range_hash(middle, end))
                 end = middle
             else:
-                path.append(self._range(first, middle))
+                path.append(self._range_hash(first, middle))
                 first = middle
         if first:  # otherwise the verifier knows this hash: it is the old root
-            path.append(self._range(first, end))
+            path.append(self._range_hash(first, end))
         return path[::-1]
 
-    def _range(self, first: int, end: int) -> bytes:
+    def _range_hash(self, first: int, end: int) -> bytes:
         """Return the hash of the subtree with these leaves."""
         length = end - first
-        if not length & (length - 1):
+        if not length & (length - 1):  # a power of two, so the leaves form one node
             level = length.bit_length() - 1
-            return self._node(level, first >> level)
-        middle = first + _split(length)
-        return node_hash(self._range(first, middle), self._range(middle, end))
+            return self._get_or_compute_hash(level, first >> level)
+        middle = first + _left_size(length)
+        return node_hash(self._range_hash(first, middle), self._range_hash(middle, end))
 
-    def _node(self, level: int, position: int) -> bytes:
+    def _get_or_compute_hash(self, level: int, position: int) -> bytes:
+        """Return a node's hash. Hashes from `KEPT_LEVEL` on are cached."""
         node = self._nodes.get(_Node(level, position))
         if node is None:
             first = position << level
             if level <= KEPT_LEVEL and first >= self.start:
-                node = self._subtree(first, first + (1 << level))
+                node = self._hash_from_leaves(first, first + (1 << level))
             else:
-                node = node_hash(self._node(level - 1, 2 * position), self._node(level - 1, 2 * position + 1))
+                node = node_hash(
+                    self._get_or_compute_hash(level - 1, 2 * position),
+                    self._get_or_compute_hash(level - 1, 2 * position + 1),
+                )
             if level >= KEPT_LEVEL:
                 self._nodes[_Node(level, position)] = node
         return node
 
-    def _subtree(self, first: int, end: int) -> bytes:
+    def _hash_from_leaves(self, first: int, end: int) -> bytes:
         """Return the hash of a node, computed from its leaves."""
         hashes = list(map(self._leaf_hash, range(first, end)))
         while len(hashes) > 1:
@@ -141,9 +151,9 @@ class MerkleTree:
         return hashes[0]
 
 
-def _split(length: int) -> int:
-    """Return the largest power of two below `length`."""
-    return 1 << (length - 1).bit_length() - 1
+def _left_size(length: int) -> int:
+    """Return the number of leaves in a tree's left subtree: the largest power of two below `length`."""
+    return 1 << ((length - 1).bit_length() - 1)
 
 
 def _peaks(size: int) -> list[_Node]:

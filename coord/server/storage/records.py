@@ -149,16 +149,16 @@ def decode_records(body: bytes) -> tuple[list[LogRecord], bool]:
         if offset + RECORD_HEAD.size > len(body):
             return records, False
         check, kind, length, count, first, term, log_hash = RECORD_HEAD.unpack_from(body, offset)
-        data = offset + RECORD_HEAD.size
-        end = data + length
+        data_start = offset + RECORD_HEAD.size
+        end = data_start + length
         if end > len(body) or crc32(view[offset + CHECK.size : end]) != check:
             return records, False
-        records.append(LogRecord(kind, count, first, term, body[data:end], log_hash))
+        records.append(LogRecord(kind, count, first, term, body[data_start:end], log_hash))
         offset = end
     return records, True
 
 
-def follows(record: LogRecord, log_hash: bytes) -> bool:
+def continues_hash_chain(record: LogRecord, log_hash: bytes) -> bool:
     """Return whether the record's hash is correct after a log that ends with `log_hash`."""
     fields = RECORD_FIELDS.pack(record.kind, len(record.data), record.count, record.first, record.term)
     return next_hash(log_hash, fields, record.data) == record.log_hash
@@ -185,7 +185,7 @@ def encode_cut(kind: RecordKind, first: int, term: int, hash_before: bytes, log_
 
 
 def encode_value(key: bytes, value: bytes, log_hash: bytes) -> bytes:
-    """Return a complete record, including its data."""
+    """Return the VALUE record, head and data, that stores one of the member's local values."""
     data = key + value
     return encode_record(RecordKind.VALUE, data, log_hash, count=len(key))[0] + data
 

@@ -49,10 +49,10 @@ from coord.server.storage.records import (
     BatchHead,
     LogRecord,
     RecordKind,
+    continues_hash_chain,
     decode_batch_head,
     decode_hard_state,
     decode_records,
-    follows,
     segment_name,
     segment_seed,
     set_value,
@@ -120,13 +120,16 @@ def recover(files: ReadableFiles, member: MemberId) -> Recovered:
 
     Raises `CorruptLog`; `ForeignDirectory` or `NewerFormat` if another member or a newer release wrote the log.
     """
-    found = LogRecovery(files, member).run()
-    found.batches = without_skipped(found.batches, read_skipped(files))
-    return found
+    recovered = LogRecovery(files, member).run()
+    recovered.batches = without_skipped(recovered.batches, read_skipped(files))
+    return recovered
 
 
 def truncate_torn_batch(files: Files, torn: TornBatch) -> None:
-    """Overwrite the torn batch with zeros, so that a later recovery does not interpret its bytes. Syncs nothing."""
+    """Overwrite the torn batch with zeros, so that a later recovery does not interpret its bytes.
+
+    If it is the first batch of its segment, remove the segment instead. Syncs nothing.
+    """
     if torn.offset == 0:  # the first batch of a new segment
         files.remove(torn.name)
         return
@@ -187,13 +190,13 @@ class LogRecovery:
     def __init__(self, files: ReadableFiles, member: MemberId) -> None:
         self._files = files
         self._member = member
-        self._found = Recovered()
+        self._recovered = Recovered()
 
     def run_until_damage(self) -> Recovered:
         """Return the intact beginning of the log. Raises `ForeignDirectory` or `NewerFormat`, like `run`."""
         with suppress(CorruptLog):
             self.run()
-        return self._found
+        return self._recovered
 
     def run(self) -> Recovered:
         """Return the whole log. Raises `CorruptLog`, `ForeignDirectory` or `NewerFormat`."""
@@ -201,99 +204,114 @@ class LogRecovery:
         for expected, sequence in enumerate(sequences, start=sequences[0] if sequences else 1):
             if sequence != expected:
                 raise self._corrupt(segment_name(expected), 0, "the segment is missing, though later ones exist")
-            if expected == sequences[0] != 1:
+            if sequence == sequences[0] and sequence != 1:  # the earlier segments were deleted after snapshots
                 self._begin_at(Segment(self._files, sequence), sequence)
             self._read_segment(sequence, is_last=sequence == sequences[-1])
-        return self._found
+        return self._recovered
 
     def _begin_at(self, segment: Segment, sequence: int) -> None:
         """Take the initial state from the SEGMENT record of the first existing segment, because the earlier segments
         were deleted."""
-        found = self._found
+        recovered = self._recovered
+
+        # The head's checksum is seeded with the log hash, which only the head itself can supply here.
         data = segment.read(0, BATCH_HEAD.size)
         log_hash = BATCH_HEAD.unpack(data)[-1] if len(data) == BATCH_HEAD.size else EMPTY_LOG_HASH
         head = decode_batch_head(data, segment_seed(sequence, log_hash))
-        records = (
-            [] if head is None else decode_records(segment.read(0, head.extent)[BATCH_HEAD.size :][: head.length])[0]
-        )
+
+        records: list[LogRecord] = []
+        if head is not None:
+            batch = segment.read(0, head.extent)
+            records, _ = decode_records(batch[BATCH_HEAD.size : BATCH_HEAD.size + head.length])
         if head is None or not records or records[0].kind != RecordKind.SEGMENT:
             raise self._corrupt(segment.name, 0, "the first segment of the log is damaged")
+
         _, _, _, term, vote, term_before = SEGMENT_DATA.unpack(records[0].data)
-        found.hashes.restart(LogId(Index(records[0].first - 1), Term(term_before)), LogSummary(log_hash))
-        found.hard_state = decode_hard_state(term, vote)
-        found.next_number = head.number
+        recovered.hashes.restart(LogId(Index(records[0].first - 1), Term(term_before)), LogSummary(log_hash))
+        recovered.hard_state = decode_hard_state(term, vote)
+        recovered.next_number = head.number
 
     def _read_segment(self, sequence: int, is_last: bool) -> None:
-        found = self._found
+        """Replay a segment's intact batches, and record where the log continues. Raises `CorruptLog`."""
+        recovered = self._recovered
         segment = Segment(self._files, sequence)
-        found.segments.append(SegmentStart(sequence, found.hashes.next_index))
-        seed = segment_seed(sequence, found.hashes.log_hash)
+        recovered.segments.append(SegmentStart(sequence, recovered.hashes.next_index))
+        seed = segment_seed(sequence, recovered.hashes.log_hash)
+
         offset = 0
         while True:
-            head = self._head_at(segment, sequence, offset, seed)
-            if head is None or not self._take_batch(segment, offset, head):
+            head = self._read_batch_head(segment, sequence, offset, seed)
+            if head is None or not self._replay_batch(segment, offset, head):
                 break
-            found.last_batch = offset
+            recovered.last_batch = offset
             offset += head.extent
+
+        # Only zeros should follow the intact batches.
         if not segment.is_zero_from(offset):
             self._classify_tail(segment, offset, head, seed, is_last)
         elif offset == 0 and not is_last:
             raise self._corrupt(segment.name, 0, "the segment is empty, though later ones exist")
-        if offset == 0:  # the segment was created for a batch that was not written completely
-            found.torn = TornBatch(segment.name, 0, segment.size)
-            found.segments.pop()
-        else:
-            found.sequence = sequence
-            found.seed = seed
-            found.offset = offset
-            found.size = segment.size
 
-    def _head_at(self, segment: Segment, sequence: int, offset: int, seed: int) -> BatchHead | None:
+        if offset == 0:  # the segment was created for a batch that was not written completely
+            recovered.torn = TornBatch(segment.name, 0, segment.size)
+            recovered.segments.pop()
+        else:
+            recovered.sequence = sequence
+            recovered.seed = seed
+            recovered.offset = offset
+            recovered.size = segment.size
+
+    def _read_batch_head(self, segment: Segment, sequence: int, offset: int, seed: int) -> BatchHead | None:
+        """Return the batch head at `offset`, or None if there is no valid one. Raises `CorruptLog`."""
         data = segment.read(offset, BATCH_HEAD.size)
         if offset == 0 and len(data) == BATCH_HEAD.size:
             # The head contains the log hash at the segment's start. If the head is valid with that hash, but the
             # previous segment ended with another hash, then the two segments do not fit together.
             log_hash = BATCH_HEAD.unpack_from(data)[-1]
             head = decode_batch_head(data, segment_seed(sequence, log_hash))
-            if head is not None and log_hash != self._found.hashes.log_hash:
+            if head is not None and log_hash != self._recovered.hashes.log_hash:
                 raise self._corrupt(segment.name, 0, "the segment does not continue the one before it")
             return head
         return decode_batch_head(data, seed)
 
-    def _take_batch(self, segment: Segment, offset: int, head: BatchHead) -> bool:
+    def _replay_batch(self, segment: Segment, offset: int, head: BatchHead) -> bool:
         """Replay the batch if it is intact, and return whether it is. Raises `CorruptLog` if the batch is intact, but
         does not continue the log."""
-        found = self._found
+        recovered = self._recovered
         data = segment.read(offset, head.extent)
         end = BATCH_HEAD.size + head.length
         records, is_whole = decode_records(data[BATCH_HEAD.size : end])
-        if not is_whole or data.count(0, end) != head.extent - end:
+        is_padding_intact = data.count(0, end) == head.extent - end
+        if not is_whole or not is_padding_intact:
             return False
-        if head.number != found.next_number or head.log_hash != found.hashes.log_hash:
+
+        if head.number != recovered.next_number or head.log_hash != recovered.hashes.log_hash:
             raise self._corrupt(
-                segment.name, offset, f"batch {head.number} is where batch {found.next_number} should be"
+                segment.name, offset, f"batch {head.number} is where batch {recovered.next_number} should be"
             )
+
         for record in records:
-            if not follows(record, found.hashes.log_hash):
+            if not continues_hash_chain(record, recovered.hashes.log_hash):
                 raise self._corrupt(segment.name, offset, "the hash chain is broken")
             self._replay(record, segment, offset)
-        found.next_number += 1
+        recovered.next_number += 1
         return True
 
     def _replay(self, record: LogRecord, segment: Segment, offset: int) -> None:
-        found = self._found
+        """Apply one record to the recovered state. `segment` and `offset` are for error messages."""
+        recovered = self._recovered
         match record.kind:
             case RecordKind.ENTRY_BATCH | RecordKind.CONFIGURATION:
-                if record.first != found.hashes.next_index:
+                if record.first != recovered.hashes.next_index:
                     raise self._corrupt(segment.name, offset, f"the log continues with index {record.first}")
-                found.hashes.append(Index(record.first), record.count, record.log_hash, Term(record.term))
+                recovered.hashes.append(Index(record.first), record.count, record.log_hash, Term(record.term))
                 index = Index(record.first)
                 term = Term(record.term)
-                found.batches.append(
+                recovered.batches.append(
                     EntryBatch(index, record.count, term, record.data, record.kind == RecordKind.CONFIGURATION)
                 )
             case RecordKind.HARD_STATE:
-                found.hard_state = decode_hard_state(record.term, VOTE_DATA.unpack(record.data)[0])
+                recovered.hard_state = decode_hard_state(record.term, VOTE_DATA.unpack(record.data)[0])
             case RecordKind.TRUNCATION:
                 self._truncate(record)
             case RecordKind.RESTART:
@@ -301,34 +319,35 @@ class LogRecovery:
             case RecordKind.SEGMENT:
                 self._check_segment(record, segment)
             case RecordKind.VALUE:
-                set_value(found.values, record.data[: record.count], record.data[record.count :])
+                set_value(recovered.values, record.data[: record.count], record.data[record.count :])
             case RecordKind.MARK:
                 pass
             case _:
                 raise self._corrupt(segment.name, offset, f"unknown record kind {record.kind}")
 
     def _truncate(self, record: LogRecord) -> None:
-        found = self._found
-        if record.first <= found.hashes.start.index:  # before the start of the log, because segments were deleted
+        recovered = self._recovered
+        if record.first <= recovered.hashes.start.index:  # before the start of the log, because segments were deleted
             self._restart(record)
             return
-        found.hashes.truncate(Index(record.first))
-        while found.batches and found.batches[-1].first >= record.first:
-            found.batches.pop()
+        recovered.hashes.truncate(Index(record.first))
+        while recovered.batches and recovered.batches[-1].first >= record.first:
+            recovered.batches.pop()
 
     def _restart(self, record: LogRecord) -> None:
         term, log_hash = LOG_ID_DATA.unpack(record.data)
-        self._found.hashes.restart(LogId(Index(record.first - 1), Term(term)), LogSummary(log_hash))
-        self._found.batches.clear()
+        self._recovered.hashes.restart(LogId(Index(record.first - 1), Term(term)), LogSummary(log_hash))
+        self._recovered.batches.clear()
 
     def _check_segment(self, record: LogRecord, segment: Segment) -> None:
-        found = self._found
-        written_by, member, sequence, term, vote, _ = SEGMENT_DATA.unpack(record.data)
-        if written_by > FORMAT:
-            raise NewerFormat(self._files.directory, written_by, FORMAT)
+        """Check that a SEGMENT record has a known format, belongs to this member, and continues the log so far."""
+        recovered = self._recovered
+        format_version, member, sequence, term, vote, _ = SEGMENT_DATA.unpack(record.data)
+        if format_version > FORMAT:
+            raise NewerFormat(self._files.directory, format_version, FORMAT)
         if member != self._member:
             raise ForeignMember(self._files.directory, MemberId(member), self._member)
-        if record.first != found.hashes.next_index or decode_hard_state(term, vote) != found.hard_state:
+        if record.first != recovered.hashes.next_index or decode_hard_state(term, vote) != recovered.hard_state:
             raise self._corrupt(segment.name, 0, f"the segment, number {sequence}, continues from another state")
 
     def _classify_tail(self, segment: Segment, offset: int, head: BatchHead | None, seed: int, is_last: bool) -> None:
@@ -339,14 +358,14 @@ class LogRecovery:
         if head is not None:
             if not segment.is_zero_from(offset + head.extent):
                 raise self._build_damage_error(segment, offset, head, "a later batch was started")
-        elif segment.has_batch_after(offset, seed, self._found.next_number):
+        elif segment.has_batch_after(offset, seed, self._recovered.next_number):
             raise self._build_damage_error(segment, offset, head, "a later batch exists")
-        self._found.torn = TornBatch(segment.name, offset, segment.end_of_data(offset) - offset)
+        self._recovered.torn = TornBatch(segment.name, offset, segment.end_of_data(offset) - offset)
 
     def _build_damage_error(self, segment: Segment, offset: int, head: BatchHead | None, proof: str) -> CorruptLog:
         """Return the error for a damaged batch. It names the first damaged record, if that can be found."""
         at = offset
-        index = self._found.hashes.next_index
+        index = self._recovered.hashes.next_index
         if head is not None:
             at += BATCH_HEAD.size
             for record in decode_records(segment.read(at, head.length))[0]:
@@ -359,4 +378,4 @@ class LogRecovery:
         return CorruptLog(self._files.directory, segment.name, at, index, what)
 
     def _corrupt(self, name: str, offset: int, what: str) -> CorruptLog:
-        return CorruptLog(self._files.directory, name, offset, self._found.hashes.next_index, what)
+        return CorruptLog(self._files.directory, name, offset, self._recovered.hashes.next_index, what)

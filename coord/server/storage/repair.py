@@ -26,44 +26,56 @@ from coord.server.storage.wal import Wal
 DAMAGED: Final = ".damaged-"
 
 
-def repair(files: Files, new: Identity, *, keeps: bool = True) -> LogId:
+def repair(files: Files, fallback: Identity, *, keeps_intact: bool = True) -> LogId:
     """Replace the damaged log of a locked directory. Return the position up to which the log is kept.
 
-    `new`: identity to use if the directory's identity is damaged or missing. `keeps`: whether to keep the snapshots and
-    the log before the damage; the member's local values are always kept. Raises `ForeignDirectory` or `NewerFormat`.
+    `fallback` is used if the directory's own identity is damaged or missing. With `keeps_intact=False`, the snapshots
+    and the log before the damage are set aside too. The member's local values are always kept.
+
+    Raises `ForeignDirectory` or `NewerFormat`.
     """
+    # Record the loss before anything else changes.
     try:
-        identity = read_identity(files) or new
+        identity = read_identity(files) or fallback
     except CorruptIdentity:
-        identity = new
+        identity = fallback
     identity = replace(identity, integrity=Integrity.LOST)
-    below = files.subdirectory(SNAPSHOTS_NAME)
+    snapshot_directory = files.subdirectory(SNAPSHOTS_NAME)
     write_identity(files, identity)
+
+    # Read the log up to the damage.
     suffix = f"{DAMAGED}{identity.incarnation}"
-    last = max([int(name[:10]) for name in files.names() if SEGMENT_NAME.fullmatch(name)], default=0)
+    last_sequence = max([int(name[:10]) for name in files.names() if SEGMENT_NAME.fullmatch(name)], default=0)
     member = MemberId(identity.member)
     found = LogRecovery(files, member).run_until_damage()
     values = found.values
-    if not keeps:
+    if not keeps_intact:
         found = Recovered()
-        _rename(below, SNAPSHOT_NAME, suffix)
-    snapshots = SnapshotFiles(below, identity.cluster)
+        _add_suffix(snapshot_directory, SNAPSHOT_NAME, suffix)
+
+    # Keep the newest snapshot, and the entries after it if the log's hash chain passes through that snapshot.
+    snapshots = SnapshotFiles(snapshot_directory, identity.cluster)
     newest = snapshots.newest
-    start, log_hash = (BEGINNING, EMPTY_LOG_HASH) if newest is None else (newest.log_id, newest.summary.log_hash)
+    start = BEGINNING if newest is None else newest.log_id
+    log_hash = EMPTY_LOG_HASH if newest is None else newest.summary.log_hash
     batches = []
     if found.hashes.start.index <= start.index and found.hashes.hash_at(start) == log_hash:
         batches = [batch for batch in found.batches if batch.first > start.index]
-    _rename(files, SEGMENT_NAME, suffix)
+
+    # Set the old segments aside, and write the new log.
+    _add_suffix(files, SEGMENT_NAME, suffix)
     restart_at = start if start != BEGINNING else None
     # The new segment is only as large as its one batch.
-    log = Wal(files, member, Recovered(sequence=last), SECTOR_BYTES, snapshots.summary_at)
+    log = Wal(files, member, Recovered(sequence=last_sequence), SECTOR_BYTES, snapshots.summary_at)
     log.write([Persist(NO_TOKEN, found.hard_state, None, batches, restart_at, values=values)])
     snapshots.close()
+
+    # The next incarnation marks the repair as complete: `undo_repair` no longer matches the suffix.
     write_identity(files, replace(identity, incarnation=identity.incarnation + 1))
     return LogId(batches[-1].last, batches[-1].term) if batches else start
 
 
-def _rename(files: Files, pattern: re.Pattern[str], suffix: str) -> None:
+def _add_suffix(files: Files, pattern: re.Pattern[str], suffix: str) -> None:
     """Add a suffix to the names of files, the newest first."""
     for name in reversed([name for name in files.names() if pattern.fullmatch(name)]):
         files.rename(name, name + suffix)
@@ -77,6 +89,7 @@ def undo_repair(files: Files, incarnation: int) -> None:
     for directory in (files, files.subdirectory(SNAPSHOTS_NAME)):
         damaged = [name for name in directory.names() if name.endswith(suffix)]
         if damaged:
+            # The repair's new segment is numbered after all damaged segments.
             for name in directory.names():
                 if SEGMENT_NAME.fullmatch(name) and name > damaged[-1]:
                     directory.remove(name)

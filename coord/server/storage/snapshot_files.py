@@ -58,8 +58,8 @@ from coord.server.storage.snapshot_format import (
     decode_head,
     encode_head,
     encode_piece,
-    intact_piece,
     name_of,
+    read_intact_piece,
 )
 
 if TYPE_CHECKING:
@@ -110,10 +110,10 @@ class SnapshotFiles:
         self.kept: list[Head] = []
         """Intact snapshots, the newest first. At the start, only the newest intact snapshot is checked completely; of
         an older snapshot, only the head is checked."""
-        self._log_id = BEGINNING
-        """Log position of the snapshot of this member's own state that was begun last."""
-        self._only_snapshot = BEGINNING
-        """Log position of the last snapshot before which everything was given up because the disk was full."""
+        self._draft_log_id = BEGINNING
+        """Log position of the last snapshot that this member began to write itself."""
+        self._released_up_to = BEGINNING
+        """Log position before which snapshots and log were last released, to make room on a full disk."""
         self._draft: _Unfinished | None = None
         self._part: _Unfinished | None = None
         self._received: dict[LogId, LogSummary] = {}
@@ -165,31 +165,34 @@ class SnapshotFiles:
     def begin(self, log_id: LogId, cluster: int, summary: LogSummary) -> None:
         """Start to write a snapshot of our own state at `log_id`."""
         head = Head(log_id, cluster, self._draw_id(), summary, format=FORMAT)
-        self._log_id = log_id
+        self._draft_log_id = log_id
         self._draft = draft = _Unfinished(DRAFT_NAME, head)
         with self._giving_up_if_full():
             self._files.create(DRAFT_NAME, 0)
-            self._append(draft, HEAD, encode_head(head))
+            self._append_piece(draft, HEAD, encode_head(head))
 
     def carry_out(self, item: DiskRequest) -> SnapshotAnswer:
-        """Execute one disk request, and return its answer. `Store` handles `BeginSnapshot` and the requests that
-        concern the log."""
+        """Execute one disk request, and return its answer. `Store` handles `BeginSnapshot` and requests for the log.
+
+        A full disk is not an error. It abandons our own draft, whose remaining requests are all answered with
+        `SnapshotAbandoned`, and it empties a partly received file.
+        """
         match item:
             case WritePiece(data):
                 with self._giving_up_if_full():
                     if self._draft is not None:
-                        self._append(self._draft, STATE, data)
-                        return SnapshotWritten(self._log_id)
-                return SnapshotAbandoned(self._log_id, self._only_snapshot)
+                        self._append_piece(self._draft, STATE, data)
+                        return SnapshotWritten(self._draft_log_id)
+                return SnapshotAbandoned(self._draft_log_id, self._released_up_to)
             case EndSnapshot(log_id):
                 with self._giving_up_if_full():
                     if self._draft is not None:
-                        return self._end(log_id)
-                return SnapshotAbandoned(log_id, self._only_snapshot)
+                        return self._finish_draft(log_id)
+                return SnapshotAbandoned(log_id, self._released_up_to)
             case ReadChunk():
-                return self._read(item)
+                return self._read_chunk(item)
             case BeginReceive(log_id):
-                return msgspec.structs.replace(self._receive(log_id), is_start=True)
+                return msgspec.structs.replace(self._begin_receiving(log_id), is_start=True)
             case WriteReceived():
                 try:
                     return self._write_received(item)
@@ -197,8 +200,8 @@ class SnapshotFiles:
                     if error.errno != ENOSPC:
                         raise
                 assert self._part is not None
-                self._begin_part(self._part)
-                return self._answer(item.log_id, refusal="the disk is full")
+                self._reset_part(self._part)
+                return self._report_progress(item.log_id, refusal="the disk is full")
             case ReadPieces(log_id, offset):
                 return self._read_pieces(log_id, offset)
             case _:
@@ -228,18 +231,20 @@ class SnapshotFiles:
     def _keep_one_snapshot(self) -> None:
         """Delete the older snapshot, and release the log before the newest snapshot, if that snapshot is intact."""
         newest = self.newest
-        # A snapshot after the abandoned position was received, and this member may never install it.
-        if newest is None or not self._only_snapshot.index < newest.log_id.index <= self._log_id.index:
-            return
+        if newest is None or newest.log_id.index <= self._released_up_to.index:
+            return  # there is nothing more to release
+        if newest.log_id.index > self._draft_log_id.index:
+            return  # a snapshot newer than our draft came from another member, and may never be installed
+
         if intact_head(self._files, name_of(newest.log_id)) is not None:
             older = self.kept[1:]
             self.kept = [newest]
             for head in older:
                 self._files.remove(name_of(head.log_id))
             self._files.sync_directory()
-            self._only_snapshot = newest.log_id
+            self._released_up_to = newest.log_id
 
-    def _append(self, file: _Unfinished, kind: int, data: bytes) -> None:
+    def _append_piece(self, file: _Unfinished, kind: int, data: bytes) -> None:
         assert file.head is not None
         piece = encode_piece(file.head.id, file.pieces, kind, data)
         self._write(file, piece)
@@ -255,30 +260,33 @@ class SnapshotFiles:
             self._files.sync(file.name)
             file.synced = end
 
-    def _end(self, log_id: LogId) -> SnapshotSaved:
+    def _finish_draft(self, log_id: LogId) -> SnapshotSaved:
         draft = self._draft
         assert draft is not None
         assert draft.head is not None
         assert draft.head.log_id == log_id
-        self._append(draft, END, END_DATA.pack(draft.pieces, draft.hash.digest()))
+        self._append_piece(draft, END, END_DATA.pack(draft.pieces, draft.hash.digest()))
         self._publish(draft, draft.head)
         self._draft = None
+
         # While there is only one snapshot, the whole log is kept, in case that snapshot gets damaged.
-        return SnapshotSaved(
-            log_id, draft.offset, self.kept[-1].log_id if len(self.kept) == KEPT_SNAPSHOTS else BEGINNING
-        )
+        keeps_from = self.kept[-1].log_id if len(self.kept) == KEPT_SNAPSHOTS else BEGINNING
+        return SnapshotSaved(log_id, draft.offset, keeps_from)
 
     def _publish(self, file: _Unfinished, head: Head) -> None:
         """Make a complete file durable, rename it to its final name, and delete the files that it replaces."""
         self._files.sync(file.name)
         self._files.rename(file.name, name_of(head.log_id))
         self._files.sync_directory()
-        head = Head(head.log_id, head.cluster, head.id, head.summary, file.offset)
+
+        head = Head(head.log_id, head.cluster, head.id, head.summary, size=file.offset)
         others = [other for other in self.kept if other.log_id != head.log_id]
         kept = sorted([head, *others], key=lambda snapshot: snapshot.log_id.index, reverse=True)
         for old in kept[KEPT_SNAPSHOTS:]:
             self._files.remove(name_of(old.log_id))
         self.kept = kept[:KEPT_SNAPSHOTS]
+
+        # Remove the damaged snapshots, except one that the rename has just replaced.
         for name in self.damaged:
             if name in self._files.names() and name != name_of(head.log_id):
                 self._files.remove(name)
@@ -286,36 +294,43 @@ class SnapshotFiles:
 
     # -- snapshots for other members
 
-    def _read(self, item: ReadChunk) -> ChunkRead:
+    def _read_chunk(self, item: ReadChunk) -> ChunkRead:
+        """Read a part of a kept snapshot. The answer is empty if that snapshot no longer exists."""
         head = next((head for head in self.kept if head.log_id == item.log_id), None)
         if head is None or not head.size:
-            return ChunkRead(item.requester, item.log_id, 0, 0, 0, b"")
+            return ChunkRead(item.requester, item.log_id, id=0, size=0, offset=0, data=b"")
+
+        # An offset into a file with another id means nothing in this file, so the requester starts over.
         offset = item.offset if item.id == head.id else 0
         data = self._files.read(name_of(head.log_id), offset, item.length)
         return ChunkRead(item.requester, item.log_id, head.id, head.size, offset, data)
 
     # -- snapshots from other members
 
-    def _receive(self, log_id: LogId) -> SnapshotReceived:
-        """Prepare to receive a snapshot. Return which part of its file exists already."""
+    def _begin_receiving(self, log_id: LogId) -> SnapshotReceived:
+        """Prepare to receive a snapshot, and delete other partial files. Return how much of it is already on disk."""
         name = name_of(log_id, "part")
         for other in self._files.names():
             if PART_NAME.fullmatch(other) and other != name:
                 self._files.remove(other)
+
         part = self._part = _Unfinished(name)
         whole = next((head for head in self.kept if head.log_id == log_id and head.size), None)
         if whole is not None:
-            return SnapshotReceived(log_id, whole.id, whole.size, True)
+            return SnapshotReceived(log_id, whole.id, whole.size, is_whole=True)
+
+        # Resume an earlier transfer after its last intact piece.
         if name in self._files.names():
             part.offset = self._files.size(name)
             self._check_new_pieces(part)
             part.offset = part.checked
             self._write_again(part)
+
         if part.is_ended:  # a crash happened just before the rename
-            return self._finish(part, log_id)
+            return self._finish_part(part, log_id)
         if part.head is None:
-            self._begin_part(part)
-        return self._answer(log_id)
+            self._reset_part(part)
+        return self._report_progress(log_id)
 
     def _write_again(self, part: _Unfinished) -> None:
         """Rewrite the data that an earlier process left. After a failed sync the kernel marks the pages as clean, and a
@@ -324,51 +339,56 @@ class SnapshotFiles:
             length = min(PIECE_BYTES, part.offset - offset)
             self._files.write(part.name, offset, self._files.read(part.name, offset, length))
 
-    def _begin_part(self, part: _Unfinished) -> _Unfinished:
+    def _reset_part(self, part: _Unfinished) -> _Unfinished:
+        """Replace the partly received file with an empty one, and return its new state."""
         self._files.create(part.name, 0)
         self._part = empty = _Unfinished(part.name)
         return empty
 
-    def _answer(self, log_id: LogId, *, is_whole: bool = False, refusal: str = "") -> SnapshotReceived:
+    def _report_progress(self, log_id: LogId, *, is_whole: bool = False, refusal: str = "") -> SnapshotReceived:
         part = self._part
         assert part is not None
         return SnapshotReceived(log_id, 0 if part.head is None else part.head.id, part.offset, is_whole, refusal)
 
     def _write_received(self, item: WriteReceived) -> SnapshotReceived:
+        """Write and check a chunk from another member. After the last chunk, publish the snapshot or refuse it."""
         # The same bytes may arrive twice: if the disk is slow, the transfer is begun again while the first copy is
         # still in the queue.
         part = self._part
         if part is None:
-            return self._receive(item.log_id)  # the file was completed by earlier writes
-        if item.offset == 0 and part.offset:
-            part = self._begin_part(part)
+            return self._begin_receiving(item.log_id)  # the file was completed by earlier writes
+        if item.offset == 0 and part.offset:  # the transfer starts over
+            part = self._reset_part(part)
         assert item.offset <= part.offset, "received bytes are written without gaps"
         end = item.offset + len(item.data)
-        if end <= part.offset:
-            return self._answer(item.log_id)
+        if end <= part.offset:  # a duplicate
+            return self._report_progress(item.log_id)
+
         # A file from an earlier process may be longer than its intact part.
         if end > self._files.size(part.name):
             self._files.grow(part.name, end)
         self._files.write(part.name, item.offset, item.data)
         part.offset = end
         self._check_new_pieces(part)
+
         if end < item.size:
             if end - part.synced >= SYNC_BYTES:
                 self._files.sync(part.name)
                 part.synced = end
             head = part.head
-            return SnapshotReceived(item.log_id, item.id if head is None else head.id, end, False)
-        return self._finish(part, item.log_id)
+            return SnapshotReceived(item.log_id, item.id if head is None else head.id, end, is_whole=False)
+        return self._finish_part(part, item.log_id)
 
-    def _finish(self, part: _Unfinished, log_id: LogId) -> SnapshotReceived:
+    def _finish_part(self, part: _Unfinished, log_id: LogId) -> SnapshotReceived:
         """Check a file that was received completely, and give it its final name. An invalid file is emptied and
         refused."""
         head = part.head
         refusal = self._find_refusal(part, log_id)
         if refusal or head is None:
-            self._begin_part(part)
-            return self._answer(log_id, refusal=refusal)
-        answer = self._answer(log_id, is_whole=True)
+            self._reset_part(part)
+            return self._report_progress(log_id, refusal=refusal)
+
+        answer = self._report_progress(log_id, is_whole=True)
         self._received[log_id] = head.summary
         self._publish(part, head)
         self._part = None
@@ -378,8 +398,8 @@ class SnapshotFiles:
         """Return why a received snapshot must be refused, or "" if it is valid."""
         head = part.head
         what = f"the snapshot of index {log_id.index} that another member sent"
-        is_all = part.is_ended and part.checked == part.offset == self._files.size(part.name)
-        if head is None or head.log_id != log_id or not is_all:
+        is_complete = part.is_ended and part.checked == part.offset == self._files.size(part.name)
+        if head is None or head.log_id != log_id or not is_complete:
             return f"{what} is damaged"
         if head.format > FORMAT:
             return f"{what} has format {head.format}, this release knows up to {FORMAT}: use the newer release"
@@ -388,11 +408,12 @@ class SnapshotFiles:
         return ""
 
     def _check_new_pieces(self, part: _Unfinished) -> None:
-        """Check the pieces that are complete by now."""
+        """Advance `part.checked` over the newly received pieces, up to the first incomplete or damaged one."""
         while not part.is_ended and part.checked + PIECE_HEAD.size <= part.offset:
-            found = intact_piece(self._files, part.name, part.checked, part.offset, part.pieces, part.head)
+            found = read_intact_piece(self._files, part.name, part.checked, part.offset, part.pieces, part.head)
             if found is None:
                 return
+
             kind, data, end = found
             if kind == HEAD:
                 part.head = decode_head(data)
@@ -400,11 +421,13 @@ class SnapshotFiles:
                 part.is_ended = data == END_DATA.pack(part.pieces, part.hash.digest())
                 if not part.is_ended:
                     return
+
             part.hash.update(self._files.read(part.name, part.checked, end - part.checked))
             part.pieces += 1
             part.checked = end
 
     def _read_pieces(self, log_id: LogId, offset: int) -> PiecesRead:
+        """Read about `PIECE_BYTES` of state from `offset`. The answer's next offset is 0 at the end of the file."""
         head = next(head for head in self.kept if head.log_id == log_id)
         pieces: list[bytes] = []
         size = 0
@@ -428,8 +451,9 @@ def intact_head(files: ReadableFiles, name: str, *, reads_all: bool = True) -> H
     """Return the head of a snapshot, or None if it is damaged. Raises `NewerFormat`. `reads_all`: check all pieces."""
     try:
         reader = SnapshotReader(files, name)
-        for _ in reader.pieces() if reads_all else ():
-            pass
+        if reads_all:
+            for _ in reader.pieces():
+                pass  # reading a piece verifies it
     except DamagedFile:
         return None
     return reader.head if name == name_of(reader.head.log_id) else None

@@ -102,35 +102,41 @@ def encode_head(head: Head) -> bytes:
 
 
 def decode_head(data: bytes, size: int = 0) -> Head:
-    written_by, cluster, index, term, id_, log_hash, batches = HEAD_DATA.unpack_from(data)
+    format_version, cluster, index, term, id_, log_hash, batches = HEAD_DATA.unpack_from(data)
     summary = LogSummary(log_hash, batches, data[HEAD_DATA.size :])
-    return Head(LogId(Index(index), Term(term)), cluster, id_, summary, size, written_by)
+    return Head(LogId(Index(index), Term(term)), cluster, id_, summary, size, format_version)
 
 
 def _is_head(data: bytes) -> bool:
     """Return whether `data` has the right length for the data of a HEAD piece."""
     if len(data) < HEAD_DATA.size:
         return False
+
+    # The fixed fields are followed by one Merkle peak for each 1 bit in the number of entry batches.
     batches: int = HEAD_DATA.unpack_from(data)[-1]
     return len(data) == HEAD_DATA.size + HASH_BYTES * batches.bit_count()
 
 
-def intact_piece(
+def read_intact_piece(
     files: ReadableFiles, name: str, offset: int, limit: int, number: int, head: Head | None
 ) -> Piece | None:
-    """Return the piece at `offset`. Returns None if the piece does not end before `limit`, is damaged, or is not piece
+    """Return the piece at `offset`. Returns None if the piece extends beyond `limit`, is damaged, or is not piece
     `number` of the file that `head` describes."""
     raw = files.read(name, offset, PIECE_HEAD.size)
     if len(raw) < PIECE_HEAD.size:
         return None
-    magic, check, found, kind, length = PIECE_HEAD.unpack(raw)
+
+    magic, check, stored_number, kind, length = PIECE_HEAD.unpack(raw)
     end = offset + PIECE_HEAD.size + length
     is_first = number == 0
-    if magic != MAGIC or found != number or end > limit or is_first != (kind == HEAD) or kind not in (HEAD, STATE, END):
+    allowed_kinds = (HEAD,) if is_first else (STATE, END)
+    if magic != MAGIC or stored_number != number or end > limit or kind not in allowed_kinds:
         return None
+
     data = files.read(name, offset + PIECE_HEAD.size, length)
     seed = _seed(0 if head is None else head.id, number)
-    if len(data) < length or crc32(data, crc32(raw[PIECE_HEAD.size - PIECE_FIELDS.size :], seed)) != check:
+    fields = raw[PIECE_HEAD.size - PIECE_FIELDS.size :]
+    if len(data) < length or crc32(data, crc32(fields, seed)) != check:
         return None
     if is_first and not _is_head(data):
         return None
@@ -145,7 +151,7 @@ class SnapshotReader:
         self._files = files
         self._name = name
         self._size = files.size(name)
-        found = intact_piece(files, name, 0, self._size, 0, None)
+        found = read_intact_piece(files, name, offset=0, limit=self._size, number=0, head=None)
         if found is None:
             raise self._build_damage_error(0, "it does not have the header of a snapshot")
         _, data, self.offset = found
@@ -160,7 +166,7 @@ class SnapshotReader:
         digest = sha256(self._files.read(self._name, 0, self.offset))
         number = 1
         while True:
-            found = intact_piece(self._files, self._name, self.offset, self._size, number, self.head)
+            found = read_intact_piece(self._files, self._name, self.offset, self._size, number, self.head)
             if found is None:
                 raise self._build_damage_error(self.offset, f"piece {number} is damaged or missing")
             kind, data, end = found
@@ -170,6 +176,8 @@ class SnapshotReader:
             number += 1
             self.offset = end
             yield data
+
+        # The END piece holds the number and the digest of all pieces before it.
         if data != END_DATA.pack(number, digest.digest()):
             raise self._build_damage_error(self.offset, "the checksum at the end does not match")
         if end != self._size:

@@ -62,10 +62,16 @@ class Store:
     """Storage of a member. Create it with `open`. Methods block, and must not be called by two threads at once."""
 
     def __init__(
-        self, files: Files, identity: Identity, wal: Wal, found: Recovered, snapshots: SnapshotFiles, before: int
+        self,
+        files: Files,
+        identity: Identity,
+        wal: Wal,
+        found: Recovered,
+        snapshots: SnapshotFiles,
+        incarnation_before: int,
     ) -> None:
         """Used by `open`."""
-        self.incarnation_before = before
+        self.incarnation_before = incarnation_before
         """Latest incarnation of this member whose acknowledged data is all in this directory. It is the incarnation of
         the previous start, or 0 for a new directory. When the member has restored lost data, it is the current
         incarnation."""
@@ -82,7 +88,7 @@ class Store:
         newest = snapshots.newest
         log_id = BEGINNING if newest is None else newest.log_id
         self.history = HistoryFiles(files, log_id.index, identity.cluster or (0 if newest is None else newest.cluster))
-        """Files of the history of changes. The thread of the snapshots does their work too."""
+        """Files of the history of changes. The snapshot thread does their work too."""
         self.stored = Stored(
             found.hard_state,
             found.batches,
@@ -94,7 +100,7 @@ class Store:
         """Content of the log when it was opened. `take_stored` removes the entry batches and the values."""
         self.torn: TornBatch | None = found.torn
         """Torn batch that recovery has truncated, for the server's log."""
-        self.is_obsolete = False
+        self.has_diverged = False
         """Whether `close` renames the log and the snapshots as damaged, because the state differs from the other
         members' state."""
         self.damage = ""
@@ -127,7 +133,7 @@ class Store:
             except DamagedDirectory as damage:
                 if not repairs:
                     raise
-                kept = repair(files, Identity(member, 0, clock(), draw_id()))
+                kept = repair(files, Identity(member, cluster=0, incarnation=clock(), directory=draw_id()))
                 store = cls._open_locked(files, member, segment_bytes, draw_id, clock)
                 store.damage = f"{damage.what}; the earlier entries are kept, up to index {kept.index}"
                 return store
@@ -147,12 +153,15 @@ class Store:
         draw_id: Callable[[], int],
         clock: Callable[[], int],
     ) -> "Store":
+        """Recover a locked directory, and begin a new incarnation. Raises `DamagedDirectory` without repairing it."""
         identity = read_own_identity(files, member)
         if identity is not None:
             undo_repair(files, identity.incarnation)
         cluster = 0 if identity is None else identity.cluster
         snapshots = SnapshotFiles(files.subdirectory(SNAPSHOTS_NAME), cluster, draw_id)
         found = recover(files, member)
+
+        # A directory without an identity must be new, and a directory with an identity must have a log.
         if identity is None:
             if not found.is_empty:
                 raise CorruptIdentity(files.directory, IDENTITY_NAME, "is missing, though there is a log")
@@ -161,19 +170,22 @@ class Store:
             identity = Identity(member, cluster=0, incarnation=0, directory=draw_id())
         elif found.sequence == 0:
             raise CorruptLog(files.directory, segment_name(1), 0, found.hashes.next_index, "the log is missing")
+
         wal = Wal(files, member, found, segment_bytes, snapshots.summary_at)
         wal.start()
         _align_log_with_snapshot(wal, snapshots, found, files.directory)
         _number_batches(wal.hashes, snapshots.kept)
-        before = identity.incarnation
+
+        # Record this start. A copied directory may be out of date, so other members have to check its data.
+        incarnation_before = identity.incarnation
         integrity = Integrity(identity.integrity)
         if is_copy(files, identity):
             integrity = max(integrity, Integrity.UNSURE)
-        identity = replace(identity, incarnation=max(before + 1, clock()), integrity=integrity)
+        identity = replace(identity, incarnation=max(incarnation_before + 1, clock()), integrity=integrity)
         write_identity(files, identity)
         if integrity is Integrity.INTACT:
             remove_damaged(files)
-        return cls(files, identity, wal, found, snapshots, before)
+        return cls(files, identity, wal, found, snapshots, incarnation_before)
 
     @property
     def directory(self) -> str:
@@ -205,7 +217,7 @@ class Store:
                 if persist.integrity is not None:
                     self._set_integrity(persist.integrity)
         except OSError as error:
-            raise self._fail("writing the log", error) from error
+            raise self._record_failure("writing the log", error) from error
         self._is_marked = False
         self._is_consistent = True
 
@@ -240,24 +252,24 @@ class Store:
         instead (`HashChain.prove`)."""
         return self._wal.hashes.prove(question.committed, question.old_size, question.zxid)
 
-    def cut_log(self, before: Index) -> None:
+    def cut_log(self, up_to: Index) -> None:
         """Do `release_log` and `remove_segments` in one thread. Raises `DiskFailed`."""
-        self.remove_segments(self.release_log(before))
+        self.remove_segments(self.release_log(up_to))
 
-    def release_log(self, before: Index) -> list[str]:
-        """Give up the log segments that contain only entries up to `before`, the index of the oldest kept snapshot.
+    def release_log(self, up_to: Index) -> list[str]:
+        """Give up the log segments that contain only entries up to and including `up_to`, which the snapshots cover.
         Return their names."""
         kept = self.snapshots.kept
         assert kept, "the log is cut only if a snapshot exists"
-        assert before <= kept[-1].log_id.index, "every kept snapshot contains the entries that are cut"
-        return self._wal.release(before)
+        assert up_to <= kept[-1].log_id.index, "every kept snapshot contains the entries that are cut"
+        return self._wal.release(up_to)
 
     def remove_segments(self, names: list[str]) -> None:
         """Delete released segments. Another thread may write to the log meanwhile. Raises `DiskFailed`."""
         try:
             remove_segments(self._files, names)
         except OSError as error:
-            raise self._fail("truncating the log", error) from error
+            raise self._record_failure("truncating the log", error) from error
 
     def check_room(self) -> None:
         """Update `has_room` without a write."""
@@ -295,16 +307,19 @@ class Store:
         try:
             write_identity(self._files, identity)
         except OSError as error:
-            raise self._fail("writing the identity", error) from error
+            raise self._record_failure("writing the identity", error) from error
         self._identity = identity
         self.snapshots.cluster = cluster_id
         self._is_consistent = True
 
     def close(self) -> None:
-        """Mark the log as complete and unlock the directory. After a failure, only unlock it."""
+        """Mark the log as complete and unlock the directory. After a failure, only unlock it.
+
+        If `has_diverged` is set, set the log and the snapshots aside as damaged instead of marking the log.
+        """
         try:
-            if self.is_obsolete:
-                repair(self._files, self._identity, keeps=False)
+            if self.has_diverged:
+                repair(self._files, self._identity, keeps_intact=False)
             elif self._is_consistent and not self._is_marked:
                 self._begin_change()
                 self._wal.mark()
@@ -312,7 +327,7 @@ class Store:
                 with suppress(OSError):
                     write_identity(self._files, self._identity)
         except OSError as error:
-            raise self._fail("marking the log", error) from error
+            raise self._record_failure("marking the log", error) from error
         finally:
             self.snapshots.close()
             self.history.close()
@@ -326,13 +341,13 @@ class Store:
         assert self._is_consistent, "the store was left in the middle of a change"
         self._is_consistent = False
 
-    def _fail(self, doing: str, error: OSError) -> DiskFailed:
+    def _record_failure(self, doing: str, error: OSError) -> DiskFailed:
         self._failure = DiskFailed(self._files.directory, doing, error)
         return self._failure
 
 
 def _align_log_with_snapshot(wal: Wal, snapshots: SnapshotFiles, found: Recovered, directory: str) -> None:
-    """Check that snapshot and log fit together. Raises `CorruptSnapshot` or `CorruptLog` if they do not fit.
+    """Make the log continue the newest snapshot. Raises `CorruptSnapshot` or `CorruptLog` if the two do not fit.
 
     The snapshot may be newer than the log in two cases: it came from another member, and a crash happened before the
     log was restarted; or it contains committed entries that were not yet durable on this member. In both cases the log
@@ -341,14 +356,15 @@ def _align_log_with_snapshot(wal: Wal, snapshots: SnapshotFiles, found: Recovere
     newest = snapshots.newest
     start = found.hashes.start
 
+    if newest is None and start.index == 0:
+        return  # the log is complete, and needs no snapshot
     if newest is None or newest.log_id.index < start.index:
-        if start.index or newest is not None:
-            found_at = None if newest is None else newest.log_id.index
-            raise CorruptSnapshot(directory, start.index, snapshots.damaged, found_at)
-        return
+        found_at = None if newest is None else newest.log_id.index
+        raise CorruptSnapshot(directory, start.index, snapshots.damaged, found_at)
+
     log_hash = wal.hashes.hash_at(newest.log_id)
     if log_hash is None:
-        wal.write([Persist(NO_TOKEN, None, None, [], restart_at=newest.log_id)])
+        wal.write([Persist(NO_TOKEN, hard_state=None, truncate_from=None, batches=[], restart_at=newest.log_id)])
         found.batches.clear()
     elif log_hash != newest.summary.log_hash:
         name = f"{SNAPSHOTS_NAME}/{name_of(newest.log_id)}"

@@ -51,7 +51,7 @@ class TrialFiles:
     def lock(self) -> None:
         self._check_directory()
         if not self._files:  # a second user of the trial sees the first user's changes
-            self._find_files()
+            self._load_listing()
         if LOCK_NAME in self._files:
             self._check_writable(self._path(LOCK_NAME))
 
@@ -59,7 +59,7 @@ class TrialFiles:
         if name not in self._subdirectories:
             below = TrialFiles(self._path(name), checks_permissions=self._checks_permissions)
             below._check_directory()
-            below._find_files()
+            below._load_listing()
             self._subdirectories[name] = below
         return self._subdirectories[name]
 
@@ -74,6 +74,8 @@ class TrialFiles:
         end = max(offset, min(offset + length, file.size))
         original = b"" if file.real_name is None else self._real.read(file.real_name, offset, end - offset)
         content = bytearray(original.ljust(end - offset, b"\0"))
+
+        # Lay the trial's writes over the real content.
         for at, data in file.writes:
             first = max(at, offset)
             last = min(at + len(data), end)
@@ -122,18 +124,18 @@ class TrialFiles:
 
     def _check_directory(self) -> None:
         """Raise `OSError` unless this process can create files in the directory, or can create the directory."""
-        place = os.path.abspath(self.directory)
-        while not os.path.lexists(place):
-            place = os.path.dirname(place)
-        if not os.path.isdir(place):
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), place)
-        self._check_writable(place)
+        ancestor = os.path.abspath(self.directory)
+        while not os.path.lexists(ancestor):
+            ancestor = os.path.dirname(ancestor)
+        if not os.path.isdir(ancestor):
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), ancestor)
+        self._check_writable(ancestor)
 
     def _check_writable(self, path: str) -> None:
         if self._checks_permissions:
             check_writable(path)
 
-    def _find_files(self) -> None:
+    def _load_listing(self) -> None:
         self._files = {name: _File(self._real.size(name), name) for name in self._real.names()}
 
     def _file(self, name: str) -> _File:

@@ -129,7 +129,7 @@ class Wal:
         segment_bytes: int = SEGMENT_BYTES,
         summary_of: Callable[[LogId], LogSummary] = lambda log_id: EMPTY_SUMMARY,
     ) -> None:
-        """Continue after `found`. Call `start` first. `summary_of` returns the hashes of the log at a snapshot's
+        """Continue the recovered log `found`; see `start`. `summary_of` returns the hashes of the log at a snapshot's
         position."""
         assert segment_bytes % SECTOR_BYTES == 0, "segments are whole sectors"
         self._files = files
@@ -142,15 +142,15 @@ class Wal:
         self._summary_of = summary_of
         self._segments = found.segments
         """All existing segments, the oldest first."""
-        self._number = found.next_number
+        self._next_batch_number = found.next_number
         self._sequence = found.sequence
         self._name = segment_name(found.sequence)
         self._seed = found.seed
         self._offset = found.offset
         self._size = found.size
-        self._last_batch = found.last_batch
+        self._last_batch_offset = found.last_batch
         self._torn = found.torn
-        self._zeroed = found.offset
+        self._zeroed_up_to = found.offset
         """The segment's space was written at least once up to this offset, possibly with zeros."""
         self._is_segment_new = False
         """Whether the name of the segment is not durable yet."""
@@ -164,11 +164,11 @@ class Wal:
         before all other methods."""
         if self._torn is not None:
             truncate_torn_batch(self._files, self._torn)
-        if self._sequence:
+        if self._sequence:  # 0 for a new log, which has no segment yet
             # Write the last batch again: after a failed fdatasync the kernel keeps the page, marks it as clean, and
             # never writes it. So recovery may have read data that is not on disk (fsyncgate).
-            batch = self._files.read(self._name, self._last_batch, self._offset - self._last_batch)
-            self._files.write(self._name, self._last_batch, batch)
+            batch = self._files.read(self._name, self._last_batch_offset, self._offset - self._last_batch_offset)
+            self._files.write(self._name, self._last_batch_offset, batch)
             self._files.sync(self._name)
             self._files.sync_directory()
         self.mark()
@@ -194,6 +194,7 @@ class Wal:
         self.has_room = self._files.free_bytes() + self._size - self._offset >= self._segment_bytes
 
     def _append(self, persists: list[Persist]) -> None:
+        """Encode `persists` as records, update the hash chain, and write them as one batch, without a sync."""
         hashes = self.hashes
         position = self._position()
         parts: list[bytes] = []
@@ -201,6 +202,7 @@ class Wal:
             if persist.hard_state is not None:
                 self._hard_state = persist.hard_state
                 parts.append(encode_hard_state(persist.hard_state, hashes.log_hash))
+
             if persist.restart_at is not None:
                 start = persist.restart_at
                 summary = self._summary_of(start)
@@ -214,15 +216,18 @@ class Wal:
                 parts.append(
                     encode_cut(RecordKind.TRUNCATION, persist.truncate_from, hashes.term, hashes.log_hash, before)
                 )
+
             for batch in persist.batches:
                 head, log_hash = encode_batch(batch, hashes.log_hash)
                 hashes.append(batch.first, batch.count, log_hash, batch.term)
                 parts.append(head)
                 parts.append(batch.data)
+
             if persist.values:
                 for key, value in persist.values.items():
                     parts.append(encode_value(key, value, hashes.log_hash))
                     set_value(self._values, key, value)
+
         self._write_batch(parts, position)
         hashes.hash_batches()
 
@@ -233,12 +238,16 @@ class Wal:
         self._write_batch([mark], self._position())
         self._sync()
 
-    def release(self, before: Index) -> list[str]:
-        """Give up the segments that contain only entries up to `before`, and return their names for `remove_segments`.
-        These entries must be committed."""
+    def release(self, up_to: Index) -> list[str]:
+        """Give up the segments whose entries all have an index of at most `up_to`. These entries must be committed.
+
+        Return the segments' names, for `remove_segments`.
+        """
+        # A segment ends where the next one begins. The last segment is still being written, so it always stays.
         count = 0
-        while count + 1 < len(self._segments) and self._segments[count + 1].next_index <= before + 1:
+        while count + 1 < len(self._segments) and self._segments[count + 1].next_index <= up_to + 1:
             count += 1
+
         names = [segment_name(segment.sequence) for segment in self._segments[:count]]
         if count:
             del self._segments[:count]
@@ -254,31 +263,35 @@ class Wal:
         records."""
         length = sum(map(len, parts))
         extent = padded(BATCH_HEAD.size + length)
+
+        # A batch that does not fit begins a new segment.
         if self._offset + extent > self._size:
-            first_records = self._first_records(position)
+            first_records = self._encode_first_records(position)
             parts = [first_records, *parts]
             length += len(first_records)
             extent = padded(BATCH_HEAD.size + length)
             # The new segment has at least twice the size of the copied values. Otherwise each small write could need
             # another segment, and copy the values again.
             self._create_segment(extent, padded(2 * len(first_records)), position)
-        head = encode_batch_head(self._number, length, position.log_hash, self._seed)
+
+        head = encode_batch_head(self._next_batch_number, length, position.log_hash, self._seed)
         end = self._offset + extent
         padding = bytes(extent - BATCH_HEAD.size - length)
         self._files.write(self._name, self._offset, b"".join([head, *parts, padding]))
-        if end > self._zeroed:
+        if end > self._zeroed_up_to:
             self._write_zeros(end, max(2 * extent, MIN_ZEROS_BYTES))
+
         self._offset = end
-        self._number += 1
+        self._next_batch_number += 1
         self._unchecked_bytes += extent
 
     def _write_zeros(self, start: int, piece_bytes: int) -> None:
         """Write the next zeros; see "Preallocation"."""
-        self._zeroed = end = min(start + ZERO_AHEAD_BYTES, self._size)
+        self._zeroed_up_to = end = min(start + ZERO_AHEAD_BYTES, self._size)
         for offset in range(start, end, piece_bytes):
             self._files.write(self._name, offset, bytes(min(piece_bytes, end - offset)))
 
-    def _first_records(self, position: Position) -> bytes:
+    def _encode_first_records(self, position: Position) -> bytes:
         """Return the records that begin the next segment: the SEGMENT record, and a copy of all local values."""
         state = position.hard_state
         data = SEGMENT_DATA.pack(
@@ -294,10 +307,12 @@ class Wal:
         self._segments.append(SegmentStart(self._sequence, position.index))
         self._name = segment_name(self._sequence)
         self._seed = segment_seed(self._sequence, position.log_hash)
-        size = min(max(self._segment_bytes, preferred), self._files.free_bytes() // 2 // SECTOR_BYTES * SECTOR_BYTES)
+
+        half_of_free = self._files.free_bytes() // 2 // SECTOR_BYTES * SECTOR_BYTES
+        size = min(max(self._segment_bytes, preferred), half_of_free)
         self._size = max(size, needed)
         self._files.create(self._name, self._size)
-        self._offset = self._zeroed = 0
+        self._offset = self._zeroed_up_to = 0
         self._is_segment_new = True
 
 

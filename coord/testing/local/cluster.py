@@ -175,10 +175,12 @@ class LocalCluster:
         """Start a member without waiting. It logs to its file, or to `output` (as in `subprocess`)."""
         assert member not in self.processes, f"member {member} was started before"
         self.directory.mkdir(parents=True, exist_ok=True)
+
         emptied = dict.fromkeys([*NOT_INHERITED, *zookeeper_variables(os.environ)], "")
         environment = {**emptied, **self.environments.get(member, {})}
         if self._temporary is not None:
             environment.setdefault("TMPDIR", self._temporary.name)
+
         if output is None:
             with open(self.log(member), "ab") as log:
                 process = await open_process(self._build_command(member), log.fileno(), environment)
@@ -220,26 +222,28 @@ class LocalCluster:
                 terms: dict[int, int] = {}  # by member id; only members that know a leader answer
                 leaders: dict[int, int] = {}  # by term
                 for member in self.processes.keys() - self._paused:
-                    values = await self._monitor(member)
+                    values = await self._ask_mntr(member)
                     if values:
                         term = terms[member] = int(values["zk_coord_term"])
                         if values["zk_server_state"] in {"leader", "standalone"}:
                             leaders[term] = member
+
                 for term, leader in leaders.items():
-                    if 2 * list(terms.values()).count(term) > len(self.members):
+                    members_in_term = list(terms.values()).count(term)
+                    if 2 * members_in_term > len(self.members):
                         return leader
                 await trio.sleep(LEADER_POLL_INTERVAL)
         raise NoLeader(f"no leader was elected by a majority of {len(self.members)} after {self._timeout:g} s")
 
     async def kill(self, member: int) -> None:
         """Kill a member, as a crash would. Data that its disk has acknowledged is kept."""
-        process = self._take(member)
+        process = self._pop_process(member)
         process.kill()
         await process.wait()
 
     async def stop(self, member: int) -> None:
         """Stop a member with SIGTERM, as an operator would: a leader first transfers leadership."""
-        await end([self._take(member)])
+        await end([self._pop_process(member)])
 
     def pause(self, member: int) -> None:
         """Suspend a member's process, as when a virtual machine is moved: its connections stay open."""
@@ -260,7 +264,7 @@ class LocalCluster:
         log = self.log(member)
         return "\n".join(log.read_text(errors="replace").splitlines()[-lines:]) if log.exists() else ""
 
-    def _take(self, member: int) -> trio.Process:
+    def _pop_process(self, member: int) -> trio.Process:
         self._paused.discard(member)
         return self.processes.pop(member)
 
@@ -272,7 +276,7 @@ class LocalCluster:
             return False
         return "Mode: " in answer and "Mode: read-only" not in answer
 
-    async def _monitor(self, member: int) -> dict[str, str]:
+    async def _ask_mntr(self, member: int) -> dict[str, str]:
         """Return the member's answer to `mntr`. It is empty if the member knows no leader, or does not answer."""
         try:
             return await trio.to_thread.run_sync(monitor, self.address(member))
@@ -290,7 +294,8 @@ class LocalCluster:
         if member in initial_members:
             membership = ("--members", ",".join(f"{other}={self.peer_address(other)}" for other in initial_members))
         else:
-            membership = ("--join", self.peer_address(next(iter(self.processes), initial_members[0])))
+            contact = next(iter(self.processes), initial_members[0])  # a running member, if there is one
+            membership = ("--join", self.peer_address(contact))
 
         command = [*self._program(member), "--id", str(member), *membership]
         command += ["--data", str(self.directory / f"member-{member}")]

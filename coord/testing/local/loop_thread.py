@@ -80,7 +80,9 @@ class LoopThread(Generic[T]):
         try:
             trio.run(self._start)
         except BaseException as error:  # any exception must reach the thread that waits for `started` or `ended`
-            failure = _single(error)
+            failure = _unwrap_group(error)
+
+        # An error before `offer` is reported through `started`, and a later one through `ended`.
         if not self.started.done():
             self.started.set_exception(failure or RuntimeError("the event loop was stopped before it had started"))
             failure = None
@@ -95,7 +97,7 @@ class LoopThread(Generic[T]):
             await self._main(self)
 
 
-def _single(error: BaseException) -> BaseException:
+def _unwrap_group(error: BaseException) -> BaseException:
     """Return the only exception in nested exception groups, or `error` itself if it contains several.
 
     Equal exceptions of several tasks count as one, because a server's loop and its disk task may report the same error.

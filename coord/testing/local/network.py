@@ -10,7 +10,7 @@ Each member is reached through a forwarder, which copies bytes in both direction
 connects from the hello that comes first (`coord.server.peers.handshake`). During a partition the forwarder holds the
 data back: nothing arrives, no connection is reset, and new connections get no answer. This is like a pulled cable, and
 unlike a process that dies. After `heal`, the held data is delivered, as TCP would retransmit it; connections that were
-attempted meanwhile are closed, so that members connect again. A partition can be one-direction.
+attempted meanwhile are closed, so that members connect again. A partition can be one-way.
 
 Only members are partitioned from each other. Clients still reach all members; members in a minority refuse their
 sessions. TLS between members hides the hello, so their links can be delayed, but not partitioned.
@@ -94,6 +94,7 @@ class Network:
     async def _forward(self, receiver: int, port: int, dialler: trio.SocketStream) -> None:
         """Forward one connection until both ends have closed it or it is broken."""
         with dialler.socket:
+            # Read enough of the hello to learn which member is dialling.
             beginning = b""
             while (sender := parse_sender(beginning)) is None:
                 piece = await _receive(dialler)
@@ -101,12 +102,15 @@ class Network:
                     return
                 beginning += piece
             self._has_seen_tls |= beginning.startswith(TLS_MAGIC)
+
+            # During a partition, leave the dial unanswered. Close it after the partition, so that the member redials.
             there = self._directions[sender, receiver]
             back = self._directions[receiver, sender]
-            if not (there.is_passable and back.is_passable):  # connecting needs packets in both directions
-                await there.passable()
-                await back.passable()
+            if not (there.is_open and back.is_open):  # connecting needs packets in both directions
+                await there.wait_until_open()
+                await back.wait_until_open()
                 return
+
             try:
                 acceptor = await trio.open_tcp_stream(LOOPBACK, port)
             except OSError:  # the member does not listen
@@ -138,7 +142,7 @@ class Network:
             with suppress(trio.BrokenResourceError):
                 async for arrives_at, piece in arriving:
                     await trio.sleep_until(arrives_at)
-                    await direction.passable()
+                    await direction.wait_until_open()
                     if not piece:
                         await sink.send_eof()
                         break
@@ -177,12 +181,12 @@ class _Direction:
     def open(self) -> None:
         self._opened.set()
 
-    async def passable(self) -> None:
+    async def wait_until_open(self) -> None:
         while not self._opened.is_set():  # the direction may be cut again before this task runs
             await self._opened.wait()
 
     @property
-    def is_passable(self) -> bool:
+    def is_open(self) -> bool:
         return self._opened.is_set()
 
 

@@ -42,7 +42,7 @@ async def lines_of(stream: trio.abc.ReceiveStream) -> AsyncIterator[str]:
 
 
 async def end(processes: Iterable[trio.Process]) -> None:
-    """Stop the processes, also suspended ones, and wait until all have ended. The call cannot be cancelled.
+    """Stop the processes, including suspended ones, and wait until all have ended. The call cannot be cancelled.
 
     Each process gets SIGTERM, and SIGKILL if it still runs after `STOP_TIMEOUT`.
     """

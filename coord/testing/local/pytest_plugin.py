@@ -123,8 +123,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Run each simulated test once for each seed of the options, unless the test parametrizes `coord_seed` itself."""
-    has_own = any("coord_seed" in str(mark.args[:1]) for mark in metafunc.definition.iter_markers("parametrize"))
-    if "coord_seed" in metafunc.fixturenames and not has_own:
+    has_own_seeds = any("coord_seed" in str(mark.args[:1]) for mark in metafunc.definition.iter_markers("parametrize"))
+    if "coord_seed" in metafunc.fixturenames and not has_own_seeds:
         first = metafunc.config.getoption("coord_seed")
         count = metafunc.config.getoption("coord_seeds")
         metafunc.parametrize("coord_seed", range(first, first + count), ids="seed{}".format)
@@ -134,12 +134,14 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Add the servers' logs, or the command that repeats the seed, to the report of a failed test."""
     report = yield
+
     seed = item.callspec.params.get("coord_seed") if hasattr(item, "callspec") else None
     if report.failed and report.when == "call" and seed is not None:
         path = os.path.relpath(item.path, item.config.invocation_params.dir)
         name = item.nodeid.partition("::")[2]
         test = shlex.quote(f"{path}::{name}")
         report.sections.append(("coord", f"seed {seed} failed; repeat it with: pytest {test} --coord-seed={seed}"))
+
     cluster = item.stash.get(_CLUSTER, None)
     if report.failed and cluster is not None:
         item.stash[_FAILED] = True

@@ -145,7 +145,7 @@ class SimulatedCluster:
             member_change_timeout=profile.member_change_timeout,
             prune=10 * profile.heartbeat,
         )
-        # A test may replace these constants for a run. The defaults of the fields would not follow.
+        # Pass the defaults explicitly: a test may patch these constants, which would not change the fields' defaults.
         limits = Limits(
             max_frame_bytes=MAX_FRAME_BYTES,
             max_waiting_bytes=MAX_WAITING_BYTES,

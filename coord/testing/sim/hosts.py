@@ -65,7 +65,9 @@ class Host:
         self.tasks.add(trio.lowlevel.current_task())
         if self.is_off:
             await trio.sleep_forever()
-        socket = SimulatedSocket(self, int(address.host.rpartition(".")[2]))
+
+        member = int(address.host.rpartition(".")[2])  # the inverse of `client_address_of`
+        socket = SimulatedSocket(self, member)
         try:
             await socket.wait_open()
         except BaseException:
@@ -74,7 +76,10 @@ class Host:
         return socket
 
     def pause(self, spared: Container[Task] = ()) -> None:
-        """Stop the tasks of this machine until `resume`, as SIGSTOP does. Tasks in `spared` count as not in `tasks`."""
+        """Suspend this machine's tasks and their children until `resume`, as SIGSTOP does.
+
+        Tasks in `spared` are treated as if they were not listed in `tasks`.
+        """
 
         def is_paused(task: Task) -> bool:
             own = [ancestor for ancestor in with_parents(task) if ancestor in self.tasks and ancestor not in spared]

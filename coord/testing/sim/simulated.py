@@ -129,7 +129,8 @@ class SimulatedWorld:
         """
         if self._scheduler.nursery.cancel_scope.cancel_called:
             await trio.lowlevel.checkpoint_if_cancelled()
-            raise RuntimeError("this simulation has ended: use the world only inside of its scope")
+            raise RuntimeError("this simulation has ended: use the world only inside its scope")
+
         number = len(self._cluster.hosts) + 1
         name = name or f"client {number}"
         if name in self._hosts:
@@ -171,10 +172,12 @@ class SimulatedWorld:
         """
         if len(sides) < 2 or any(isinstance(side, Target) for side in sides):
             raise ValueError('a partition has two or more sets, such as partition({"worker 1"}, {1, 2, 3})')
+
         found = [[self._find(target) for target in side] for side in sides]
         pairs = {pair for side, other_side in permutations(found, 2) for pair in product(side, other_side)}
         if any(first is second for first, second in pairs):
             raise ValueError(f"a server or client is on two sides of {sides}: put it on one")
+
         cluster = self._cluster
         for server in cluster.servers.values():  # not `pairs`: the order of a set differs between runs
             for host in cluster.hosts.values():

@@ -217,7 +217,7 @@ def test_joining_member_has_no_initial_configuration(tmp_path: Path) -> None:
 def test_peer_address_is_never_a_wildcard(tmp_path: Path, text: str, listens: Address | None, announced: str) -> None:
     """The server listens at `peer`, or else at its address in [members]. A wildcard is not published."""
     settings = load(tmp_path, text)
-    assert settings.listens_to_members == listens
+    assert settings.peer_bind_address == listens
     assert settings.peer_address == announced
     assert settings.infos[0].address == announced
 

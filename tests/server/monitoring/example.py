@@ -22,7 +22,7 @@ from coord.server.monitoring.statistics import (
     Totals,
 )
 from coord.server.monitoring.subtrees import SubtreeStatistics
-from coord.server.statistics_collector import _configuration
+from coord.server.statistics_collector import _collect_conf_values
 from tests import statuses
 
 SOME_TIME_MS = 1_795_385_474_000
@@ -60,7 +60,9 @@ FOLLOWER = Statistics(
             for member in (1, 2, 3, 4)
         },
     ),
-    configuration=lambda: _configuration(Settings(), "", Mode.FOLLOWER) | {"dataDirSize": 512, "dataLogSize": 4096},
+    configuration=lambda: (
+        _collect_conf_values(Settings(), "", Mode.FOLLOWER) | {"dataDirSize": 512, "dataLogSize": 4096}
+    ),
     mode=Mode.FOLLOWER,
     membership="server.1=10.0.0.1:2281:1:participant;10.0.0.1:2181\nversion=1a",
     clients=ClientStatistics(
@@ -90,7 +92,7 @@ LEADER = replace(
     leading=LeaderStatistics(followers=2, synced_followers=1, synced_observers=3, uptime_ms=742),
 )
 STANDALONE = replace(
-    FOLLOWER, mode=Mode.STANDALONE, configuration=lambda: _configuration(Settings(), "", Mode.STANDALONE)
+    FOLLOWER, mode=Mode.STANDALONE, configuration=lambda: _collect_conf_values(Settings(), "", Mode.STANDALONE)
 )
 WITHOUT_LEADER = replace(FOLLOWER, mode=None)
 

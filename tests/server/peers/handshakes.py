@@ -47,15 +47,15 @@ def handshake_state(
     )
 
 
-def accepting(me: HandshakeState) -> Steps:
+def read_dialler_hello(me: HandshakeState) -> Steps:
     """Read and check the dialler's hello."""
-    heard = yield from handshake.accepting(me)
+    heard = yield from handshake.read_dialler_hello(me)
     check_dialler(heard, me)
     return heard
 
 
-def dialling(me: HandshakeState, peer: MemberId) -> Steps:
+def read_acceptor_hello(me: HandshakeState, peer: MemberId) -> Steps:
     """Read and check the acceptor's hello."""
-    heard = yield from handshake.dialling(me, peer)
+    heard = yield from handshake.read_acceptor_hello(me, peer)
     check_acceptor(heard, me, peer)
     return heard

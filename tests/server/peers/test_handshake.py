@@ -24,7 +24,7 @@ from coord.server.peers.handshake import (
     Versions,
     encode_verdict,
     parse_sender,
-    verdict_steps,
+    read_verdict,
 )
 from tests.server.peers.handshakes import (
     FOUR,
@@ -33,10 +33,10 @@ from tests.server.peers.handshakes import (
     ONE,
     THREE,
     TWO,
-    accepting,
-    dialling,
     handshake_state,
     membership,
+    read_acceptor_hello,
+    read_dialler_hello,
 )
 
 HEAD_BYTES = 6
@@ -86,16 +86,16 @@ def assert_linked(one: HandshakeState, other: HandshakeState) -> None:
     """Check that both sides accept each other, whichever dials."""
     for dialler, acceptor in ((one, other), (other, one)):
         asked, answered = dialler.hello_to(acceptor.member), acceptor.hello_to(dialler.member)
-        assert follow(accepting(acceptor), asked.encode())[0] == asked
-        assert follow(dialling(dialler, acceptor.member), answered.encode())[0] == answered
+        assert follow(read_dialler_hello(acceptor), asked.encode())[0] == asked
+        assert follow(read_acceptor_hello(dialler, acceptor.member), answered.encode())[0] == answered
 
 
 def assert_refused(one: HandshakeState, other: HandshakeState, text: str) -> None:
     """Check that `one` refuses the other with this text, whichever dials."""
     with pytest.raises(LinkRefused, match=text):
-        follow(accepting(one), other.hello_to(one.member).encode())
+        follow(read_dialler_hello(one), other.hello_to(one.member).encode())
     with pytest.raises(LinkRefused, match=text):
-        follow(dialling(one, other.member), other.hello_to(one.member).encode())
+        follow(read_acceptor_hello(one, other.member), other.hello_to(one.member).encode())
 
 
 def test_members_of_same_cluster_are_linked() -> None:
@@ -106,7 +106,7 @@ def test_handshake_leaves_later_bytes_in_stream() -> None:
     """The first frame may arrive in the same packet."""
     stream = hello(ONE, TWO).encode() + b"a frame"
 
-    assert follow(accepting(handshake_state(TWO)), stream)[1] == b"a frame"
+    assert follow(read_dialler_hello(handshake_state(TWO)), stream)[1] == b"a frame"
 
 
 @pytest.mark.parametrize(("theirs", "ours"), [(0, 0), (0, 7), (7, 0)])
@@ -125,7 +125,7 @@ def test_members_use_highest_common_version() -> None:
 
     assert_linked(old, new)
 
-    heard, _ = follow(accepting(old), new.hello_to(ONE).encode())
+    heard, _ = follow(read_dialler_hello(old), new.hello_to(ONE).encode())
     assert old.versions.common(heard.versions) == new.versions.common(old.versions) == 2
 
 
@@ -133,7 +133,7 @@ def test_unknown_fields_of_newer_hello_are_ignored() -> None:
     said = hello(ONE, TWO, versions=Versions(1, 9))
     stream = longer(said, b"a field of later") + b"a frame"
 
-    assert follow(accepting(handshake_state(TWO)), stream) == (said, b"a frame")
+    assert follow(read_dialler_hello(handshake_state(TWO)), stream) == (said, b"a frame")
 
 
 @pytest.mark.parametrize(("ours", "theirs"), [(Versions(2, 3), Versions(4, 5)), (Versions(4, 5), Versions(2, 3))])
@@ -151,7 +151,7 @@ def test_version_is_checked_before_rest_of_hello() -> None:
     stream = struct.pack(">4sHHH", b"CRDP", 6, 7, 8) + b"??"
 
     with pytest.raises(LinkRefused, match=r"speaks version \d+ .* the other side versions 7 to 8"):
-        follow(accepting(handshake_state(TWO)), stream)
+        follow(read_dialler_hello(handshake_state(TWO)), stream)
 
 
 # Membership
@@ -185,8 +185,8 @@ def test_joining_member_can_dial_unknown_member() -> None:
     new = handshake_state(FOUR, known=UNKNOWN_MEMBERSHIP)
     old = handshake_state(TWO, cluster=7, known=membership(9, Configuration((ONE, TWO), learners=(FOUR,))))
 
-    asked, _ = follow(accepting(old), new.hello_to(ANY_MEMBER).encode())
-    answered, _ = follow(dialling(new, ANY_MEMBER), old.hello_to(FOUR).encode())
+    asked, _ = follow(read_dialler_hello(old), new.hello_to(ANY_MEMBER).encode())
+    answered, _ = follow(read_acceptor_hello(new, ANY_MEMBER), old.hello_to(FOUR).encode())
 
     assert (asked.sender, answered.sender) == (FOUR, TWO)
 
@@ -254,9 +254,9 @@ def test_member_learns_that_it_lost_data() -> None:
     """The refusal says so, in a form that the member can act on."""
     ours = handshake_state(TWO, announced={ONE: 6})
     with pytest.raises(PeerDataLost) as caught:
-        follow(accepting(ours), handshake_state(ONE).hello_to(TWO).encode())
+        follow(read_dialler_hello(ours), handshake_state(ONE).hello_to(TWO).encode())
 
-    verdict, _ = follow(verdict_steps(), encode_verdict(caught.value))
+    verdict, _ = follow(read_verdict(), encode_verdict(caught.value))
     assert isinstance(verdict, LocalDataLost)
     assert "member 1 has another data directory" in str(verdict)
 
@@ -283,7 +283,7 @@ def test_member_learns_that_it_lost_data() -> None:
 def test_acceptor_refuses(stream: bytes, text: str) -> None:
     """Each refusal contains the reason and the remedy."""
     with pytest.raises(LinkRefused, match=text):
-        follow(accepting(handshake_state(TWO, 8)), stream)
+        follow(read_dialler_hello(handshake_state(TWO, 8)), stream)
 
 
 @pytest.mark.parametrize(
@@ -306,7 +306,7 @@ def test_acceptor_refuses(stream: bytes, text: str) -> None:
 def test_dialler_refuses(peer: MemberId, stream: bytes, text: str) -> None:
     """The dialler checks the answer in the same way, and reports the text of a refusal."""
     with pytest.raises(LinkRefused, match=text):
-        follow(dialling(handshake_state(ONE, 8), peer), stream)
+        follow(read_acceptor_hello(handshake_state(ONE, 8), peer), stream)
 
 
 @pytest.mark.ci
@@ -315,9 +315,9 @@ def test_refusal_text_is_short_and_printable(text: str, after: bytes) -> None:
     """An unknown host must not fill the log, or forge lines in it."""
     stream = encode_verdict(LinkRefused(text * 99)) + after
     with pytest.raises(LinkRefused) as caught:
-        follow(dialling(handshake_state(ONE), TWO), stream)
+        follow(read_acceptor_hello(handshake_state(ONE), TWO), stream)
 
-    for shown in (str(caught.value).partition(": ")[2], str(follow(verdict_steps(), stream)[0])):
+    for shown in (str(caught.value).partition(": ")[2], str(follow(read_verdict(), stream)[0])):
         assert len(shown) <= MAX_TEXT_BYTES
         assert shown.isprintable()
 
@@ -325,7 +325,7 @@ def test_refusal_text_is_short_and_printable(text: str, after: bytes) -> None:
 @given(st.binary(max_size=80))
 def test_random_bytes_are_refused_or_incomplete(noise: bytes) -> None:
     """No other exception is raised."""
-    for steps in (accepting(handshake_state(TWO)), dialling(handshake_state(ONE), TWO)):
+    for steps in (read_dialler_hello(handshake_state(TWO)), read_acceptor_hello(handshake_state(ONE), TWO)):
         with pytest.raises((LinkRefused, EOFError)):
             follow(steps, noise)
 
@@ -335,7 +335,7 @@ def test_any_hello_body_can_be_decoded(body: bytes) -> None:
     """With valid versions, every body is a valid hello. It may still be refused."""
     stream = struct.pack(">4sHHH", b"CRDP", 53, *SUPPORTED_VERSIONS) + body + b"\0"
     try:
-        heard, rest = follow(accepting(handshake_state(TWO)), stream)
+        heard, rest = follow(read_dialler_hello(handshake_state(TWO)), stream)
     except LinkRefused:
         return
     assert heard.encode() + rest == stream

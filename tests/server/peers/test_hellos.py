@@ -114,7 +114,7 @@ async def test_changed_records_end_the_link(tampering: str, certified: Certified
         async with running(one, two):
             sender, receiver = await one.next_link(), await two.next_link()
             assert sender.tls is not None
-            first, second = (sender.tls.protect(encode_frame(TALK)) or b"" for _ in range(2))
+            first, second = (sender.tls.encrypt(encode_frame(TALK)) or b"" for _ in range(2))
             changed = first[:-1] + bytes([first[-1] ^ 1])
             sender.socket.sendall({"changed": changed, "repeated": first + first, "left out": second}[tampering])
             batch: list[Input] = []

@@ -198,11 +198,11 @@ async def test_certificate_of_a_connected_client_is_reported_once(
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context(alice))):
             for _ in range(2):
                 with await while_it_serves(one, lambda: knock(one.address, soon)):
-                    (first,) = one.hub.clients.presented.first_to_expire()
+                    (first,) = one.hub.clients.client_certificates.first_to_expire()
                     assert first.subject.startswith("CN=bob")
             await one.gather()
 
-            assert [each.subject for each in one.hub.clients.presented.first_to_expire()] == [SUBJECT]
+            assert [each.subject for each in one.hub.clients.client_certificates.first_to_expire()] == [SUBJECT]
     (warning,) = caplog.messages
     assert "'CN=bob,OU=ops,O=Example' expires in 3 days" in warning
 

@@ -13,7 +13,7 @@ from coord.cli.servers.doctor.security import check_security
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.settings import Settings
 from coord.server.security.secrets import Secrets
-from coord.server.security.unsafe_settings import exposed_files, security_status
+from coord.server.security.unsafe_settings import exposed_files, read_security_status
 from coord.testing.local.cluster import running
 from coord_client import ACL
 from coord_client.sync import connect
@@ -80,7 +80,7 @@ def test_unsafe_combination_is_logged_at_the_start(
 def test_only_an_unprotected_single_server_on_loopback_is_a_trial(
     lines: list[str], is_trial: bool, tmp_path: Path
 ) -> None:
-    assert security_status(settings_of(lines, {}, tmp_path)).is_trial == is_trial
+    assert read_security_status(settings_of(lines, {}, tmp_path)).is_trial == is_trial
 
 
 @pytest.mark.ci

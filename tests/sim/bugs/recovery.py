@@ -26,13 +26,13 @@ from tests.sim.bugs.registry import bug
 @bug(scenarios.WIPE, "no link to a member that does not know that it has lost data")
 def member_is_not_told_that_it_lost_data(patch: pytest.MonkeyPatch) -> None:
     """Its vote and its acknowledgements count as before."""
-    check = handshake._check
+    check = handshake._check_sender
 
     def overlook(*arguments: Any) -> None:
         with suppress(PeerDataLost):
             check(*arguments)
 
-    patch.setattr(handshake, "_check", overlook)
+    patch.setattr(handshake, "_check_sender", overlook)
 
 
 @bug(scenarios.FOUNDERS_ARE_WIPED, "founding needs all voters", "Election Safety")
@@ -119,4 +119,4 @@ def rejection_of_acknowledged_entries_is_ignored(patch: pytest.MonkeyPatch) -> N
 @bug(scenarios.CHANGED_FRAMES, "a changed frame is refused")
 def changed_frames_are_accepted(patch: pytest.MonkeyPatch) -> None:
     """TCP's checksum has 16 bits, and does not protect data in the memory of network devices."""
-    patch.setattr(codec, "crc32", lambda data: codec._VALID)
+    patch.setattr(codec, "crc32", lambda data: codec._CRC_RESIDUE)

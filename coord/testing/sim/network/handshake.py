@@ -21,7 +21,9 @@ def would_dial(dialler: HandshakeState, acceptor: HandshakeState) -> bool:
     wants to join, and was given an address. A simulated machine has only one address, so it fails to verify any other.
     """
     members = dialler.membership.configuration.members
-    return not members or (dialler.member in members and acceptor.member in members and not dialler.address_to_verify)
+    if not members:
+        return True
+    return dialler.member in members and acceptor.member in members and not dialler.address_to_verify
 
 
 def can_link(

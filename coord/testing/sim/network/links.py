@@ -183,7 +183,7 @@ class SimulatedLinks:
         self._ports[member] = port
         for other in self._ports:
             if other != member:
-                self._soon(self._connect, member, other)
+                self._call_soon(self._connect, member, other)
 
     def unplug(self, member: MemberId) -> None:
         """Disconnect a member that has stopped.
@@ -198,7 +198,9 @@ class SimulatedLinks:
             self._link(member, other).waiting.clear()
             if was_connected:
                 last = self._link(member, other).last_arrival
-                self._timeline.at(max(last, self._timeline.now + self._short_delay()), self._report_lost, other, member)
+                self._timeline.at(
+                    max(last, self._timeline.now + self._draw_short_delay()), self._report_lost, other, member
+                )
 
     def members_changed(self, member: MemberId) -> None:
         """Update the links of a member that has learned of a new configuration.
@@ -211,16 +213,20 @@ class SimulatedLinks:
             return  # the member is still starting, and `plug` connects it to all members
         for other in self._ports:
             if other != member and _pair(member, other) not in self._connected:
-                self._soon(self._connect, member, other)
+                self._call_soon(self._connect, member, other)
         self._timeline.after(CLOSE_DELAY_SECONDS, self._disconnect_removed, member, port)
 
     def _disconnect_removed(self, member: MemberId, port: Port) -> None:
+        """Break the connections from `member` to former members, unless its process `port` has ended meanwhile."""
         if self._ports.get(member) is not port:
             return
         state = port.handshake_state
         for other in self._ports:
             handshake = self._connected.get(_pair(member, other)) if other != member else None
-            if handshake is not None and state.is_non_member(other, handshake.configurations[member < other]):
+            if handshake is None:
+                continue
+            other_position = _pair(member, other).index(other)
+            if state.is_non_member(other, handshake.configurations[other_position]):
                 self.break_connection(member, other)
 
     # Faults.
@@ -266,18 +272,18 @@ class SimulatedLinks:
 
     def _resume(self, link: Link) -> None:
         """Connect the members of a link whose last cut has ended, and send the frames that the cut has blocked."""
-        self._soon(self._connect, link.sender, link.receiver)
+        self._call_soon(self._connect, link.sender, link.receiver)
         stalled = link.stalled
         link.stalled = 0
         for _ in range(stalled):
-            self._schedule(link)
+            self._schedule_arrival(link)
 
     def break_connection(self, first: MemberId, second: MemberId) -> None:
         """Break a connection. It is established again as soon as there is no cut."""
         self._connected.pop(_pair(first, second), None)
         for sender, receiver in ((first, second), (second, first)):
             self._link(sender, receiver).reset()
-            self._soon(self._report_lost, sender, receiver)
+            self._call_soon(self._report_lost, sender, receiver)
         self._timeline.after(self._rng.uniform(0.01, 0.2), self._connect, first, second)
 
     def flip_byte(self, sender: MemberId, receiver: MemberId) -> None:
@@ -301,7 +307,7 @@ class SimulatedLinks:
             return
         link.waiting.append(frame)
         if len(link.waiting) == 1:
-            self._pass_bytes(link, link.resets, len(frame), self._timeline.now)
+            self._send_throttled(link, link.resets, len(frame), self._timeline.now)
 
     def waiting(self, sender: MemberId, receiver: MemberId) -> Sequence[bytes]:
         """Return the frames that wait because of the link's limited bandwidth."""
@@ -311,13 +317,18 @@ class SimulatedLinks:
     def _find_bandwidth(self, link: Link) -> float:
         return self.network.bandwidth if self.network.far_member in (0, link.sender, link.receiver) else inf
 
-    def _pass_bytes(self, link: Link, resets: int, left: float, since: float) -> None:
-        """Continue to send the first waiting frame, which has begun at `since`. `left` of its bytes have not passed."""
+    def _send_throttled(self, link: Link, resets: int, left: float, since: float) -> None:
+        """Send the next part of the first waiting frame at the link's bandwidth, and schedule the part after it.
+
+        The frame began at `since`, and has `left` bytes to go. `resets` is the link's reset count when this call was
+        scheduled; a later reset cancels the call.
+        """
         if link.resets != resets or not link.waiting:
             return
+
         now = self._timeline.now
         bandwidth = self._find_bandwidth(link)
-        if not left:
+        if not left:  # the frame is complete, so continue with the next one
             self._transmit(link, link.waiting.popleft())
             if not link.waiting:
                 return
@@ -326,34 +337,40 @@ class SimulatedLinks:
         elif now > since and not link.cuts and link.max_bytes and link.receiver in self._ports:
             self._trace.mark("long frame on a slow link")
             self._ports[link.receiver].on_sending(link.sender, now - since)
+
         step = min(left, bandwidth * SENDING_INTERVAL)
-        self._timeline.after(step / bandwidth, self._pass_bytes, link, resets, left - step, since)
+        self._timeline.after(step / bandwidth, self._send_throttled, link, resets, left - step, since)
 
     def _transmit(self, link: Link, frame: bytes) -> None:
+        """Put a frame in transit, and schedule its arrival."""
         handshake = self._connected[_pair(link.sender, link.receiver)]
         if len(frame) > link.max_bytes:
-            link.max_bytes = 0
+            link.max_bytes = 0  # the frame is stuck, and blocks all later frames: see `narrow`
             return
         if self.network.is_stream:
             link.in_transit.append(frame)
-            self._schedule(link)
+            self._schedule_arrival(link)
             return
+
+        # A packet may be lost, duplicated or reordered.
         network = self.network
         rng = self._rng
         if rng.random() < network.loss:
             return
         copies = 2 if rng.random() < network.duplicate else 1
         for _ in range(copies):
-            arrival = self._timeline.now + self._travel_time(link)
+            arrival = self._timeline.now + self._draw_travel_time(link)
             if rng.random() >= network.overtake:
                 arrival = link.last_arrival = max(arrival, link.last_arrival)
             self._timeline.at(arrival, self._arrive_packet, link, handshake.directories, frame)
 
-    def _schedule(self, link: Link) -> None:
-        link.last_arrival = max(self._timeline.now + self._travel_time(link), link.last_arrival)
+    def _schedule_arrival(self, link: Link) -> None:
+        link.last_arrival = max(self._timeline.now + self._draw_travel_time(link), link.last_arrival)
         self._timeline.at(link.last_arrival, self._arrive, link, link.resets)
 
-    def _travel_time(self, link: Link) -> float:
+    def _draw_travel_time(self, link: Link) -> float:
+        """Return a frame's delay: the base delay, an exponentially distributed extra, any spike, and injected
+        delays."""
         rng = self._rng
         spike = self.network.spike
         delay = link.delay * (1.0 - log(1.0 - rng.random()))
@@ -362,6 +379,7 @@ class SimulatedLinks:
         return delay + self.delays.get(link.sender, 0) + self.delays.get(link.receiver, 0)
 
     def _arrive(self, link: Link, resets: int) -> None:
+        """Deliver a stream's oldest frame, unless a reset has lost it or a cut holds it back."""
         if link.resets != resets:
             return
         if link.cuts:
@@ -370,6 +388,7 @@ class SimulatedLinks:
             self._deliver(link, link.in_transit.popleft())
 
     def _arrive_packet(self, link: Link, directories: tuple[int, int], frame: bytes) -> None:
+        """Deliver a packet, unless the link is cut or down, or a member's data directory has changed since it left."""
         handshake = self._connected.get(_pair(link.sender, link.receiver))
         if not link.cuts and handshake is not None and handshake.directories == directories:
             self._deliver(link, frame)
@@ -398,19 +417,20 @@ class SimulatedLinks:
 
     # Connecting and disconnecting.
 
-    def _soon(self, action: Callable[..., None], *arguments: Any) -> None:
-        self._timeline.after(self._short_delay(), action, *arguments)
+    def _call_soon(self, action: Callable[..., None], *arguments: Any) -> None:
+        self._timeline.after(self._draw_short_delay(), action, *arguments)
 
-    def _short_delay(self) -> float:
+    def _draw_short_delay(self) -> float:
         return self._rng.uniform(0.0005, 0.02)
 
     def _connect(self, first: MemberId, second: MemberId) -> None:
-        """Establish a connection, if neither direction is cut and both members run."""
+        """Establish a connection, if neither direction is cut and both members run. A refused handshake is retried."""
         there = self._link(first, second)
         back = self._link(second, first)
         pair = _pair(first, second)
         if pair in self._connected or there.cuts or back.cuts or first not in self._ports or second not in self._ports:
             return
+
         lower, higher = (self._ports[member].handshake_state for member in pair)
         if not can_link(lower, higher, lambda member, report: self._ports[member].on_report(report)):
             self._trace.mark("member refused")
@@ -418,6 +438,7 @@ class SimulatedLinks:
                 self._retrying.add(pair)
                 self._timeline.after(self._rng.uniform(*RETRY_DELAY), self._try_again, *pair)
             return
+
         self._connected[pair] = _Handshake(
             (lower.directory, higher.directory), (lower.membership.index, higher.membership.index)
         )

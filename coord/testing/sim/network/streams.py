@@ -121,6 +121,7 @@ class Streams:
         return wire
 
     def _accept(self, wire: Wire) -> None:
+        """Handle a dial that arrives: it gets no answer during a cut, and is refused if the server is down."""
         if self._is_cut(wire):
             wire.is_broken = True
             return
@@ -135,24 +136,24 @@ class Streams:
 
     def send_up(self, wire: Wire, data: bytes) -> None:
         """Send bytes from the client to the server."""
-        for piece in self._pieces(data):
-            self._depart(wire, wire.up, piece)
+        for piece in self._split_randomly(data):
+            self._send(wire, wire.up, piece)
 
     def close_client_end(self, wire: Wire) -> None:
         wire.client_end = None
-        self._depart(wire, wire.up, None)
+        self._send(wire, wire.up, None)
         self._drop_if_done(wire)
 
     # Servers.
 
     def send_down(self, wire: Wire, data: bytes) -> None:
         """Send bytes from the server to the client."""
-        for piece in self._pieces(data):
-            self._depart(wire, wire.down, piece)
+        for piece in self._split_randomly(data):
+            self._send(wire, wire.down, piece)
 
     def close_server_end(self, wire: Wire) -> None:
         wire.listener = None
-        self._depart(wire, wire.down, None)
+        self._send(wire, wire.down, None)
         self._drop_if_done(wire)
 
     def open_wires(self) -> list[Wire]:
@@ -171,27 +172,27 @@ class Streams:
         cuts = self._cuts.get((client, member), 0)
         if cuts:
             self._cuts[client, member] = cuts - 1
-            self._release()
+            self._reschedule_stalled()
 
     def heal_all(self) -> None:
         """Remove all cuts and delays, and tell every end whose connection is broken."""
         self._cuts.clear()
         self.client_delays.clear()
         self.server_delays.clear()
-        self._release()
+        self._reschedule_stalled()
         for wire in list(self._wires.values()):
             if wire.is_broken:
                 self._report_closed_to_client(wire)
                 self._report_closed_to_server(wire)
 
-    def _release(self) -> None:
+    def _reschedule_stalled(self) -> None:
         """Deliver the items that were blocked by a cut, unless another cut still blocks them."""
         for wire in self._wires.values():
             for flow in (wire.up, wire.down):
                 stalled = flow.stalled
                 flow.stalled = 0
                 for _ in range(stalled):
-                    self._schedule(wire, flow)
+                    self._schedule_arrival(wire, flow)
 
     def break_connections(self, client: ClientNumber, tells_client: bool, tells_server: bool) -> None:
         """Break all connections of a client. The two flags choose the ends that learn of the break."""
@@ -216,18 +217,18 @@ class Streams:
 
     # Bytes.
 
-    def _pieces(self, data: bytes) -> Iterator[bytes]:
+    def _split_randomly(self, data: bytes) -> Iterator[bytes]:
         while len(data) > 1 and self._rng.random() < self._split_probability:
             cut = self._rng.randrange(1, len(data))
             yield data[:cut]
             data = data[cut:]
         yield data
 
-    def _depart(self, wire: Wire, flow: Flow, item: bytes | None) -> None:
+    def _send(self, wire: Wire, flow: Flow, item: bytes | None) -> None:
         flow.items.append(item)
-        self._schedule(wire, flow)
+        self._schedule_arrival(wire, flow)
 
-    def _schedule(self, wire: Wire, flow: Flow) -> None:
+    def _schedule_arrival(self, wire: Wire, flow: Flow) -> None:
         delay = self._draw_delay() + self.client_delays.get(wire.client, 0) + self.server_delays.get(wire.member, 0)
         flow.last_arrival = max(self._timeline.now + delay, flow.last_arrival)
         self._timeline.at(flow.last_arrival, self._arrive, wire, flow)

@@ -154,12 +154,16 @@ class DiskImage:
         """Make the surviving changes of a file durable, and drop its other changes."""
         rng = self.rng
         durable = inode.durable
+
+        # The file may lose the length that it has gained since its last sync.
         synced_size = len(durable)
         size = len(inode.cached)
         if synced_size < size:
             if not survives():
                 size = rng.choice((synced_size, rng.randint(synced_size, size))) if keeps_parts else synced_size
             durable.extend(bytes(size - synced_size))
+
+        # Each sector of each unsynced write survives or is lost independently.
         for offset, data in inode.pending:
             for start, piece in _sectors(offset, data):
                 if not survives():
@@ -170,7 +174,7 @@ class DiskImage:
                     # A torn sector. It is mostly cut early, because the end of a sector is often only padding.
                     cut = rng.randint(0, rng.randint(0, len(piece)))
                     at, kept = rng.choice(((start, piece[:cut]), (start + cut, piece[cut:])))
-                kept = kept[: max(0, len(durable) - at)]
+                kept = kept[: max(0, len(durable) - at)]  # nothing survives beyond the file's new end
                 durable[at : at + len(kept)] = kept
         inode.pending.clear()
         inode.cached = bytearray(durable)
@@ -337,6 +341,7 @@ class VirtualFiles:
         for files in self._subdirectories.values():
             if files._calls is not self._calls:
                 files.crash()
+
         rng = self._image.rng
         count = len(self._calls)
         # In half of the cases, stop just before the last call: the last call is usually a sync, so all data that it

@@ -105,10 +105,11 @@ class VirtualDisk:
             if isinstance(item, ReadProof):
                 loop.deliver(ProofRead(item, self.store.prove(item)))
                 continue
+
             self._snapshots.submit(item)
             if isinstance(item, BeginSnapshot):
                 self._queue.append(item)
-                if len(self._queue) == 1:
+                if len(self._queue) == 1:  # no write is queued before the snapshot, so its hashes are known
                     self._pass_summaries()
 
     def _finish_cut(self) -> None:
@@ -137,6 +138,7 @@ class VirtualDisk:
         self.files.settle()
         if self._observer is not None:
             self._observer.on_durable(self._in_progress)
+
         rest = [item for item in self._queue if isinstance(item, Persist)]
         if rest:
             self._write(rest)
@@ -214,7 +216,10 @@ class SnapshotThread:
 
     def _begin_if_ready(self) -> None:
         """Begin the next item if the thread is idle. The start of a snapshot also waits for the log's hashes."""
-        if self._queue and not self._is_busy and (self._summaries or not isinstance(self._queue[0], BeginSnapshot)):
+        if self._is_busy or not self._queue:
+            return
+        waits_for_summary = isinstance(self._queue[0], BeginSnapshot) and not self._summaries
+        if not waits_for_summary:
             self._begin()
 
     def _begin(self) -> None:
@@ -226,9 +231,12 @@ class SnapshotThread:
         except DiskFailed:
             self._settle()  # the disk has answered with an error, so no calls are pending any more
             raise
+
         point = SNAPSHOT_POINTS.get(type(item))
         if point is not None:
             self._loop.kill_point(point)
+
+        # The calls reach the disk, and the answer is delivered, only after the simulated duration.
         seconds = _draw_delay(self._loop, self._files)
         if not isinstance(item, EndSnapshot | WriteHistory):
             seconds *= UNSYNCED_SHARE

@@ -78,6 +78,7 @@ class Process:
         self._kill = kill
         self._start_again = start_again
         self._observer = observer
+
         self._stored_incarnations = StoredIncarnations(store.stored.batches)
         rng = environment.rng
         stopwatch = RandomStopwatch(rng.getrandbits(32))
@@ -92,6 +93,7 @@ class Process:
         self.replica = self.parts.replica
         if observer is not None:
             observer.on_replica(self.parts, stopwatch)
+
         self.disk = VirtualDisk(self.loop, store, files, self._run_guarded, observer)
         self._driver: Coroutine[tuple[float, bool], None, NoReturn] = drive(self.replica, self, self.disk, clock)
         self._run()
@@ -115,6 +117,8 @@ class Process:
         if not self.loop.is_frozen or self.loop.has_ended:
             return
         self.loop.is_frozen = False
+
+        # The lease clock counts the beginning of a freeze: see `frozen_seconds`.
         counted = self.replica.config.max_clock_advance / self.loop.clock.rate
         self.frozen_seconds += max(0.0, self.environment.timeline.now - self._frozen_at - counted)
         self.loop.reschedule()
@@ -128,7 +132,9 @@ class Process:
         self._run_guarded(self._turn)
 
     def _turn(self) -> None:
-        self.loop.end_turn(*self._driver.send(None))
+        """Resume the driver, which runs one turn and suspends itself in its next `gather`."""
+        deadline, takes_clients = self._driver.send(None)
+        self.loop.end_turn(deadline, takes_clients)
 
     def _run_guarded(self, step: Callable[[], None]) -> None:
         """Call `step`, and end the process if a fault kills it, if its disk fails, or if it requests a restart.

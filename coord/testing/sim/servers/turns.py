@@ -100,6 +100,7 @@ class TurnLoop:
         streams = self.environment.streams
         if self._observer is not None:
             self._observer.on_replies(replies)
+
         for position, (connection, data) in enumerate(replies.chunks):
             if position:
                 self.kill_point("reply half")
@@ -108,6 +109,7 @@ class TurnLoop:
                 if self._observer is not None:
                     self._observer.on_sent(connection, data)
                 streams.send_down(wire, data)
+
         for connection in replies.full:  # a simulated connection has no send buffer that could stay full
             if connection in self.wires:
                 self.deliver_from_client(Drained(connection))
@@ -154,6 +156,7 @@ class TurnLoop:
             self._timeline.at(at, self._on_alarm, at)
 
     def _on_alarm(self, alarm: float) -> None:
+        """Run a turn if the deadline has come. An alarm that another alarm has replaced does nothing."""
         if alarm != self._alarm or self.has_ended:
             return
         self._alarm = inf

@@ -97,10 +97,13 @@ class RunQueue:
 
     def resume(self, pause: Pause | None = None) -> None:
         """End this pause, or all pauses if `pause` is None."""
-        self._pauses = [other for other in self._pauses if pause not in (None, other)]
-        self.check_paused()
+        if pause is None:
+            self._pauses = []
+        else:
+            self._pauses = [other for other in self._pauses if other != pause]
+        self.requeue_paused()
 
-    def check_paused(self) -> None:
+    def requeue_paused(self) -> None:
         """Return the paused tasks to the queue. The next round holds back those tasks that are still paused."""
         self.woken += self._paused
         self._paused = []
@@ -154,6 +157,7 @@ class Scheduler(trio.abc.Clock):
         self.nursery.cancel_scope.cancel()
 
     def _on_round(self) -> None:
+        """Count a round, and fail the simulation if the tasks keep running without ever letting time pass."""
         self._rounds += 1
         if self._rounds == MAX_ROUNDS:
             names = [task.name for task in self.queue.woken]
@@ -174,13 +178,15 @@ class Scheduler(trio.abc.Clock):
         if self._runner.waiting_for_idle:
             return inf  # `trio.testing.wait_all_tasks_blocked` continues first
         if self.nursery.cancel_scope.cancel_called:
+            # The simulation has ended. Advance only trio's time, so that tasks in their cleanup can time out.
             self._overtime += MAX_STEP
             return 0.0
         try:
-            timeline.run(max(timeline.now, min(deadline, timeline.now + MAX_STEP)), self.queue.woken)
+            until = min(deadline, timeline.now + MAX_STEP)
+            timeline.run(max(timeline.now, until), self.queue.woken)
             if timeline.now >= self._check_at:
                 self._check_at = timeline.now + MAX_STEP
-                self.queue.check_paused()
+                self.queue.requeue_paused()
             if timeline.now > self._time_limit:
                 text = f"still running after time_limit={self._time_limit:g} virtual seconds"
                 raise Violation("every wait ends", f"{text}: does it wait for a paused or isolated client?")
@@ -199,6 +205,7 @@ async def virtual_time(timeline: Timeline, seed: int, time_limit: float = inf) -
         raise RuntimeError("this trio run has a simulation already: end it first, or use another `trio.run`")
     try:
         async with trio.open_nursery() as nursery:
+            # Replace trio's clock and run queue, and take over the tasks that are already runnable.
             scheduler = Scheduler(timeline, seed, time_limit, nursery)
             scheduler.queue.woken += queue
             queue.clear()
@@ -213,6 +220,7 @@ async def virtual_time(timeline: Timeline, seed: int, time_limit: float = inf) -
             finally:
                 scheduler.stop()
     finally:
+        # Give trio back its own clock and queue, with the tasks that are runnable now.
         queue += scheduler.queue.remaining()
         runner.clock = clock
         runner.runq = queue
