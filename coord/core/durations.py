@@ -58,8 +58,8 @@ class Durations:
         """Return quantiles of the newest `NEWEST_KEPT` values, or None for each if there are no values.
 
         >>> durations = Durations()
-        >>> for each in (0.3, 0.1, 0.2, 0.4):
-        ...     durations.add(each)
+        >>> for seconds in (0.3, 0.1, 0.2, 0.4):
+        ...     durations.add(seconds)
         >>> durations.quantiles(0.5, 0.99)
         [0.2, 0.4]
         """

@@ -87,22 +87,24 @@ def is_included(leaf: int, batch: Batch, size: int, root: bytes, path: Sequence[
     from 0 (RFC 9162, 2.1.3.2)."""
     if not 0 <= leaf < size:
         return False
+
+    # Hash up to the root. `node` and `last` are the indexes of the current node and the last node in a level.
     node = leaf
     last = size - 1
-    found = leaf_hash(*batch)
+    computed = leaf_hash(*batch)
     for sibling in path:
         if not last:
             return False
         if node & 1 or node == last:
-            found = node_hash(sibling, found)
+            computed = node_hash(sibling, computed)
             while node and not node & 1:
                 node >>= 1
                 last >>= 1
         else:
-            found = node_hash(found, sibling)
+            computed = node_hash(computed, sibling)
         node >>= 1
         last >>= 1
-    return not last and found == root
+    return not last and computed == root
 
 
 def is_extension(old_size: int, old_root: bytes, size: int, root: bytes, path: Sequence[bytes]) -> bool:
@@ -112,28 +114,33 @@ def is_extension(old_size: int, old_root: bytes, size: int, root: bytes, path: S
         return not path and old_root == root
     if not 0 < old_size < size:
         return False
+
     hashes = list(path)
     if not old_size & (old_size - 1):  # the old tree is complete, so its root is a node of the new tree
         hashes.insert(0, old_root)
     if not hashes:
         return False
+
+    # Climb from the old tree's last leaf to the root of the largest complete subtree that ends there.
     node = old_size - 1
     last = size - 1
     while node & 1:
         node >>= 1
         last >>= 1
-    old_found = found = hashes[0]
+
+    # Compute both roots. Only left siblings belong to the old tree.
+    old_computed = computed = hashes[0]
     for sibling in hashes[1:]:
         if not last:
             return False
         if node & 1 or node == last:
-            old_found = node_hash(sibling, old_found)
-            found = node_hash(sibling, found)
+            old_computed = node_hash(sibling, old_computed)
+            computed = node_hash(sibling, computed)
             while node and not node & 1:
                 node >>= 1
                 last >>= 1
         else:
-            found = node_hash(found, sibling)
+            computed = node_hash(computed, sibling)
         node >>= 1
         last >>= 1
-    return not last and (old_found, found) == (old_root, root)
+    return not last and (old_computed, computed) == (old_root, root)

@@ -303,7 +303,7 @@ def _list_connections(frontend: Frontend, sockets: ClientSockets, wall_ms: int) 
 def _describe_connection(connection: Connection, address: str, started_ms: int) -> ConnectionStatistics:
     """Return a connection's statistics. `started_ms` is the wall-clock time at which the monotonic clock read 0."""
     heard_ms = started_ms + _ms(
-        max(connection.liveness.touched_at, connection.liveness.covered_at, connection.opened_at)
+        max(connection.liveness.last_request_at, connection.liveness.confirmed_request_at, connection.opened_at)
     )
     return ConnectionStatistics(
         address=address,

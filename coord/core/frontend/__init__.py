@@ -9,9 +9,9 @@ These modules decide how a request is served:
     operations       the table of all request types
     dispatcher       gives each request to its handler
     handlers/        the handlers for the plain tree, and for the connection itself
-    subtrees/        leads the requests for a subtree with a policy to its backend
+    subtrees/        routes the requests for a subtree with a policy to its backend
     flow/            the order of requests and replies, and the limits for time and memory
-    turn/            the clock, the time budget, and the ways to the log
+    turn/            the clock, the time budget, and the queues that feed the log
 
 These modules keep the state of connections:
 

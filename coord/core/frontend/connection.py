@@ -236,13 +236,13 @@ class ClientOutbox:
     frames: list[bytes] = field(default_factory=list)
 
     is_listed: bool = False
-    """Whether `Output` has the connection on its list of ready connections, or holds it."""
+    """Whether `ClientOutput` has the connection on its list of ready connections, or holds it."""
 
     large_bytes: int = 0
     """Bytes of large replies since the client had last read all its output."""
 
     held_bytes: int = 0
-    """Bytes of `frames` while the connection is in `Output.held`."""
+    """Bytes of `frames` while the connection is in `ClientOutput.held`."""
 
     sent: int = 0
     """Number of replies and watch events."""
@@ -257,20 +257,20 @@ class Liveness:
     """The session timeout that the handshake has negotiated."""
 
     reply_window: float = 0.0
-    """Seconds after `covered_at` in which replies may be sent: a third of the timeout, plus the grace period. A later
-    reply could make the client trust a session that has expired."""
+    """Seconds after `confirmed_request_at` in which replies may be sent: a third of the timeout, plus the grace
+    period. A later reply could make the client trust a session that has expired."""
 
-    covered_at: float = 0.0
+    confirmed_request_at: float = 0.0
     """Arrival time of the newest request that the log is known to have recorded as a heartbeat."""
 
-    touched_at: float = 0.0
+    last_request_at: float = 0.0
     """Arrival time of the newest request."""
 
     unconfirmed_since: float = 0.0
     """Arrival time of the first request since the log last caught up with the client's heartbeats. A client that
     waits too long from this time on is disconnected, so that it can try another server before its session expires."""
 
-    is_touched: bool = False
+    is_in_next_keep_alive: bool = False
     """Whether the connection is on the list for the next keep-alive command."""
 
     pings: int = 0
@@ -337,6 +337,6 @@ class Connection:
         if self.outbox.large_bytes > MAX_LARGE_BYTES:
             self.pause(Pause.OUTPUT_FULL)
 
-    def is_covered(self, now: float) -> bool:
+    def may_reply(self, now: float) -> bool:
         """Return whether the session is certain to live long enough for the client to be sent a reply now."""
-        return now - self.liveness.covered_at <= self.liveness.reply_window or not self.caller.has_session
+        return now - self.liveness.confirmed_request_at <= self.liveness.reply_window or not self.caller.has_session

@@ -104,6 +104,8 @@ class Connections:
         connection = self.table.pop(connection_id, None)
         if connection is None:
             return
+
+        # Discard the requests. Observers learn which commands never entered the log.
         connection.phase = Phase.CLOSING
         connection.pause(Pause.CLOSED)
         connection.inbox.steps = None
@@ -115,8 +117,10 @@ class Connections:
         connection.queue.held.clear()
         connection.queue.waiting.clear()
         self._output.forget(connection)
+
         received, sent = self._closed_traffic
         self._closed_traffic = Traffic(received + connection.inbox.received, sent + connection.outbox.sent)
+
         self.without_handshake.pop(connection_id, None)
         self.attaching.pop(connection_id, None)
         self.without_leader.pop(connection_id, None)
@@ -164,16 +168,20 @@ class Connections:
     def open_gates(self) -> None:
         """Release the output that has waited for the present stable index."""
         for connection in self._output.gates.open():
-            self._output.release(connection)
+            self._output.release_held(connection)
             self.close_if_finished(connection)
 
     # Watch events
 
     def _send_event(self, connection_id: int, event_type: int, path: str, zxid: int, acl: Acl) -> None:
-        """Send a watch event to a client, unless the client may not read the znode (CVE-2024-23944)."""
+        """Send a watch event to a client, unless the client may not read the znode (CVE-2024-23944).
+
+        Disconnects the client instead if the server has reached `MAX_EVENTS` or `MAX_WITHHELD`.
+        """
         connection = self.table.get(connection_id)  # type: ignore[call-overload]  # `Watches` has plain ints
         if connection is None:
             return
+
         if permits(acl, READ, connection.caller.identities) and connection.caller.reaches(self._machine.znodes, path):
             self.sent_events += 1
             if self.sent_events <= MAX_EVENTS:

@@ -96,7 +96,7 @@ class DispatchContext:
 
     def touch(self, connection: Connection) -> None:
         """Count a request that does not enter the log as a heartbeat."""
-        if connection.liveness.touched_at != self.clock.now:
+        if connection.liveness.last_request_at != self.clock.now:
             self.keep_alives.touch(connection)
 
     def refuse_or_block(self, operation: Operation, connection: Connection, xid: int, frame: bytes) -> Served | None:
@@ -149,6 +149,7 @@ class Dispatcher:
 
     def serve(self, connection: Connection, frame: bytes) -> Served:
         """Serve one frame of a connection that has no pause. `frame` does not include its length."""
+        # Handle missing logins, handshakes and malformed headers.
         if self._logins.is_required and self._logins.refuse_without_identity(connection, frame):
             return SLOW
         phase = connection.phase
@@ -160,6 +161,8 @@ class Dispatcher:
         except struct_error:
             self._context.reply.connections.close(connection)
             return FAST
+
+        # Apply backpressure if the audit log or the connection's queue is full.
         if self._listener is not None and self._must_wait_for(self._listener, connection.caller, opcode):
             self._context.touch(connection)  # each retry is a heartbeat, because the client's pings may not be read
             return self._context.backlog.postpone(connection, self._context.clock.now)
@@ -167,11 +170,15 @@ class Dispatcher:
         if connection.queue.weight > MAX_QUEUED_BYTES and not (opcode in OPERATIONS and OPERATIONS[opcode].overtakes):
             self._context.touch(connection)
             return connection.block()
+
+        # Enforce application boundaries and read-only mode.
         has_boundaries = connection.caller.application or APPS_PATH in self._machine.znodes
         if has_boundaries and self._refuse_beyond_boundary(connection, opcode, xid, frame):
             return SLOW
         if phase is not OPEN and (served := self._serve_read_only(connection, opcode, xid, frame)) is not None:
             return served
+
+        # Dispatch by opcode.
         if opcode in self._reads:
             return self._reads[opcode].serve(connection, xid, frame)
         if opcode in self._writes:
@@ -214,6 +221,8 @@ class Dispatcher:
         operation = OPERATIONS.get(opcode)
         if operation is None or operation.kind is Kind.UNSERVED:
             return None
+
+        # Status-only connections are in this phase too, but may send only the requests that need no session.
         if operation.works_without_session or not connection.caller.is_status_only:
             if operation.works_without_quorum or opcode in self._backends:
                 return None
@@ -274,8 +283,10 @@ class ReadDispatcher:
 
     def serve(self, connection: Connection, xid: int, frame: bytes) -> Served:
         """Answer a read now, or let it wait for the earlier requests of its connection."""
-        if connection.liveness.touched_at != self._clock.now:  # a call of `touch` costs 2 % of a pipelined read
+        if connection.liveness.last_request_at != self._clock.now:  # a call of `touch` costs 2 % of a pipelined read
             self._context.keep_alives.touch(connection)
+
+        # A backend may be responsible for the path.
         if self._router.has_mounts:
             router = self._router
             operation = self._operation
@@ -285,8 +296,10 @@ class ReadDispatcher:
                 if connection.phase is not OPEN or not route.backend.reads_like_plain_tree():
                     return self._context.mounted.read(route, connection, operation, xid, frame)
                 connection.queue.confirmed_xid = None
+
         if connection.queue.pending or not self._operation.is_cheap:
             return self._scheduler.serve(connection, self._operation, xid, frame, self._answer_in_order)
+
         # `ReadScheduler.serve` would do the same for a cheap read, but a pipelined read would take 29 % longer.
         handler = self._handler
         try:
@@ -340,6 +353,7 @@ class WriteDispatcher:
             served = self._context.refuse_or_block(self._operation, connection, xid, frame)
             if served is not None:
                 return served
+
         caller = connection.caller
         queue = connection.queue
         number = None
@@ -347,14 +361,18 @@ class WriteDispatcher:
             frame, number = split_numbered(frame)
         if self._router.with_own_data and (backend := self._context.mounted.backend_for_write(self._operation, frame)):
             return self._context.write_to_backend(backend, self._operation, connection, xid, frame, number)
+
+        # A long multi is decoded over several turns. Any long write adds weight to the reads behind it.
         if len(frame) > LONG_WRITE_BYTES:
             if len(frame) > LONG_MULTI_BYTES and self._command_in_steps is not None:
                 if queue.pending:
                     return connection.block()
-                steps = self._steps(connection, xid, frame, number)
+                steps = self._propose_in_steps(connection, xid, frame, number)
                 self._context.backlog.serve_in_steps(connection, steps, len(frame))
                 return SLOW
             queue.longest_write = max(queue.longest_write, len(frame))
+
+        # Convert the request into a command.
         observer = None if self._listener is None else self._listener.on_request(caller, self._operation, frame)
         command_of = self._command_of
         try:
@@ -363,13 +381,17 @@ class WriteDispatcher:
         except REFUSALS as error:
             self._refuse(connection, xid, observer, error)
             return FAST
+
+        # Reserve the reply's slot, and propose the command.
         encode = self._encode if self._encoder_for is None else self._encoder_for(caller, frame)
         slot = Slot(connection, xid, self._clock.now, encode, observer)
         queue.pending.append(slot)
         self._replies.propose(slot, command, slot, operations)
         return FAST
 
-    def _steps(self, connection: Connection, xid: int, frame: bytes, number: WriteNumber | None) -> Iterator[None]:
+    def _propose_in_steps(
+        self, connection: Connection, xid: int, frame: bytes, number: WriteNumber | None
+    ) -> Iterator[None]:
         """Decode a long write in steps, and then propose its command. The steps end early if the connection closes, so
         the listener is told only after the last step."""
         assert self._command_in_steps is not None, "a write is decoded in steps only if its handler can do that"
@@ -381,6 +403,7 @@ class WriteDispatcher:
         except REFUSALS as error:
             self._refuse(connection, xid, self._observer_for(caller, frame), error)
             return
+
         assert not queue.pending, "later requests wait until this request is decoded"
         queue.longest_write = len(frame)
         slot = Slot(connection, xid, self._clock.now, self._encode, self._observer_for(caller, frame))

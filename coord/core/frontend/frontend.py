@@ -114,6 +114,8 @@ class Frontend:
         machine = context.machine
         queue = context.command_queue
         self._context = context
+
+        # Connections and their watches.
         self._output = output = ClientOutput(clock, Gates(features.barrier))
         self.connections = connections = Connections(machine, output, config.limits.max_watch_bytes, context.on_event)
         """Other packages use this only to count and list the connections, and to close departed ones."""
@@ -121,6 +123,8 @@ class Frontend:
         machine.use_watches(self.watches)
         self._consumers = ConsumerWakeups(machine, self.watches, clock)
         self._backlog = backlog = Backlog(connections, output, config.limits.max_waiting_bytes)
+
+        # Sessions, and read-only mode.
         self._keep_alives = keep_alives = KeepAlives(config.timing.tick, clock, machine, queue, connections, output)
         self.on_committed = keep_alives.on_committed
         """Handles committed batches that cannot be applied yet: see `KeepAlives.on_committed`."""
@@ -132,6 +136,8 @@ class Frontend:
         )
         self._router = router = Router(machine, features.mounts)
         self.read_only = ReadOnlyMode(config, clock, machine, router, connections, self._handshakes, deadlines)
+
+        # The ordering of commands and replies.
         self._fair_queue = FairQueue(queue, config.admitted_work)
         self._replies = replies = ReplyQueue(
             clock, machine, queue, self._fair_queue, context.read_index, connections, output, backlog, context.on_event
@@ -139,6 +145,7 @@ class Frontend:
         self.on_outcome = replies.on_outcome
         """Handles the outcome of the oldest command in the command queue: see `ReplyQueue.on_outcome`."""
 
+        # Request handlers.
         reply_context = ReplyContext(machine, connections, output, replies, features.listener)
         tree_reads = self._new_scheduler(TreeView(machine))
 
@@ -165,6 +172,8 @@ class Frontend:
             external=features.handlers,
             handshake=self._on_handshake,
         )
+
+        # The path from a client's bytes to those handlers.
         dispatch_context = DispatchContext(clock, reply_context, backlog, keep_alives, router, mounted)
         self._intake = Intake(
             Dispatcher(handlers, self._logins, dispatch_context),
@@ -187,6 +196,8 @@ class Frontend:
         return ReadScheduler(reads, context.clock, self._replies)
 
     def _on_handshake(self, connection: Connection, frame: bytes) -> None:
+        """Handle a connection's first frame: accept the client without a session, disconnect it, or attach a
+        session."""
         request = self._handshakes.decode(connection, frame)
         if connection.caller.is_status_only:
             self._handshakes.accept_read_only(connection)
@@ -265,6 +276,7 @@ class Frontend:
         has_requests = may_serve and (self._backlog.has_work or self._fair_queue.can_admit)
         if has_requests or self._output.has_more() or self.watches.closed_connections:
             return self._context.clock.now
+
         deadline = min(self._keep_alives.next_deadline(), self._deadlines.next_deadline())
         if may_serve and self._backlog.postponed:
             deadline = min(deadline, self._backlog.retry_at)

@@ -60,7 +60,8 @@ class Page:
         """Describe a lease as far as the client may see it, with its newest znodes before the position `before`."""
         viewer = self._viewer
         info = lease.info(self._machine.clock_ms)
-        refusals = viewer.refusals
+        refusals_before = viewer.refusals
+
         is_own = lease.id == self._session
         if not is_own and not viewer.sees_lease(lease):
             info.name = ""
@@ -68,6 +69,7 @@ class Page:
             info.address = ""
             info.application = ""
         self._count(len(info.name) + len(info.meta or b"") + len(info.address))
+
         if with_znodes and lease.znodes:
             info.older_znodes = end = _position(lease.znodes, before)
             for path in self._take(lease.znodes, end):
@@ -75,7 +77,8 @@ class Page:
                 if is_own or viewer.sees(path):
                     info.znodes.append(path)
             info.znodes.sort(key=lease.znodes.__getitem__)
-        info.is_filtered = viewer.refusals > refusals
+
+        info.is_filtered = viewer.refusals > refusals_before
         return info
 
     def children(self, path: str, children: dict[str, None], before: int) -> ChildrenPage:
@@ -111,21 +114,23 @@ def page_by_name(
     children: SortedChildren, request: ReadChildrenRequest, znodes: Mapping[str, Znode], caller: Caller
 ) -> ChildrenData:
     """Return a page of sorted children. The page has at least one child, if there is one."""
-    below = join(request.path or ROOT, "")
+    prefix = join(request.path or ROOT, "")
     page = ChildrenData([], [], [], has_more=False)
     size = work = 0
-    for path in children.paths_before(below + request.before if request.before else None):
-        name = path[len(below) :]
+    for path in children.paths_before(prefix + request.before if request.before else None):
+        name = path[len(prefix) :]
         znode = znodes[path]
         is_readable = (
             not request.omits_data and permits(znode.acl, READ, caller.identities) and caller.reaches(znodes, path)
         )
         data = znode.data if is_readable else None
+
         size += len(name) + len(data or b"")
         work += 1 if request.omits_data else len(znode.acl)
         if page.names and (size > MAX_PAGE_CHARACTERS or work > MAX_PAGE_ITEMS):
             page.has_more = True
             break
+
         page.names.append(name)
         if not request.omits_data:
             page.data.append(data)

@@ -105,6 +105,6 @@ class LimitExceeded(Exception):
         self.limit = limit
 
 
-def explained(caller: Caller, text: str, code: Code = Code.BAD_ARGUMENTS) -> RequestRefused:
+def build_refusal(caller: Caller, text: str, code: Code = Code.BAD_ARGUMENTS) -> RequestRefused:
     """Return a refusal that gives `text` to coord's SDK, and `code` to other clients: ZooKeeper has no error texts."""
     return RequestRefused(Code.EXTENSION_ERROR if caller.has_extensions else code, text)

@@ -65,10 +65,11 @@ class Viewer:
         if decision is None:
             decision = self._decisions[parent] = self._may_list_ancestors(path)
         decision = decision and may_reach(self._znodes, self._application, path)
-        self.refusals += not decision
+        if not decision:
+            self.refusals += 1
         return decision
 
-    def sees_place(self, path: str) -> bool:
+    def sees_past_path(self, path: str) -> bool:
         """Like `sees`, for a znode that may have been deleted. If its parent is deleted too, the ACLs that hid the path
         are unknown, and only operators see the path."""
         return self.sees(path) if parent_of(path) in self._znodes else self.sees_as_operator()
@@ -85,7 +86,8 @@ class Viewer:
 
     def sees_as_operator(self) -> bool:
         """Return whether the client may see what only operators see, such as paths whose ACLs are no longer known."""
-        self.refusals += not self._is_operator
+        if not self._is_operator:
+            self.refusals += 1
         return self._is_operator
 
     def _may_list_ancestors(self, path: str) -> bool:

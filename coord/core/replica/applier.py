@@ -57,7 +57,8 @@ class Applier:
 
     def preview(self) -> list[EntryBatch]:
         """Return the batches that are not completely applied, in their order. Each batch is returned only once."""
-        batches = [*takewhile(lambda batch: batch.first > self._previewed, reversed(self.committed))][::-1]
+        newest_first = takewhile(lambda batch: batch.first > self._previewed, reversed(self.committed))
+        batches = [*newest_first][::-1]
         if batches:
             self._previewed = batches[-1].last
         return batches
@@ -74,11 +75,13 @@ class Applier:
         committed = self.committed
         budget = self._budget
         budget.begin()
+
         while committed:
             batch = committed[0]
             if self._state_comparison.is_freezing:
                 self.has_more = False
                 return
+
             steps = self._steps or self._machine.steps(batch, self._origin, self._on_outcome)
             for _ in steps:
                 # Not at each pause: closing the connections of ended sessions could drop the reply to a closeSession.
@@ -88,12 +91,16 @@ class Applier:
                     self._steps = steps
                     self.has_more = self.is_interrupted = True
                     return
+
+            # The batch is completely applied.
             self._steps = None
             have_requests_waited = self.is_interrupted
             self.is_interrupted = False
             committed.popleft()
             self._state_comparison.on_applied(batch)
             self._on_applied(batch)
+
+            # No request was served while the batch was interrupted, so let clients in before the next batch.
             if committed and (have_requests_waited or budget.is_spent):
                 break
         self.has_more = bool(committed)

@@ -104,14 +104,18 @@ class LeaderTime:
         wall_ms = self._clock.wall_ms
         elapsed_ms = (now - self._advanced_at) * 1000
         self._advanced_at = now
+
         if abs(self._ms + elapsed_ms - wall_ms) <= MAX_SKEW * 1000:
+            # The clocks roughly agree: follow the wall clock, at half speed if it is behind.
             self._ms = max(wall_ms, self._ms + elapsed_ms / 2)
             self._jump_at = inf
         elif now >= self._jump_at or (now < self._unsure_until and self._logged_ms <= wall_ms < self._ms):
+            # The difference has lasted, or the wall clock was corrected soon after a start: jump.
             self._ms = wall_ms
             self._jump_at = inf
             self._unsure_until = -inf
             self.has_jumped = True
         else:
+            # Ignore the wall clock for now.
             self._ms += elapsed_ms
             self._jump_at = min(self._jump_at, now + JUMP_DELAY)

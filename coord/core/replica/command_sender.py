@@ -128,7 +128,11 @@ class CommandSender:
         return []
 
     def _take_blocks(self) -> list[bytes]:
-        """Seal the new commands, and return the blocks that the leader must get now."""
+        """Seal the new commands, and return the blocks that the leader must get now.
+
+        If earlier commands are overdue, this also advances `Delivery`: it starts a probe, or returns all unapplied
+        blocks.
+        """
         now = self._clock.now
         queue = self._queue
 
@@ -140,10 +144,14 @@ class CommandSender:
             return []
         if now < self._overdue_at():
             return blocks
+
+        # In the states LOST and PROBED, send everything again.
         if self._delivery is not Delivery.SENT:
             self._delivery = Delivery.SENT
             self._waiting_since = now
             return queue.unapplied()
+
+        # Probe the link first, unless the log shows that the leader has received commands.
         if self.waits_for_disks():
             self._waiting_since = now
         else:
@@ -190,8 +198,8 @@ class CommandSender:
         if self._raft.leader is not None:
             # Each new leader gets the announcement, because its state may come from a snapshot without it.
             config = self._config
-            facts = config.client_address, config.peer_address, config.directory_id, config.publishes_client_address
-            body = bodies.Announce(self._raft.member, *facts, config.feature_level, config.raft.avoids_leadership)
+            details = config.client_address, config.peer_address, config.directory_id, config.publishes_client_address
+            body = bodies.Announce(self._raft.member, *details, config.feature_level, config.raft.avoids_leadership)
             self._queue.add(commands.encode(body))
 
     def on_applied(self, batch: EntryBatch) -> None:
@@ -201,6 +209,7 @@ class CommandSender:
 
         if self._queue.trim():
             self._on_progress()
+
         if batch.is_configuration:
             self._check_not_added_again()
             if self.proposer is not None:
@@ -208,17 +217,18 @@ class CommandSender:
                     (CLUSTER_SENDER, *self._machine.members.membership.configuration.members)
                 )
         elif not batch.data and raft.is_leader and batch.term == raft.term:
-            self._start_proposing()
+            self._start_proposing()  # this batch is the no-op entry that begins the leader's term
         elif batch.data and self._queue.applied:  # earlier batches may be from before this member's start
             self.cluster_time.observe(batch.term)
+
         if levels.active < levels.known and not levels.behind(raft.configuration.members):
             self._schedule.wake_now()  # the leader raises the feature level at once, for the first clients
 
     def on_installed(self) -> None:
         """Drop the commands that a snapshot of another member contains. Raises `AddedAgain`."""
-        taken = self._machine.origins.get(self._raft.member)
-        if taken is not None and taken.incarnation == self._queue.incarnation:
-            self._queue.skip(taken.last_seq)
+        recorded = self._machine.origins.get(self._raft.member)
+        if recorded is not None and recorded.incarnation == self._queue.incarnation:
+            self._queue.skip(recorded.last_seq)
             self._on_progress()
         self._check_not_added_again()
 
@@ -227,12 +237,15 @@ class CommandSender:
         assert self.proposer is None, "leadership starts once in a term"
         time = LeaderTime(self._clock, self.cluster_time, self._machine.time_ms)
         proposer = self.proposer = Proposer(self._config, self._raft, self._machine, time, self._clock.now)
+
+        # The first leader gives the cluster its id and its secret.
         if self._machine.cluster is None or not self._machine.cluster.secret:
             cluster_id = int.from_bytes(self._environment.entropy(8), "big") >> 1 | 1  # a positive int64
             secret = self._environment.entropy(SECRET_BYTES)
             command = commands.encode(bodies.InitCluster(cluster_id, secret, self._config.closed_root))
             # With the term as its incarnation, each leader that finds no cluster is a new sender.
             proposer.accept(commands.block(CLUSTER_SENDER, self._raft.term, 1, [command]))
+
         for block in self._early_blocks:
             proposer.accept(block)
         self._early_blocks = []
@@ -244,7 +257,10 @@ class CommandSender:
         would then ignore all new commands."""
         machine = self._machine
         queue = self._queue
-        taken = machine.origins.get(queue.member)
-        is_counted = taken is not None and (taken.incarnation, taken.last_seq) >= (queue.incarnation, queue.applied)
+        recorded = machine.origins.get(queue.member)
+        is_counted = recorded is not None and (recorded.incarnation, recorded.last_seq) >= (
+            queue.incarnation,
+            queue.applied,
+        )
         if queue.applied and not is_counted and machine.members.knows(queue.member):
             raise AddedAgain(MemberId(queue.member))

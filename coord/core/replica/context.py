@@ -47,6 +47,8 @@ class ReplicaContext:
         self.clock = clock = TurnClock(now)
         self.started_at = now
         self.budget = Budget(environment.stopwatch, config.turn_budget)
+
+        # Restore the state machine from the snapshot.
         self.machine = machine = Machine(Watches(), config.feature_level, config.history.memory_bytes)
         if stored.snapshot != BEGINNING:
             loader = Loader(config.feature_level)
@@ -59,6 +61,7 @@ class ReplicaContext:
             machine.history.use_files(history)
         else:
             machine.history.discard_files(history)
+
         self.raft = raft = Raft(config.raft, stored, now, environment.jitter)
         self.command_queue = queue = CommandQueue(raft.member, config.raft.incarnation, config.max_outstanding_bytes)
         self.read_index = ReadIndexWaiters()

@@ -102,7 +102,7 @@ class Replica:
             SnapshotChunk: lambda sender, chunk: context.installation.on_chunk(sender, chunk, self.now),
         }
         """Handlers of all messages that are not for Raft."""
-        self._led_by = (self.raft.term, self.raft.leader)
+        self._term_and_leader = (self.raft.term, self.raft.leader)
         self.led_since = context.clock.now
         """Time at which the current leader became known to this member."""
         self._is_removal_reported = False
@@ -138,7 +138,7 @@ class Replica:
     # Inputs
 
     def begin_turn(self, now: float, wall_ms: int) -> None:
-        """Begin a turn."""
+        """Set the turn's clocks, and start its time budget."""
         context = self.context
         context.budget.begin()
         context.clock.now = now
@@ -259,12 +259,13 @@ class Replica:
         raft.advance_time(now)
         if context.installation.is_read:
             self._install_snapshot()
-        has_leader_changed = (raft.term, raft.leader) != self._led_by
+        has_leader_changed = (raft.term, raft.leader) != self._term_and_leader
         if has_leader_changed:
             self._on_leader_changed()
         if has_leader_changed or self._is_removal_reported:
             self._check_removal()
 
+        # Let clients and subsystems add their commands, and pass the commands to the leader.
         may_read = not self._applier.is_interrupted
         self.frontend.finish_requests(may_serve=may_read and not self.is_congested)
         if may_read and now >= context.schedule.due_at:
@@ -275,17 +276,18 @@ class Replica:
             context.read_index.ask(raft, now)
         self._subsystems.tick_urgent(now)
 
+        # Collect Raft's output.
         ready = raft.take_ready()
         if ready.persist is not None and ready.persist.values:
-            context.snapshots.stored(ready.persist.values)
+            context.snapshots.count_stored(ready.persist.values)
         context.reporter.on_raft_ready(ready.events)
         for read in ready.reads:
             context.read_index.confirm(read.request, read.index)
         if has_leader_changed:
             context.read_index.repeat_uncommitted(raft.commit_index)
-        return ReplicaReady(self._frames(ready, forwards), ready.persist, ready.committed)
+        return ReplicaReady(self._build_frames(ready, forwards), ready.persist, ready.committed)
 
-    def _frames(self, ready: Ready, forwards: list[Forward]) -> Frames:
+    def _build_frames(self, ready: Ready, forwards: list[Forward]) -> Frames:
         """Return the frames of this turn. Raft's messages come first.
 
         A member gets one frame, unless it lags by several Appends. Each of these Appends has its own frame, so that the
@@ -305,13 +307,15 @@ class Replica:
             messages += context.snapshots.take_chunks()
         if not messages:
             return []
-        full: Frames = []
+
+        # Group the messages by receiver. An Append with entries starts a new frame.
+        finished: Frames = []
         frames: dict[MemberId, list[PeerMessage]] = {}
-        for to, message in messages:
-            if to in frames and type(message) is Append and message.batches:
-                full.append((to, frames.pop(to)))
-            frames.setdefault(to, []).append(message)
-        return [*full, *frames.items()]
+        for receiver, message in messages:
+            if receiver in frames and type(message) is Append and message.batches:
+                finished.append((receiver, frames.pop(receiver)))
+            frames.setdefault(receiver, []).append(message)
+        return [*finished, *frames.items()]
 
     def apply(self, turn: ReplicaReady) -> Replies:
         """Apply committed entries, as far as the time budget allows, and return the replies to clients."""
@@ -323,13 +327,18 @@ class Replica:
         if applier.committed and not context.snapshots.is_freezing:
             applier.apply()
             self._subsystems.on_progress(may_read=not applier.is_interrupted)
+
         if not applier.is_interrupted:
+            # The state is consistent, so the work that reads it can continue.
             while self._postponed:
                 self._handle_disk_answer(self._postponed.pop(0))
             if context.read_index.count:
                 context.read_index.release(self.machine.applied_index, context.budget)
         elif self.raft.log.memberships[-1].index <= self.machine.applied_index:
+            # A long batch must not delay the keep-alives behind it. Confirming them early is safe only while no
+            # configuration entry is waiting: see `KeepAlives.on_committed`.
             self.frontend.on_committed(applier.preview())
+
         assert self.machine.applied_index <= self.raft.commit_index, "only committed entries are applied"
         return self.frontend.take_replies()
 
@@ -351,7 +360,7 @@ class Replica:
 
     def _on_leader_changed(self) -> None:
         leader = self.raft.leader
-        self._led_by = (self.raft.term, leader)
+        self._term_and_leader = (self.raft.term, leader)
         self.led_since = self.now
         self.frontend.on_leader(is_known=leader is not None)
         self.context.sender.on_leader_changed()
@@ -374,12 +383,13 @@ class Replica:
         state = context.installation.take_state()
         if state is None or not self.raft.install(log_id, state.members.membership):
             return
+
         assert log_id.index > index_before, "a snapshot replaces an older state"
         self._applier.clear()
         self.machine.adopt(state)
         self.frontend.on_installed()
         context.sender.on_installed()
-        context.snapshots.installed(log_id)
+        context.snapshots.on_installed(log_id)
         self._subsystems.on_installed()
         context.reporter.on_installed(index_before)
 
@@ -389,7 +399,7 @@ class Replica:
 
     def _on_applied(self, batch: EntryBatch) -> None:
         assert self.machine.applied_index == batch.last, "`_on_applied` is called only when the whole batch is applied"
-        self.context.snapshots.applied(batch.size)
+        self.context.snapshots.count_applied(batch.size)
         self.frontend.on_applied()
         self.context.reporter.on_applied(batch)
         self.context.sender.on_applied(batch)

@@ -67,7 +67,7 @@ def take_visible_paths(paths: Iterable[tuple[int, str]], viewer: Viewer) -> tupl
     its budget for ACL checks.
     """
     first, has_more = take_first(paths, lambda pair: len(pair[1]))
-    shown = [(owner, path) for owner, path in first if not viewer.is_spent and viewer.sees_place(path)]
+    shown = [(owner, path) for owner, path in first if not viewer.is_spent and viewer.sees_past_path(path)]
     return shown, has_more or viewer.is_spent
 
 

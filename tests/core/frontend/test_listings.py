@@ -87,8 +87,8 @@ def test_long_listing_is_encoded_in_steps_and_updated(monkeypatch: pytest.Monkey
         encoded.append(len(children))
         return encode(path, children)
 
-    encode = module._chunk
-    monkeypatch.setattr(module, "_chunk", counting)
+    encode = module._build_chunk
+    monkeypatch.setattr(module, "_build_chunk", counting)
     children = children_of("/a", [f"{number}" for number in range(5 * MAX_ENCODED)])
     listings = Listings()
     listing = listings.of("/a")

@@ -300,7 +300,7 @@ def test_history_leaves_room_for_a_snapshot(
     user.count("/a", 200)
 
     leave_free(world, spare_bytes, monkeypatch)
-    world.pass_time(archive.MAX_BRIEF_TROUBLE + 2 * archive.CHECK_INTERVAL + 1, step=0.2)
+    world.pass_time(archive.DISK_GRACE_PERIOD + 2 * archive.CHECK_INTERVAL + 1, step=0.2)
 
     assert User(world).past("/a").has_gap == has_gap
 
@@ -313,11 +313,11 @@ def test_history_gives_way_only_to_a_lasting_shortage_of_space(monkeypatch: pyte
     for _ in range(2):
         with monkeypatch.context() as patch:
             leave_free(world, -archive.RESERVED_DISK_BYTES, patch)
-            world.pass_time(archive.MAX_BRIEF_TROUBLE - 1, step=0.2)
+            world.pass_time(archive.DISK_GRACE_PERIOD - 1, step=0.2)
         world.pass_time(archive.CHECK_INTERVAL + 1, step=0.2)
     assert User(world).past("/a").values == values
     leave_free(world, -archive.RESERVED_DISK_BYTES, monkeypatch)
-    world.pass_time(archive.MAX_BRIEF_TROUBLE + 2 * archive.CHECK_INTERVAL + 1, step=0.2)
+    world.pass_time(archive.DISK_GRACE_PERIOD + 2 * archive.CHECK_INTERVAL + 1, step=0.2)
 
     assert User(world).past("/a").has_gap
     assert 0 < sum(head.size for head in world.leader.machine.history.files) <= 3000
@@ -367,7 +367,7 @@ def test_file_counts_as_damaged_only_after_lasting_read_errors(
     with monkeypatch.context() as patch:
         patch.setattr(files_of(world), "read", failing(errno.EIO))
         User(world).client.call(OpCode.READ_HISTORY, request, HistoryPage)
-        world.pass_time(archive.MAX_BRIEF_TROUBLE + (1 if is_lasting else -1), step=0.2)
+        world.pass_time(archive.DISK_GRACE_PERIOD + (1 if is_lasting else -1), step=0.2)
         User(world).client.call(OpCode.READ_HISTORY, request, HistoryPage)
 
     past = User(world).past("/a")

@@ -85,7 +85,7 @@ def test_only_the_leader_is_believed(world: World) -> None:
     follower, differs = world.replicas[MemberId(leader % 3 + 1)], StateDiffers(Index(1))
 
     follower.handle(FromPeer(leader, [differs]))
-    comparison_of(follower)._digested = Index(1)
+    comparison_of(follower)._digested_index = Index(1)
     follower.handle(FromPeer(MemberId((leader + 1) % 3 + 1), [differs]))
     with pytest.raises(MemberDiverged):
         follower.handle(FromPeer(leader, [differs]))

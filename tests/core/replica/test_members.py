@@ -215,7 +215,7 @@ def test_member_that_never_catches_up_is_given_up(monkeypatch: pytest.MonkeyPatc
 
     def with_progress(self: _NewMember, peer: Progress, committed: int, now: float, max_round_seconds: float) -> None:
         tick(self, peer, committed, now, max_round_seconds)
-        self.moved_at = now
+        self.progress_at = now
 
     monkeypatch.setattr(_NewMember, "tick", with_progress)
     world = World(3)

@@ -92,13 +92,13 @@ def voter_that_the_quorum_needs_is_removed(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.WRONG_ADDRESS, "a new voter has answered the leader")
 def vote_for_a_member_that_has_never_answered(patch: pytest.MonkeyPatch) -> None:
     """A wrong address can then cost the cluster its quorum."""
-    patch.setattr(MembershipChanges, "_are_ready", lambda self, newcomers, now: True)
+    patch.setattr(MembershipChanges, "_track_catch_up", lambda self, newcomers, now: True)
 
 
 @bug(scenarios.WRONG_ADDRESS, "every wait ends", is_slow=True)
 def change_is_never_given_up(patch: pytest.MonkeyPatch) -> None:
     """A change to a member with a wrong address never ends, and blocks all later changes."""
-    patch.setattr(MembershipChanges, "_give_up_on_new_members", lambda self, now: None)
+    patch.setattr(MembershipChanges, "_give_up_if_stuck", lambda self, now: None)
 
 
 # -- snapshots

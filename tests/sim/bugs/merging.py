@@ -117,7 +117,7 @@ def old_version_of_a_delta_is_merged(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.MINORITY_RESTARTS, "every delta is merged", is_slow=True)
 def deltas_of_ended_processes_stay_where_they_are(patch: pytest.MonkeyPatch) -> None:
     """Writes that a member has accepted before its restart are never merged."""
-    patch.setattr(Exchange, "_ended_deltas", lambda self: [])
+    patch.setattr(Exchange, "_take_orphan_merges", lambda self: [])
 
 
 @bug(scenarios.MINORITY_RESTARTS, "no answered addition is lost", is_slow=True)

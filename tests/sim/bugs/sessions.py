@@ -38,7 +38,7 @@ def pong_before_the_keep_alive_is_committed(patch: pytest.MonkeyPatch) -> None:
     """The client believes in a session that the next leader lets expire."""
 
     def ping(self: ControlRequests, connection: Connection, xid: int, frame: bytes) -> None:
-        connection.liveness.covered_at = self._clock.now
+        connection.liveness.confirmed_request_at = self._clock.now
         self._output.enqueue(connection, reply_encoding.ok(PING_XID, self._machine.applied_index))
 
     patch.setattr(ControlRequests, "_ping", ping)
@@ -104,7 +104,7 @@ def signs_of_life_are_forgotten(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.ISOLATED_MEMBER, "a session does not expire soon after a reply", is_slow=True)
 def replies_are_never_held_back(patch: pytest.MonkeyPatch) -> None:
     """An isolated member continues to answer reads, so its clients continue to treat their sessions as alive."""
-    patch.setattr(Connection, "is_covered", lambda self, now: True)
+    patch.setattr(Connection, "may_reply", lambda self, now: True)
 
 
 @bug(scenarios.NO_QUORUM, "re-attach gives the same session", is_slow=True)
@@ -131,7 +131,7 @@ def clients_stay_until_their_sessions_expire(patch: pytest.MonkeyPatch) -> None:
     """A client has no time left to reach another server."""
 
     def deadline_of(self: ClientDeadlines, connection: Connection, waiting_since: float) -> float:
-        return connection.liveness.covered_at + connection.liveness.timeout_ms / 1000 - self._tick
+        return connection.liveness.confirmed_request_at + connection.liveness.timeout_ms / 1000 - self._tick
 
     patch.setattr(ClientDeadlines, "_compute_deadline", deadline_of)
 

@@ -41,7 +41,7 @@ class Waits:
             self._waited_for_disks_at = now
         before, self._since = self._since, {}
         for connection in filter(_is_waiting, connections.table.values()):
-            key = connection.id, connection.liveness.covered_at
+            key = connection.id, connection.liveness.confirmed_request_at
             since = self._since[key] = before.get(key, now)
             if now > self._limit(connection, since) + 1.01 * self._config.timing.tick:  # 0.01 for rounding
                 raise Violation(
@@ -55,9 +55,9 @@ class Waits:
         liveness, election = connection.liveness, self._config.raft.election_timeout
         timeout, outage = liveness.timeout_ms / 1000, max(since, self._leaderless_since + 4 * election)
         if connection.phase is Phase.OPEN:
-            usual = max(liveness.covered_at + timeout * 2 / 3, since + 3 * election)
-            before_expiry = max(since, liveness.covered_at + timeout)
-            return min(usual, before_expiry, max(outage, liveness.covered_at + liveness.reply_window))
+            usual = max(liveness.confirmed_request_at + timeout * 2 / 3, since + 3 * election)
+            before_expiry = max(since, liveness.confirmed_request_at + timeout)
+            return min(usual, before_expiry, max(outage, liveness.confirmed_request_at + liveness.reply_window))
         awaits_read_only = connection.id in self._frontend.connections.accepting_read_only
         usual = since + max(timeout / 3, 7 * election if awaits_read_only else 0)
         return min(outage, max(usual, min(since + timeout, self._waited_for_disks_at + self._config.timing.tick)))
@@ -67,4 +67,4 @@ def _is_waiting(connection: Connection) -> bool:
     """Return whether the log must confirm the handshake or a message."""
     if connection.phase is not Phase.OPEN:
         return connection.phase is Phase.ATTACHING
-    return connection.liveness.touched_at > connection.liveness.covered_at
+    return connection.liveness.last_request_at > connection.liveness.confirmed_request_at

@@ -40,9 +40,9 @@ class Merges:
         tick, merge = exchange.tick, merging.merge
 
         def observed_tick(now: float) -> None:
-            earlier_commands = len(queue._fresh)
+            earlier_commands = len(queue._unsealed)
             tick(now)
-            for command in queue._fresh[earlier_commands:]:
+            for command in queue._unsealed[earlier_commands:]:
                 self._check_copies(parts, command)
 
         def observed_merge(

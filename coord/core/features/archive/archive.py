@@ -51,7 +51,7 @@ RESERVED_DISK_BYTES: Final = 256 * 1024 * 1024
 MIN_DISK_BYTES: Final = 8 * 1024 * 1024
 """Size that the history keeps on a disk that is nearly full. Removing so little would not help the log."""
 
-MAX_BRIEF_TROUBLE: Final = 60.0
+DISK_GRACE_PERIOD: Final = 60.0
 """Seconds after which a nearly full disk shortens the history, and after which an unreadable file counts as damaged."""
 
 CHECK_INTERVAL: Final = 5.0
@@ -146,10 +146,11 @@ class Archive(Subsystem):
             self._forget_by_age()
             if not self._is_disk_tight and not self._history.failed_writes:
                 self._backfill.resume()
+
         self._check_at = min(self._check_at, self._backfill.tick(now))
-        self._read(now)
+        self._start_read(now)
         if self._writing is None:
-            self._write(now, measures_space=is_check_due and self._settings.max_bytes > 0)
+            self._start_write(now, measures_space=is_check_due and self._settings.max_bytes > 0)
 
     def on_installed(self) -> None:
         self._backfill.begin()
@@ -157,7 +158,7 @@ class Archive(Subsystem):
     def report(self, status: ServerStatus) -> ServerStatus:
         history = self._history
         unit = max(self._settings.max_bytes // 100, 1)
-        reach = HistoryStatus(
+        history_status = HistoryStatus(
             zxid=history.start.complete_after,
             since_ms=history.start_ms,
             now_ms=self._context.sender.cluster_time.now_ms,
@@ -168,20 +169,21 @@ class Archive(Subsystem):
             max_bytes=self._settings.max_bytes,
             copy=self._backfill.state,
         )
-        return replace(status, history=reach)
+        return replace(status, history=history_status)
 
     # Writing
 
-    def _write(self, now: float, *, measures_space: bool) -> None:
+    def _start_write(self, now: float, *, measures_space: bool) -> None:
         """Give the disk its next work. Thinning comes before new files, so that the size limit holds."""
         to_thin = self._to_thin
         self._to_thin = []
         file = None
 
         if to_thin and to_thin[0] not in self._history.files:
-            to_thin = []
+            to_thin = []  # the file was removed after it was chosen
         if not to_thin and now >= self._retry_at:
-            file = self._next_file() or self._backfill.take_file()
+            file = self._encode_next_file() or self._backfill.take_file()
+
         obsolete = self._history.take_obsolete()
         if file is not None or to_thin or obsolete or measures_space:
             self._writing = WriteHistory(obsolete, file, to_thin)
@@ -191,13 +193,14 @@ class Archive(Subsystem):
     def _file_bytes(self) -> int:
         return min(FILE_BYTES, self._settings.max_bytes // 8)
 
-    def _next_file(self) -> HistoryFile | None:
+    def _encode_next_file(self) -> HistoryFile | None:
         """Encode segments as far as the budget allows. Return a file if it is complete."""
         history = self._history
         if self._next.segments and self._next.segments[0].start != history.stored_until:
             self._next = _NextFile()  # the history has begun anew
         file = self._next
         position = file.segments[-1].end if file.segments else history.stored_until
+
         self._budget.begin()
         for segment in islice(history.segments, len(history.segments) - 1):
             if segment.start < position:
@@ -209,10 +212,12 @@ class Archive(Subsystem):
             if self._budget.is_spent:
                 history.wake_archive()
                 break
+
         # The last segment before `flush_until` may have been encoded before the flush.
         return self._take_file() if file.segments and file.segments[-1].end == history.flush_until else None
 
     def _take_file(self) -> HistoryFile:
+        """Assemble the encoded segments into a file, and start collecting the next file."""
         file = self._next
         self._next = _NextFile()
         segments = file.segments
@@ -220,15 +225,17 @@ class Archive(Subsystem):
         first = segments[0]
         last = segments[-1]
         last_acls = [entry for segment in segments for entry in segment.last_acls]
+
         cluster = self._context.machine.cluster
         cluster_id = 0 if cluster is None else cluster.id
-        limits = first.start, first.start_ms, last.end, last.end_ms
+        bounds = first.start, first.start_ms, last.end, last.end_ms
         secret = self._context.environment.entropy(SECRET_BYTES)
-        paths = build_filter(chain.from_iterable(segment.paths for segment in segments), secret)
-        head = FileHead(cluster_id, *limits, len(body), file.large_bytes, last_acls, paths)
+        path_filter = build_filter(chain.from_iterable(segment.paths for segment in segments), secret)
+        head = FileHead(cluster_id, *bounds, len(body), file.large_bytes, last_acls, path_filter)
         return HistoryFile(head, body)
 
     def _on_written(self, written: HistoryWritten) -> None:
+        """Record the result of a write, schedule a retry if it failed, and enforce the size limits."""
         request = self._writing
         assert request is not None, "the disk answers each request once"
         self._writing = None
@@ -239,28 +246,34 @@ class Archive(Subsystem):
             stored_from = history.stored_from
             history.on_written(request.file.head, is_stored=written.is_stored)
             if history.stored_from < stored_from:
+                # This file extended the history backwards, so ask for the file before it.
                 self._backfill.begin()
             if not written.is_stored:
                 pause = RETRY_PAUSE if history.failed_writes < MAX_ATTEMPTS else CHECK_INTERVAL
                 self._retry_at = self._context.clock.now + pause
                 self._check_at = min(self._check_at, self._retry_at)
+
         if written.thinned is not None:
             history.on_thinned(request.to_thin, written.thinned)
         elif request.to_thin and history.files:
             self._forget_oldest_file()  # this makes room without a write
+
         if written.error:
-            self._report(f"{written.error}; check the disk")
-        self._keep_limits(written.free_bytes)
+            self._report_shortened(f"{written.error}; check the disk")
+        self._enforce_limits(written.free_bytes)
 
     # Limits
 
     def _forget_by_age(self) -> None:
+        """Drop the changes that are older than `history.max_age`."""
         history = self._history
         machine = self._context.machine
 
+        # Changes expire with their file, so end the current file regularly, even if it is small.
         if self._context.clock.now >= self._flushed_at + self._settings.max_age * AGE_PRECISION:
             self._flushed_at = self._context.clock.now
             history.flush(machine.applied_index, machine.time_ms)
+
         time = self._context.sender.cluster_time
         # A leader with a wrong clock can leave the cluster's time far in the future, where all changes would look too
         # old. So a change is removed only if this member's wall clock also says that it is too old.
@@ -276,36 +289,46 @@ class Archive(Subsystem):
             self._forget_oldest_file()
         history.forget_segments(is_too_old)
 
-    def _keep_limits(self, free_bytes: int) -> None:
+    def _enforce_limits(self, free_bytes: int) -> None:
+        """Thin or drop the oldest files if the history exceeds its size limit, the free disk space, or the ACL
+        limit."""
         history = self._history
         size = sum(head.size for head in history.files)
-        limit = min(self._settings.max_bytes, self._room_on_disk(size, free_bytes + history.obsolete_bytes))
+        limit = min(self._settings.max_bytes, self._check_disk_space(size, free_bytes + history.obsolete_bytes))
+
+        # Prefer thinning, which loses only large parts. The limits are checked again after that write.
         if size > limit and sum(head.large_bytes for head in history.files) > limit * LARGE_SHARE:
             self._to_thin = self._files_to_thin()
         while size > limit and not self._to_thin:
             size -= history.files[0].size
             self._forget_oldest_file()
+
         if history.files and history.last_acls.is_over_limit:
             while history.files and history.last_acls.is_over_limit:
                 self._forget_oldest_file()
-            self._report("the ACLs of deleted znodes have reached MAX_LAST_ACL_BYTES")
+            self._report_shortened("the ACLs of deleted znodes have reached MAX_LAST_ACL_BYTES")
 
-    def _room_on_disk(self, size: int, free_bytes: int) -> int:
-        """Return the size that the free space allows the files. In a brief shortage, they only stop growing."""
+    def _check_disk_space(self, size: int, free_bytes: int) -> int:
+        """Track whether the disk is nearly full, and return the maximum size of the history's files in bytes.
+
+        `size` is their current size. A brief shortage only stops their growth, and a lasting one shrinks them.
+        """
         now = self._context.clock.now
         spare = free_bytes - RESERVED_DISK_BYTES - self._context.machine.state_bytes
 
+        # The two thresholds differ, so that the state does not flap.
         if self._is_disk_tight and spare >= MIN_DISK_BYTES:
             self._is_disk_tight = False
             self._backfill.begin()
         elif not self._is_disk_tight and spare < 0:
             self._is_disk_tight = True
-            self._report("the disk is nearly full; free some space")
+            self._report_shortened("the disk is nearly full; free some space")
+
         if spare >= 0:
             self._shortage = None
             return size + spare
         self._shortage = self._shortage or _Shortage(now, size)
-        if now < self._shortage.began_at + MAX_BRIEF_TROUBLE:
+        if now < self._shortage.began_at + DISK_GRACE_PERIOD:
             return self._shortage.size + MIN_DISK_BYTES
         return max(size + spare, MIN_DISK_BYTES)
 
@@ -319,7 +342,7 @@ class Archive(Subsystem):
         return []
 
     def _may_join(self, previous: FileHead, head: FileHead) -> bool:
-        """Return whether `previous` is too small to stay alone, and would lose no value by taking up `head`.
+        """Return whether `previous` is tiny, and has no large values that merging it with `head` would drop.
 
         A file expires with its newest change, so the joined file must not cover more time than a new file does.
         """
@@ -333,12 +356,12 @@ class Archive(Subsystem):
     def _on_disk_space_changed(self, change: DiskSpaceChanged) -> None:
         self._check_at = self._context.clock.now
 
-    def _report(self, reason: str) -> None:
+    def _report_shortened(self, reason: str) -> None:
         self._context.environment.on_event(HistoryShortened(self._history.stored_from.complete_after, reason))
 
     # Reading
 
-    def _read(self, now: float) -> None:
+    def _start_read(self, now: float) -> None:
         """Give the oldest waiting read to the disk, and wake the clients that have waited too long."""
         reads = self._history.reads
         if self._wake_readers_at is not None and now >= self._wake_readers_at:
@@ -352,6 +375,8 @@ class Archive(Subsystem):
             self._context.outbox.disk_work.append(ReadHistory(self._reading.head))
 
     def _on_read(self, answer: HistoryRead) -> None:
+        """Pass a file's contents to the waiting readers. If the file is damaged, drop it and all older files, and copy
+        them from other members."""
         read = self._reading
         assert read is not None, "the disk answers each request once"
         self._reading = None
@@ -361,13 +386,15 @@ class Archive(Subsystem):
         history.wake_archive()
         if not history.reads:
             self._wake_readers_at = None
+
+        # A disk error may be temporary, so it counts as damage only if it persists.
         now = self._context.clock.now
         name = read.head.name
         failing_since = self._unreadable_since.pop(name, now)
-        if answer.is_disk_error and now < failing_since + MAX_BRIEF_TROUBLE:
+        if answer.is_disk_error and now < failing_since + DISK_GRACE_PERIOD:
             self._unreadable_since[name] = failing_since
         elif (answer.is_damaged or answer.is_disk_error) and read.head in history.files:
             history.forget_files(read.head.end)
-            self._report(f"the file {name} is damaged; check the disk")
+            self._report_shortened(f"the file {name} is damaged; check the disk")
             self._backfill.begin()
         read.wake()

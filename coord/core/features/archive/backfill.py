@@ -79,7 +79,7 @@ class Backfill:
         self._began_at = 0.0
         """Time at which the search for the next older file began. Clients wait for the copy only until `MAX_COPY_WAIT`
         after this time."""
-        self._moved_at = 0.0
+        self._progress_at = 0.0
         """Time of the copy's latest progress. The status shows the copy as stalled `STALLED_AFTER` later."""
         self.begin()
 
@@ -87,19 +87,21 @@ class Backfill:
     def state(self) -> HistoryCopy:
         if isinstance(self._phase, _Ended):
             return HistoryCopy.DONE
-        return HistoryCopy.RUNNING if self._context.clock.now < self._moved_at + STALLED_AFTER else HistoryCopy.STALLED
+        return (
+            HistoryCopy.RUNNING if self._context.clock.now < self._progress_at + STALLED_AFTER else HistoryCopy.STALLED
+        )
 
     def begin(self) -> None:
         """Ask for the file before the oldest file."""
         if self._context.config.history.max_bytes:
             self._phase = _Fetching(ask_at=self._context.clock.now)
-            self._began_at = self._moved_at = self._context.clock.now
+            self._began_at = self._progress_at = self._context.clock.now
             self._history.is_being_copied = True
             self._history.wake_archive()
 
     def resume(self) -> None:
         """Begin again if the history has lost files since `end`, or if a received file was not written."""
-        is_busy = isinstance(self._phase, _Fetching) or self._context.clock.now < self._moved_at + FETCH_TIMEOUT
+        is_busy = isinstance(self._phase, _Fetching) or self._context.clock.now < self._progress_at + FETCH_TIMEOUT
         if not is_busy and self._phase != _Ended(self._history.stored_from):
             self.begin()
 
@@ -118,20 +120,26 @@ class Backfill:
         return self._phase.ask_at if isinstance(self._phase, _Fetching) else inf
 
     def _ask(self, fetching: _Fetching, now: float) -> None:
+        """Request the next part of the file, or end the copy if no member can have an older file."""
         before = self._history.stored_from
-        source = self._asked = self._next_source(fetching.lacking) if before > Position(0) else None
+        is_history_complete = before <= Position(0)
+        source = None if is_history_complete else self._choose_source(fetching.lacking)
+        self._asked = source
+
         if source is None:
             self.end()
         else:
             self._context.outbox.send(source, FetchHistory(*before, len(fetching.parts[source]), self._pace.ask(now)))
             fetching.ask_at = now + FETCH_TIMEOUT
 
-    def _next_source(self, lacking: set[MemberId]) -> MemberId | None:
+    def _choose_source(self, lacking: set[MemberId]) -> MemberId | None:
         """Return the member to ask; None if no member may have the wanted file."""
         raft = self._context.raft
         others = [member for member in raft.configuration.members if member != raft.member]
         if set(others) != set(self._sources):
             self._sources = sorted(others, key=lambda member: member == raft.leader)  # the leader's link has the log
+
+        # A member that has not answered the last request moves to the end.
         self._sources.sort(key=lambda member: member == self._asked)
 
         for member in self._sources:
@@ -140,6 +148,7 @@ class Backfill:
         return None
 
     def take_file(self) -> HistoryFile | None:
+        """Remove and return the received file. Return None if there is none, or if it no longer adjoins the history."""
         file = self._file
         self._file = None
         return file if file is not None and file.head.precedes(self._history.stored_from) else None
@@ -150,10 +159,12 @@ class Backfill:
         fetch = part.fetch
         now = self._context.clock.now
 
+        # Ignore parts of other files, and parts that are repeated or out of order.
         if not isinstance(fetching, _Fetching) or Position(fetch.zxid, fetch.skip) != self._history.stored_from:
             return
         if fetch.offset != len(fetching.parts[sender]):
             return
+
         self._history.wake_archive()
         if sender == self._asked:
             self._pace.on_answer(len(part.data), now)
@@ -162,7 +173,9 @@ class Backfill:
         if not part.size:
             fetching.lacking.add(sender)
             return
-        self._moved_at = now
+
+        # Collect the part. After a wrong checksum, the next request starts at offset 0 again.
+        self._progress_at = now
         fetching.parts[sender] += part.data
         if len(fetching.parts[sender]) >= part.size:
             content = bytes(fetching.parts.pop(sender))
@@ -180,6 +193,7 @@ class Backfill:
         if before <= history.stored_from:
             self._context.outbox.send(sender, HistoryPart(fetch))
         elif (head := next(history.files_before(before), None)) is None:
+            # No file has these changes yet. Flush them, so that the repeated request finds one.
             machine = self._context.machine
             if before.zxid <= machine.applied_index:
                 history.flush(machine.applied_index, machine.time_ms)
@@ -196,6 +210,7 @@ class Backfill:
 
 
 def _cut_part(head: bytes, body: bytes, fetch: FetchHistory) -> HistoryPart:
+    """Return the requested byte range of `head + body`. A file that is too large to copy is reported as missing."""
     size = len(head) + len(body)
     start = fetch.offset
     end = fetch.offset + fetch.length
@@ -206,7 +221,7 @@ def _cut_part(head: bytes, body: bytes, fetch: FetchHistory) -> HistoryPart:
 
 
 def _decode_file(encoded_head: bytes, body: bytes) -> HistoryFile:
-    """Raises `MalformedMessage`."""
+    """Validate and return a received file. Raises `MalformedMessage`."""
     try:
         head = decode_head(encoded_head)
         decode_body(head, body)

@@ -34,8 +34,8 @@ STEPWISE_BYTES: Final = 8192
 """Length in bytes above which the records of a multi are made in steps. A shorter multi takes up to 3 ms."""
 
 SHORT_BYTES: Final = 1024
-"""Length in bytes up to which a request is recorded at once, even if the turn's time is spent. The records of common
-requests so keep their order."""
+"""Length in bytes up to which a request is recorded at once, even if the turn's time is spent. This keeps the records
+of common requests in order."""
 
 UNDECIDED_TIMEOUT: Final = 30.0
 """Seconds after which a request without a reply is recorded with an unknown result. A request gets no reply if the
@@ -86,6 +86,7 @@ class Auditor(RequestListener, Subsystem):
         return partial(self._on_reply, number, request)
 
     def _on_reply(self, number: int, request: _Undecided, reply: bytes | None, zxid: int) -> None:
+        """Record a request with its reply. `reply` is None if the request was discarded, which needs no record."""
         if self._undecided.pop(number, None) is None:  # the request was reported without its reply, and is held again
             self._held_bytes += _count_memory(request.frame)
             self.is_idle = False
@@ -103,6 +104,7 @@ class Auditor(RequestListener, Subsystem):
         if session is not None and session.epoch == caller.epoch:
             # The session is more recent than the caller, which lacks an `auth` that is applied after a disconnect.
             identities = session.identities
+
         audited = AuditedRequest(
             session=caller.session,
             session_name=name,
@@ -114,12 +116,14 @@ class Auditor(RequestListener, Subsystem):
             reply=reply,
             zxid=zxid,
         )
+
+        # Defer the records if they would take too long in this turn, or if the disk is behind.
         steps = self._record_in_steps(audited, self._clock.wall_ms)
         is_late = len(request.frame) > SHORT_BYTES and self._budget.is_overspent
         if is_late or _is_long_multi(request.opcode, request.frame) or self._unwritten_bytes() > FULL_BYTES:
             self._unfinished.append(steps)
         else:
-            _complete(steps)
+            _run_all_steps(steps)
 
     def _record_in_steps(self, request: AuditedRequest, at_ms: int) -> Iterator[None]:
         try:
@@ -133,6 +137,7 @@ class Auditor(RequestListener, Subsystem):
         self._held_bytes -= _count_memory(request.frame)
 
     def _report_oldest(self) -> None:
+        """Record the oldest request that has no reply, with an unknown result."""
         self._report(self._undecided.popitem(last=False)[1], None, 0)
 
     def finish(self) -> None:
@@ -140,7 +145,7 @@ class Auditor(RequestListener, Subsystem):
         while self._undecided:
             self._report_oldest()
         while self._unfinished:
-            _complete(self._unfinished.popleft())
+            _run_all_steps(self._unfinished.popleft())
 
     # Turns
 
@@ -177,6 +182,6 @@ def _is_long_multi(opcode: int, frame: bytes) -> bool:
     return len(frame) > STEPWISE_BYTES and opcode == OpCode.MULTI
 
 
-def _complete(steps: Iterator[None]) -> None:
+def _run_all_steps(steps: Iterator[None]) -> None:
     for _ in steps:
         pass

@@ -94,6 +94,7 @@ def records_of_request(request: AuditedRequest) -> Iterator[Fields | None]:
     }
     if request.zxid:
         fields["zxid"] = request.zxid
+
     success = reply if code == Code.OK else None
     if request.opcode == OpCode.MULTI:
         yield from _records_of_multi(fields, request.frame, success)
@@ -108,11 +109,14 @@ def _with_arguments(fields: Fields, request: AuditedRequest, success: bytes | No
     is_too_long = len(request.frame) > MAX_CONTROL_BYTES and operation.kind is Kind.CONTROL and not success
     if operation.record is None or is_too_long:
         return fields
+
     with suppress(MarshallingError):  # a malformed request was refused, and is recorded without arguments
         decoded = operation.record.decode(request.frame, BODY)
         if isinstance(decoded, CrdtRequest) and decoded.data is None:
             return None
-        fields |= _arguments(decoded)
+        fields |= _describe_arguments(decoded)
+
+    # Add the details that only the reply has.
     if success and fields["operation"] == "create":
         fields["path"] = CreateResponse.decode_from(success, _REPLY_BODY)[0].path  # with its sequence number
     elif success and request.opcode == OpCode.CONTEND:
@@ -146,12 +150,15 @@ def _records_of_multi(fields: Fields, frame: bytes, reply: bytes | None) -> Iter
     A refused multi has changed nothing, so it has only the record with the refused operation, or its first record.
     """
     if reply and (failure := (yield from _find_failure(reply))):
-        fields |= {"result": _RESULTS[failure[1]], "failed": failure[0]}
+        failed_position, code = failure
+        fields |= {"result": _RESULTS[code], "failed": failed_position}
     is_refused = fields["result"] not in ("ok", "unknown")
+
+    # Split the operations into parts of about `PART_LENGTH`. `first` is the position at which a part starts.
     first = 0
     length = 0
     part: list[Fields] = []
-    for position, operation in enumerate(_operations(frame, None if is_refused else reply)):
+    for position, operation in enumerate(_describe_operations(frame, None if is_refused else reply)):
         if length >= PART_LENGTH:
             if not is_refused:
                 yield fields | {"first": first, "operations": part}
@@ -177,30 +184,31 @@ def _find_failure(reply: bytes) -> Generator[None, None, tuple[int, int] | None]
     return None
 
 
-def _operations(frame: bytes, success: bytes | None) -> Iterator[Fields]:
+def _describe_operations(frame: bytes, success: bytes | None) -> Iterator[Fields]:
     """Yield the fields for each operation of a multi. `success` is the reply if the multi was applied."""
     results = iterate_multi_response(success, _REPLY_BODY) if success else None
     with suppress(MarshallingError):  # a malformed multi was refused
         for opcode, request in iterate_multi_request(frame, BODY):
-            fields = {"operation": _NAMES[opcode], **_arguments(request)}
+            fields = {"operation": _NAMES[opcode], **_describe_arguments(request)}
             if results is not None and (created := getattr(next(results)[1], "path", None)):
                 fields["path"] = created  # with its sequence number
             yield fields
 
 
-def _arguments(request: Record) -> Fields:
-    """Return the fields for the arguments of a request. Of a znode's data, only the length is recorded."""
+def _describe_arguments(request: Record) -> Fields:
+    """Return the fields for the arguments of a request. A znode's data is recorded only as a length."""
     fields = {name: _truncate(getattr(request, name)) for name in _COPIED if hasattr(request, name)}
     if hasattr(request, "data"):
         fields["bytes"] = len(request.data or b"")
     if hasattr(request, "flags"):
         fields["mode"] = _MODES.get(request.flags, "invalid")
     if hasattr(request, "acl"):
-        fields["acl"] = _acl(request.acl)
+        fields["acl"] = _format_acl(request.acl)
     if hasattr(request, "lease_id"):
         fields["lease"] = hex(request.lease_id)
     if hasattr(request, "member"):
         fields["target"] = request.member
+
     if isinstance(request, SettleRequest):
         fields["how"] = _SETTLEMENTS.get(request.how, "invalid")
     if isinstance(request, RaiseSequenceRequest):
@@ -215,15 +223,15 @@ def _arguments(request: Record) -> Fields:
     return fields
 
 
-def _acl(acl: Sequence[ACL]) -> list[str]:
+def _format_acl(acl: Sequence[ACL]) -> list[str]:
     """Return the ACL's entries as text for the audit log. Return no entries for an invalid ACL, because it may have a
     password in any place."""
     entries = without_passwords(acl) if is_admissible(acl) else ()
-    return [f"{_user(scheme, id_, len(entries))}:{_letters(perms)}" for perms, scheme, id_ in entries]
+    return [f"{_user(scheme, id_, len(entries))}:{_format_permissions(perms)}" for perms, scheme, id_ in entries]
 
 
 def _user(scheme: str, id_: str, count: int) -> str:
-    """Return one of `count` identities in a list, without the digest of its password.
+    """Format an identity without its password hash. `count` identities share `MAX_IDS_BYTES`.
 
     >>> _user("digest", "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E=", 1), _user("ip", "::1", 1), _user("auth", "0", 1)
     ('digest:alice', 'ip:::1', 'auth:')
@@ -231,7 +239,10 @@ def _user(scheme: str, id_: str, count: int) -> str:
     share = MAX_IDS_BYTES // count
     if scheme in _PUBLIC_SCHEMES:
         return f"{scheme}:{_shorten(id_, share)}"
-    return f"{scheme}:{_shorten(id_.partition(':')[0], min(share, MAX_NAME_BYTES)) if scheme == 'digest' else ''}"
+    if scheme == "digest":
+        user_name = id_.partition(":")[0]
+        return f"digest:{_shorten(user_name, min(share, MAX_NAME_BYTES))}"
+    return f"{scheme}:"
 
 
 def _shorten(name: str, max_bytes: int) -> str:
@@ -244,5 +255,5 @@ def _truncate(value: Any) -> Any:
     return value[:MAX_PATH_LENGTH] + "..." if isinstance(value, str) and len(value) > MAX_PATH_LENGTH else value
 
 
-def _letters(permissions: int) -> str:
+def _format_permissions(permissions: int) -> str:
     return "".join(letter for bit, letter in _LETTERS.items() if permissions & bit)

@@ -63,6 +63,8 @@ class ChainBackend(Backend, OutputBarrier):
             return NO_GATE
         if len(frame) > LONG_READ_BYTES:  # waiting for the chain is cheaper than a look at thousands of paths
             return self._machine.chain_index
+
+        # A read of one znode waits for that znode's last change. Wider reads wait for the last chain write.
         paths = list(operation.paths(frame))
         if operation.shows_other_subtrees:
             return self._machine.chain_index if any(map(self._overlaps_chain, paths)) else NO_GATE

@@ -40,20 +40,20 @@ class ChainMember(Subsystem):
         self._command_queue = context.command_queue
         self._outbox = context.outbox
         self.backend = backend
-        self._complete_at = inf
+        self._caught_up_at = inf
         """Latest time at which this member's log had all entries that the leader had reported as committed. A member
         that lags for long could not finish a quorum round, so it sends its readers to other servers."""
         self._relay = Relay(raft, context.machine, context.outbox, context.environment.on_event)
         self._slowest_rate = 1 - context.config.timing.max_clock_drift
         """Lowest rate of this member's clock relative to the leader's clock. The member asks for a lease that is longer
         by this factor, so that the log does not end a lease that the member still uses."""
-        longest = (MAX_DURATION_MS / 1000 - 1) * self._slowest_rate  # see `_request_lease`
-        self._duration = min(LEASE_DURATION * raft.config.election_timeout, longest)
+        max_duration = (MAX_DURATION_MS / 1000 - 1) * self._slowest_rate  # see `_request_lease`
+        self._duration = min(LEASE_DURATION * raft.config.election_timeout, max_duration)
         self.is_idle = True
         """True in a cluster without chain subtrees, unless work is left from a policy that was cleared."""
         self._deadline = inf
         """Time at which `tick` has work."""
-        self._indexes: dict[int, int] = {}
+        self._reported_indexes: dict[int, int] = {}
         """Index up to which each other member has applied and stored the log, by its reports."""
         self._reported = ChainReport(0, 0)
         """The latest report of this member."""
@@ -74,7 +74,7 @@ class ChainMember(Subsystem):
 
     def _on_report(self, sender: MemberId, report: ChainReport) -> None:
         if sender in self._raft.configuration.members:
-            self._indexes[sender] = max(report.index, self._indexes.get(sender, 0))
+            self._reported_indexes[sender] = max(report.index, self._reported_indexes.get(sender, 0))
             self.backend.mark_stable(min(report.stable, self._raft.last_index))
             self.on_progress()
 
@@ -82,14 +82,18 @@ class ChainMember(Subsystem):
         return self._deadline
 
     def tick(self, now: float) -> None:
+        """Check whether this member lags, relay new entries, and send the report and the lease request if they are
+        due."""
         raft = self._raft
         if raft.log.reported_commit <= raft.log.last_index:
-            self._complete_at = now
+            self._caught_up_at = now
         # A commit may briefly overtake relayed entries. Half of the duration is sooner than the lease can end.
-        self.backend.is_disk_stalled = min(raft.disk_silence(now), now - self._complete_at) >= self._duration / 2
+        self.backend.is_disk_stalled = min(raft.disk_silence(now), now - self._caught_up_at) >= self._duration / 2
+
         has_entries = raft.is_leader and raft.log.unsaved
         if now < self._deadline and not has_entries and not self._relay.has_messages():
             return
+
         self._relay.tick(now)
         if self._is_report_due():
             self._reported = ChainReport(self._own_index(), self.backend.stable_index)
@@ -111,6 +115,7 @@ class ChainMember(Subsystem):
         if self.is_idle:
             self._deadline = inf
             return
+
         if backend.stable_index < machine.chain_index:  # otherwise no output waits
             backend.mark_stable(min([machine.applied_index, *map(self._find_stored_index, machine.chain.leases)]))
         deadline = min(self._next_request_at(), self._relay.next_deadline())
@@ -137,7 +142,7 @@ class ChainMember(Subsystem):
         """Return the index up to which a holder is known to have applied and stored the log."""
         if holder == self._raft.member:
             return self._own_index()
-        return max(self._indexes.get(holder, 0), self._machine.chain.leases[holder].last_index)
+        return max(self._reported_indexes.get(holder, 0), self._machine.chain.leases[holder].last_index)
 
     def _is_report_due(self) -> bool:
         """Return whether other members may wait for a report. They wait only for chain writes."""
@@ -166,6 +171,7 @@ class ChainMember(Subsystem):
         self._request_number = self._command_queue.last_number
 
     def _on_outcome(self, requested_at: float, zxid: int, outcome: Outcome) -> None:
+        """Start using the read lease if the log has granted it, or ask again at once if the log has refused it."""
         assert zxid > self._request_index, "requests are applied in order"
         self._request_index = zxid
         self._request_ms = self._machine.clock_ms

@@ -108,6 +108,7 @@ class Relay:
             self._oldest_since = now
         if not in_flight:
             return
+
         is_late = now >= self.next_deadline()
         if is_late:
             self._paused_until = now + PAUSE_AFTER_FAILURE * self._raft.config.election_timeout
@@ -117,17 +118,22 @@ class Relay:
                 peer.relayed_index = BEFORE_FIRST
 
     def _send_new_entries(self, leader: Leader, now: float) -> None:
+        """Send this turn's entries down the chain if they qualify. Otherwise Raft sends them as usual."""
         raft = self._raft
         batches = tuple(raft.log.unsaved)  # the entries that this turn has appended
         if not batches or now < self._paused_until or not self._can_relay(batches):
             return
         assert batches[-1].last == raft.last_index, "the unsaved entries reach to the end of the log"
+
+        # Relaying saves nothing with a single receiver, and must stay within Raft's limits for one peer.
         previous = Index(batches[0].first - 1)
         route = self._route(leader, previous)
         size = sum(len(batch.data) for batch in batches)
-        waiting = size + sum(earlier.size for earlier in self._in_flight)
-        if len(route) <= 1 or waiting > raft.config.max_inflight_bytes or len(batches) > MAX_BATCHES:
+        total_bytes = size + sum(earlier.size for earlier in self._in_flight)
+        if len(route) <= 1 or total_bytes > raft.config.max_inflight_bytes or len(batches) > MAX_BATCHES:
             return
+
+        # Keep Raft from sending these entries itself, and start their timeout.
         for peer in route:
             assert peer.match_index <= previous, "no peer has acknowledged the entries that this turn has appended"
             peer.relayed_index = raft.last_index
@@ -135,6 +141,7 @@ class Relay:
         if not self._in_flight:
             self._oldest_since = now
         self._in_flight.append(_InFlight(raft.last_index, route, size, now, timeout))
+
         append = Append(raft.term, previous, raft.log.term_at(previous), raft.commit_index, leader.round, batches)
         successor, *rest = (peer.member for peer in route)
         assert raft.member not in (successor, *rest), "the route of a relayed Append does not contain the leader"
@@ -154,6 +161,7 @@ class Relay:
         policies = self._machine.indexes.policies
         if policies is None or any(batch.is_configuration or not batch.data for batch in batches):
             return False
+
         is_useful = bool(self._in_flight)
         for batch in batches:
             for body in map(commands.body_of, commands.decode_commands(batch)):
@@ -173,6 +181,7 @@ class Relay:
         assert not raft.is_leader, "the leader does not pass on a relayed Append"
         if raft.leader is None or append.term != raft.term:
             return  # only the leader itself can introduce its term
+
         # An Append that does not continue the log is dropped. A rejection would make the leader search for a conflict.
         if raft.log.has(append.prev_index, append.prev_term):
             if raft.log.reported_term == raft.term and raft.log.reported_commit > append.commit_index:
@@ -183,6 +192,7 @@ class Relay:
             except MalformedMessage as error:
                 self._on_event(PeerRefused(sender, f"in a relayed message of the leader: {error}"))
                 return
+
         route = [member for member in message.route if member != raft.member and member in raft.configuration.members]
         if route:
             self._outbox.send(route[0], RelayedAppend(append, tuple(route[1:])))

@@ -26,7 +26,7 @@ from coord.core.frontend import reply_encoding
 from coord.core.frontend.pages import Page
 from coord.core.frontend.reply import Encode, Reply
 from coord.core.frontend.reply_encoding import EncodeOutcome
-from coord.core.frontend.request import BODY, Caller, Request, RequestRefused, explained
+from coord.core.frontend.request import BODY, Caller, Request, RequestRefused, build_refusal
 from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
 from coord.core.frontend.subtrees.backend import Backend, ReadPlan, check_inherited_acl, check_permission
 from coord.core.frontend.subtrees.view import View
@@ -61,7 +61,7 @@ _UNSUPPORTED: Final[dict[int, str]] = {
 """The reason for each write that CRDT subtrees refuse."""
 
 _FIRST_WRITE: Final = {DataType.COUNTER: b"+0", DataType.MAXIMUM: b"0"}
-"""The write that stands for a create without data, by data type. Empty data is no valid write of a number."""
+"""The write that stands for a create without data, by data type. Empty data is not a valid number."""
 
 _decode_seen: Final = msgspec.json.Decoder(dict[str, int]).decode
 _encode_seen: Final = msgspec.json.Encoder().encode
@@ -168,7 +168,9 @@ class CrdtBackend(Backend, Subsystem):
         try:
             encode = self._apply(request)
         except Unsupported as error:
-            raise explained(request.caller, str(error)) from None
+            raise build_refusal(request.caller, str(error)) from None
+
+        # The reply waits until the disk has all accepted writes.
         token = self._unsaved_token()
         assert not self._waiting or self._waiting[-1].token <= token, "the disk confirms the replies in their order"
         deadline = self._clock.now + self._disk_timeout
@@ -219,7 +221,7 @@ class CrdtBackend(Backend, Subsystem):
         if opcode in _CREATES:
             return self._create(CreateRequest.decode(frame, BODY), request)
         code = Code.UNIMPLEMENTED if opcode == OpCode.DELETE else Code.BAD_ARGUMENTS
-        raise explained(caller, _UNSUPPORTED.get(opcode, "CRDT znodes do not support this request"), code)
+        raise build_refusal(caller, _UNSUPPORTED.get(opcode, "CRDT znodes do not support this request"), code)
 
     def _set_data(self, record: SetDataRequest, request: Request) -> Encode:
         if record.version != ANY_VERSION:
@@ -235,18 +237,24 @@ class CrdtBackend(Backend, Subsystem):
 
         if record.flags:
             raise Unsupported("a CRDT znode cannot be ephemeral or sequential")
+
         repeated = self._find_if_repeated(path, request)
         if repeated is None and self._store.view.exists(path):
             # This error waits for the disk like a success: it tells the client that a set has its element.
             return partial(reply_encoding.error, code=Code.NODE_EXISTS)
-        znode = repeated or self._accept_plain(path, record.data or _FIRST_WRITE.get(self._type(path), b""), request)
+        znode = repeated or self._accept_plain(
+            path, record.data or _FIRST_WRITE.get(self._require_type(path), b""), request
+        )
         return lambda xid, zxid: encode(xid, zxid, Created(path, znode))
 
     def _find_if_repeated(self, path: str, request: Request) -> Znode | None:
-        """Return the znode if this member knows that a create or setData has been accepted before."""
+        """Return the znode if a resent create or setData was already counted, or None if it must be applied.
+
+        Raises `RequestRefused` for a resent write to a register, because it could overwrite a later text.
+        """
         if request.number is None or not request.number.is_sent_again:
             return None
-        if self._type(path) is DataType.REGISTER:
+        if self._require_type(path) is DataType.REGISTER:
             raise RequestRefused(Code.REQUEST_TIMEOUT)
         addition = self._identify_addition(path, request)
         return self._store.view.find(path) if addition is not None and self._store.is_repeated(addition) else None
@@ -256,7 +264,7 @@ class CrdtBackend(Backend, Subsystem):
 
     def _identify_addition(self, path: str, request: Request) -> AdditionId | None:
         """Return the identity of a numbered create or setData of a counter; None for other requests."""
-        if request.number is None or self._type(path) is not DataType.COUNTER:
+        if request.number is None or self._require_type(path) is not DataType.COUNTER:
             return None
         number, acknowledged, connection, _ = request.number
         return AdditionId(_CLIENT_ID.pack(request.caller.session, connection), number, acknowledged)
@@ -265,9 +273,10 @@ class CrdtBackend(Backend, Subsystem):
         """Serve the SDK's request. A write creates the znode if it does not exist. Its reply contains data of
         other clients, so it needs the permission to read, too."""
         path = request.path
-        type_ = self._type(request.path, request.type)
+        type_ = self._require_type(request.path, request.type)
         view = self._store.view
 
+        # Check the permissions. A request without data is a read.
         if not is_valid_path(path):
             raise RequestRefused(Code.BAD_ARGUMENTS)
         if not permits(view.acl_of(path), READ, caller.identities):
@@ -276,6 +285,8 @@ class CrdtBackend(Backend, Subsystem):
             check_permission(self.view, caller, path, WRITE if view.exists(path) else CREATE)
         if not view.exists(path):
             check_inherited_acl(caller, request.default_acl, view.acl_of(path))
+
+        # Apply the write, unless it repeats an addition that was already counted.
         if request.data is not None:
             addition = None
             if request.client:
@@ -286,6 +297,8 @@ class CrdtBackend(Backend, Subsystem):
                 self._accept(path, request.data, request.seen, addition)
             elif not view.exists(path):
                 raise Unsupported("an addition with this number was made to another znode")
+
+        # Reply with the current value. A missing counter reads as 0.
         value = view.value(path)
         if type_ is DataType.COUNTER:
             value = Value(value.data or b"0")
@@ -296,11 +309,11 @@ class CrdtBackend(Backend, Subsystem):
     # Rules
 
     def _accept(self, path: str, data: bytes, seen: bytes | None = None, addition: AdditionId | None = None) -> Znode:
-        """Add a write to the own delta if all limits allow it, and return the znode after the write."""
+        """Add a write to this process's delta if all limits allow it, and return the znode after the write."""
         machine = self._machine
         store = self._store
         view = self._store.view
-        type_ = self._type(path)
+        type_ = self._require_type(path)
 
         assert machine.indexes.policies is not None, "a znode with a data type has a policy"
         if machine.indexes.policies.is_closed(path):
@@ -312,6 +325,8 @@ class CrdtBackend(Backend, Subsystem):
             raise RequestRefused(Code.QUOTA_EXCEEDED, "the disk of this server is full; use another server")
         if self._disk_space.is_cluster_full:
             raise RequestRefused(Code.QUOTA_EXCEEDED, DISKS_FULL)
+
+        # Compute the new value without storing it, and check it against the limits.
         before = view.value(path)
         replaced = _replaced_texts(path, before, seen) if type_ is DataType.REGISTER else {}
         changes = store.prepare(path, type_, data, replaced, addition)
@@ -319,6 +334,7 @@ class CrdtBackend(Backend, Subsystem):
         if type_ is DataType.REGISTER:
             self._check_siblings(Texts.of(after).all())
         self._check_room(path, before, after, is_text=type_ is DataType.REGISTER and bool(data))
+
         assert view.exists(parent_of(path)), "a write creates at most one znode"
         store.accept(changes)
         znode = view.find(path)
@@ -339,7 +355,10 @@ class CrdtBackend(Backend, Subsystem):
         counted = max(len(before.data or b""), merged_length)
         replaced = counted if is_text else 0
         added = len(after.data or b"") - counted + replaced
-        znodes, overhead = (0, 0) if view.exists(path) else (1, view.count_overhead(path))
+
+        is_new = not view.exists(path)
+        znodes = 1 if is_new else 0
+        overhead = view.count_overhead(path) if is_new else 0
         if machine.tree.refuses(path, machine.leases.plain_bytes, znodes, added, overhead, view.sizes, replaced):
             raise RequestRefused(Code.QUOTA_EXCEEDED, machine.tree.refusal)
 
@@ -352,7 +371,8 @@ class CrdtBackend(Backend, Subsystem):
                 " register, and replace its texts"
             )
 
-    def _type(self, path: str, expected: DataType | None = None) -> DataType:
+    def _require_type(self, path: str, expected: DataType | None = None) -> DataType:
+        """Return a znode's CRDT type. Raises `Unsupported` if it has none, or if the type is not `expected`."""
         type_ = self._store.view.type_of(path)
         if reason := describe_type_mismatch(expected, type_):
             raise Unsupported(reason)

@@ -91,22 +91,24 @@ class UnmergedDelta:
     _changes: list[tuple[int, _Name]] = field(default_factory=list)
     """The changes in the order of their positions, so that `part` finds the changes after a position by a binary
     search. An item is outdated if `positions` has a later position for its name."""
-    _early: dict[str, set[bytes]] = field(default_factory=dict)
+    _clients_awaiting_entry: dict[str, set[bytes]] = field(default_factory=dict)
     """For each path, the clients with an addition that has arrived before the counter's entry that contains it. Their
     additions are examined again when that entry arrives, or a repeated addition could count twice."""
 
     def take(self, changes: DeltaChanges) -> DeltaChanges:
-        """Unite this copy with `changes`. Return the entries that were new, and the record of each client whose
+        """Merge `changes` into this copy. Return the entries that were new, and the record of each client whose
         counted additions (`Delta.counted`) may have changed."""
         assert changes.id == self.delta.id, "changes belong to one delta"
         delta = self.delta
-        news = DeltaChanges(changes.id, {}, {})
+        added = DeltaChanges(changes.id, {}, {})
         names: list[tuple[int, _Name]] = []  # additions first, so that each stays before the entry of the same write
+
+        # Merge each client's additions, and forget those that the client has acknowledged.
         for client, additions in changes.additions.items():
             old = delta.additions.get(client) or Additions(0, {})
             new = old.joined(additions)
             if new != old:
-                delta.additions[client] = news.additions[client] = new
+                delta.additions[client] = added.additions[client] = new
                 for number in old.unacknowledged.keys() - new.unacknowledged.keys():
                     del self.positions[client, number]
                 names += [
@@ -114,24 +116,32 @@ class UnmergedDelta:
                     for number, addition in new.unacknowledged.items()
                     if number not in old.unacknowledged
                 ]
+
+        # Keep the newer version of each entry.
         for path, (version, entry) in changes.entries.items():
             if version > self.versions.get(path, 0):
                 if path not in delta.entries:
                     self.counts.update(subtrees_containing(path))
                 delta.entries[path] = entry
                 self.versions[path] = version
-                news.entries[path] = (version, entry)
+                added.entries[path] = (version, entry)
                 self.version = max(self.version, version)
                 names.append((version, path))
-                news.additions.update({client: delta.additions[client] for client in self._early.pop(path, ())})
-        for client, additions in news.additions.items():
+                added.additions.update(
+                    {client: delta.additions[client] for client in self._clients_awaiting_entry.pop(path, ())}
+                )
+
+        # Remember the additions whose entries have not arrived yet.
+        for client, additions in added.additions.items():
             for addition in additions.unacknowledged.values():
                 if addition.version > self.versions.get(addition.path, 0):
-                    self._early.setdefault(addition.path, set()).add(client)
-        self._append([name for _, name in sorted(names, key=itemgetter(0))])
-        return news
+                    self._clients_awaiting_entry.setdefault(addition.path, set()).add(client)
 
-    def _append(self, names: list[_Name]) -> None:
+        self._assign_positions([name for _, name in sorted(names, key=itemgetter(0))])
+        return added
+
+    def _assign_positions(self, names: list[_Name]) -> None:
+        """Give each change the next position, and compact `_changes` once more than half of it is outdated."""
         for name in names:
             self.position = self.positions[name] = self.position + 1
             self._changes.append((self.position, name))
@@ -148,6 +158,7 @@ class UnmergedDelta:
         """
         assert after < self.position, "a part is requested only if the receiver lacks a change"
         assert max_changes > 0, "each part makes progress"
+
         changes = DeltaChanges(self.delta.id, {}, {})
         size = 0
         start = bisect_right(self._changes, after, key=itemgetter(0))
@@ -162,9 +173,8 @@ class UnmergedDelta:
             else:
                 client, number = name
                 known = self.delta.additions[client]
-                changes.additions.setdefault(client, Additions(known.first, {})).unacknowledged[number] = (
-                    known.unacknowledged[number]
-                )
+                included = changes.additions.setdefault(client, Additions(known.first, {}))
+                included.unacknowledged[number] = known.unacknowledged[number]
                 size += len(known.unacknowledged[number].path)
         return DeltaPart(after, self.position, changes)
 
@@ -183,7 +193,7 @@ class DeltaStore(MergeListener):
         self.own = own
         """Id of the delta to which writes are added."""
         self._own_bytes = 0
-        """Approximate encoded length of the own delta."""
+        """Approximate encoded length of this process's current delta."""
         self.unmerged: dict[DeltaId, UnmergedDelta] = {}
         self.view = DeltaView(machine)
         """The tree as clients see it. It is complete if `is_ready`."""
@@ -234,7 +244,7 @@ class DeltaStore(MergeListener):
         """Add all deltas to the view, and yield the cost of each step. Deltas may grow or be merged between steps."""
         for id_, unmerged in list(self.unmerged.items()):
             for client in list(unmerged.delta.additions):
-                self._find_repeated(client)
+                self._deduplicate_additions(client)
                 yield 1 + len(unmerged.delta.additions[client].unacknowledged) // STEP
             for path in list(unmerged.delta.entries):
                 if id_ not in self.unmerged:
@@ -272,7 +282,7 @@ class DeltaStore(MergeListener):
     def prepare(
         self, path: str, type_: DataType, data: bytes, seen: dict[str, int], addition: AdditionId | None
     ) -> DeltaChanges:
-        """Return the change of the own delta for a client's write, without making it. Raises `Unsupported`."""
+        """Return how a write would change this process's delta, without applying it. Raises `Unsupported`."""
         assert self._rebuilding is None, "a write is checked against the complete view"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
         before = own.delta.entries.get(path)
@@ -284,8 +294,10 @@ class DeltaStore(MergeListener):
             )
         if version >> VERSION_BITS:
             raise Unsupported(f"the log has not merged the last {own.version} writes yet: try again later")
+
         entry = ENTRY_OF[type_].after(before, Write(data, self.own.writer, self.own.serial(version), seen))
         entry = msgspec.structs.replace(entry, acl_bytes=self.view.acl_bytes(path))
+
         additions = {}
         if addition is not None:
             client, number, first = addition
@@ -295,11 +307,13 @@ class DeltaStore(MergeListener):
         return DeltaChanges(self.own, {path: (version, entry)}, additions)
 
     def accept(self, changes: DeltaChanges) -> None:
-        """Make a change from `prepare`. Raises `Unsupported` if the own delta would get too long."""
+        """Apply a change from `prepare`. Raises `Unsupported` if this process's delta would exceed a limit."""
         assert changes.id == self.own, "a delta does not change after it was proposed"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
         delta = own.delta
         addition_count = len(own.positions) - len(own.delta.entries)
+
+        # Add up how many bytes the encoded delta would grow, and check the limits on additions.
         growth = 0
         for path, (version, entry) in changes.entries.items():
             assert version == own.version + 1, "no other write was accepted since `prepare`"
@@ -316,6 +330,7 @@ class DeltaStore(MergeListener):
             if len(new.unacknowledged) > old_count and addition_count >= MAX_ADDITIONS:
                 raise Unsupported(f"the log has not merged the last {MAX_ADDITIONS} additions yet: try again later")
             growth += len(encode((client, new))) - (0 if old is None else len(encode((client, old))))
+
         if self._own_bytes and self._own_bytes + growth > MAX_DELTA_BYTES:
             raise Unsupported(f"the log has not merged the last {MAX_DELTA_BYTES} bytes yet: try again later")
         self._own_bytes += growth
@@ -326,27 +341,30 @@ class DeltaStore(MergeListener):
     def add(self, changes: DeltaChanges) -> None:
         """Store and show what is new among these changes of a delta, and notify the clients that watch its znodes."""
         assert not self._machine.merging.has(changes.id), "a merged delta is not shown again"
-        news = self._take(changes)
-        if news.id not in self.unmerged or not (news.entries or news.additions):
+        added = self._take(changes)
+        if added.id not in self.unmerged or not (added.entries or added.additions):
             return
-        key = _KEY.pack(_KIND, *news.id)
-        values = {key + path.encode(): encode(entry) for path, entry in news.entries.items()}
-        values |= {key + _CLIENT + client: encode(additions) for client, additions in news.additions.items()}
+
+        key = _KEY.pack(_KIND, *added.id)
+        values = {key + path.encode(): encode(entry) for path, entry in added.entries.items()}
+        values |= {key + _CLIENT + client: encode(additions) for client, additions in added.additions.items()}
         # Copies are urgent, too: the reply to a repeated addition relies on them.
         self._log.keep(values, is_urgent=True)
         self.stored_changes += 1
-        self._show(news.entries)
+        self._show(added.entries)
         self._schedule.wake()  # the exchange may have work now
 
     def show_hidden(self) -> None:
         """Show entries that have arrived before this member knew their policy."""
-        self._show(self.view.revealed())
+        self._show(self.view.recheck_hidden())
 
     def _show(self, paths: Iterable[str]) -> None:
         """Show the entries of znodes, and fire their watches."""
         view = self.view
         for path in paths:
-            if not self._fire_created(view.refresh(path)) and self._notifier.has_watchers and view.exists(path):
+            created = view.refresh(path)
+            self._fire_created(created)
+            if not created and self._notifier.has_watchers and view.exists(path):
                 self._notifier.fire(EventType.DATA_CHANGED, path, view.acl_of(path))
         self._notifier.finish()
 
@@ -356,8 +374,11 @@ class DeltaStore(MergeListener):
         self._log.keep({COMMITTED: self._machine.applied_index.to_bytes(8)}, is_urgent=True)
 
     def seal(self) -> Delta | None:
-        """Return the own delta for the log, and begin the next delta. Return None if there is nothing to merge, or if
-        the previous delta is not merged yet: the next delta then collects more writes."""
+        """Return this process's delta for the log, and begin the next delta.
+
+        Returns None if there is nothing to merge, or if the previous delta is not merged yet. The current delta then
+        keeps collecting writes.
+        """
         own = self.own
         if own not in self.unmerged or own._replace(number=own.number - 1) in self.unmerged:
             return None
@@ -368,20 +389,23 @@ class DeltaStore(MergeListener):
     def _take(self, changes: DeltaChanges) -> DeltaChanges:
         """Add changes to the copy of their delta and to the view. Return what `UnmergedDelta.take` returns."""
         unmerged = self.unmerged.get(changes.id) or UnmergedDelta(Delta(changes.id))
-        news = unmerged.take(changes)
+        added = unmerged.take(changes)
         if unmerged.position:
             self.unmerged[changes.id] = unmerged
-        for path, (_, entry) in news.entries.items():
-            self.view.put(news.id, path, entry)
-        for client in news.additions:
-            if news.id != self.own or client in self._repeated:  # `is_repeated` has checked the own additions
-                self._find_repeated(client)
-        return news
+        for path, (_, entry) in added.entries.items():
+            self.view.put(added.id, path, entry)
+        for client in added.additions:
+            if added.id != self.own or client in self._repeated:  # `is_repeated` has checked local additions
+                self._deduplicate_additions(client)
+        return added
 
-    def _find_repeated(self, client: bytes) -> None:
+    def _deduplicate_additions(self, client: bytes) -> None:
         """Make the view count each addition of a client once, as the log will."""
+        # Undo the previous corrections.
         for addition in self._repeated.pop(client, ()):
             self.view.count_repeated(addition.path, -addition.change)
+
+        # Subtract each addition that the tree or an earlier delta also contains.
         numbers: set[int] = set()
         for unmerged in self.unmerged.values():
             for number, addition in unmerged.delta.counted(client):
@@ -390,12 +414,11 @@ class DeltaStore(MergeListener):
                     self.view.count_repeated(addition.path, addition.change)
                 numbers.add(number)
 
-    def _fire_created(self, paths: list[str]) -> bool:
-        """Notify the clients that watch these new znodes or their parents. Return whether there is a new znode."""
+    def _fire_created(self, paths: list[str]) -> None:
+        """Notify the clients that watch these new znodes or their parents."""
         if self._notifier.has_watchers:
             for path in paths:
                 self._notifier.fire(EventType.CREATED, path, self.view.acl_of(path))
-        return bool(paths)
 
     def on_merged(self, merged: Delta) -> Iterator[None]:
         """Drop the copy of a delta that the tree now contains, in steps. The copy may have other entries."""
@@ -403,9 +426,10 @@ class DeltaStore(MergeListener):
         copy = self._drop(merged.id) if merged.id in self.unmerged else Delta(merged.id)
         if not copy.entries and not self.unmerged and not self._repeated:
             return
+
         work = 0
         for client in merged.additions | copy.additions:
-            self._find_repeated(client)
+            self._deduplicate_additions(client)
             work += 1
             if work % STEP == 0:
                 yield

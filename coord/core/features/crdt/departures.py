@@ -21,39 +21,47 @@ class Departures(ChangeGuard):
         self._raft = context.raft
         self._machine = context.machine
         self._change_timeout = context.config.timing.member_change_timeout
-        self._waiting: dict[tuple[int, int], float] = {}
+        self._waiting_since: dict[tuple[int, int], float] = {}
         """Time since which a change waits only for hand-overs, by the term and the log index of the change. Only the
         newest change is kept."""
 
-    def why_impossible(
-        self, target: TargetMembers, present: Configuration, now: float, *, has_new_members: bool
+    def find_reason_to_give_up(
+        self, target: TargetMembers, current: Configuration, now: float, *, has_new_members: bool
     ) -> str:
         # Giving up also removes the new members, which may have received much data by now.
         timeout = self._change_timeout if has_new_members else self._raft.config.election_timeout
-        for member, silence in self._not_handed_over(target, present, now).items():
+        for member, silence in self._find_missing_hand_overs(target, current, now).items():
             if silence >= timeout:
                 return (
                     f"member {member} is down or partitioned, and may have writes to CRDT subtrees that no other "
                     "member has: start it first, or repeat the command with --force, which discards these writes"
                 )
-            if now - self._waiting.get((self._raft.term, target.index), inf) >= self._change_timeout:
+            if now - self._waiting_since.get((self._raft.term, target.index), inf) >= self._change_timeout:
                 return (
                     f"member {member} has writes to CRDT subtrees that were not merged within"
                     f" {self._change_timeout:g} s: start the members that are down and check its disk, or use `--force`"
                 )
         return ""
 
-    def may_complete(self, target: TargetMembers, present: Configuration, now: float) -> bool:
-        silences = self._not_handed_over(target, present, now).values()
+    def may_complete(self, target: TargetMembers, current: Configuration, now: float) -> bool:
+        """Return whether all leaving members have handed over their writes, or a forced change has waited long enough.
+
+        The first call that finds a missing hand-over starts the timeout.
+        """
+        silences = self._find_missing_hand_overs(target, current, now).values()
         if not silences:
             return True
-        change = self._raft.term, target.index
-        since = self._waiting.get(change, now)
-        self._waiting = {change: since}
-        is_silent = min(silences) >= self._raft.config.election_timeout
-        return not target.needs_hand_over and (is_silent or now - since >= self._change_timeout)
 
-    def _not_handed_over(self, target: TargetMembers, present: Configuration, now: float) -> dict[MemberId, float]:
+        change = self._raft.term, target.index
+        since = self._waiting_since.get(change, now)
+        self._waiting_since = {change: since}
+
+        are_all_silent = min(silences) >= self._raft.config.election_timeout
+        return not target.needs_hand_over and (are_all_silent or now - since >= self._change_timeout)
+
+    def _find_missing_hand_overs(
+        self, target: TargetMembers, current: Configuration, now: float
+    ) -> dict[MemberId, float]:
         """Return the leaving members that may have unmerged writes, with the seconds since their last answer."""
         policies = self._machine.indexes.policies
         role = self._raft.role
@@ -62,7 +70,7 @@ class Departures(ChangeGuard):
             return {}
         assert isinstance(role, Leader), "only the leader changes the members"
 
-        leaving = set(present.members).difference(target.voters, target.learners)
+        leaving = set(current.members).difference(target.voters, target.learners)
         silences = {}
         for member in sorted(leaving):
             if self._machine.merging.find_hand_over(member).leaves_at != target.index:

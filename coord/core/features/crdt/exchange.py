@@ -88,7 +88,7 @@ class Exchange(Subsystem):
         self._peers: defaultdict[MemberId, _Peer] = defaultdict(_Peer)
         self._numbers = itertools.count(1)
         """Numbers for the messages of this process."""
-        self._waiting: set[MemberId] = set()
+        self._next_receivers: set[MemberId] = set()
         """Members that get a message in the next `tick`, because they wait for an answer or for the next part."""
         self._proposed: dict[DeltaId, int] = {}
         """Term in which this leader has proposed each delta of an ended process. A delta is proposed once in a term,
@@ -110,6 +110,8 @@ class Exchange(Subsystem):
             self._exchange(now)
         else:
             self._due_at = now if is_rebuilding else inf
+
+        # Keep the timer running only while there is something to exchange.
         if not self._store.unmerged and self._hand_over_token is None:
             self._due_at = inf
         elif self._due_at == inf:
@@ -128,26 +130,31 @@ class Exchange(Subsystem):
         """Propose the commands, and send the messages, that are due."""
         own = self._store.seal() if self._raft.leader is not None else None
         proposals = [commands.encode(bodies.Merge(own))] if own is not None else []
-        proposals += self._hand_over_commands()
-        receivers = self._waiting
-        self._waiting = set()
+        proposals += self._advance_hand_over()
+
+        receivers = self._next_receivers
+        self._next_receivers = set()
         if now >= self._due_at:
             self._due_at = now + INTERVAL
             self._store.show_hidden()
             if self._list_shared_deltas():
-                receivers.update(self._others())
+                receivers.update(self._other_members())
             if self._raft.is_leader:
-                proposals += self._ended_deltas()
+                proposals += self._take_orphan_merges()
+
         for proposal in proposals:
             self._command_queue.add(proposal)
         for member in sorted(receivers):
-            self._outbox.send(member, self._message_for(member))
+            self._outbox.send(member, self._build_message(member))
 
     def _on_deltas(self, sender: MemberId, message: Deltas) -> None:
-        """Take over the changes and the positions in a message. Raises `MalformedMessage`."""
+        """Store the changes and positions in a message, and decide whether to answer it early. Raises
+        `MalformedMessage`."""
         for part in message.parts:
             if not all(map(is_valid_path, part.changes.entries)):
                 raise MalformedMessage("a delta for a znode whose path is invalid")
+
+        # Record the sender's progress. Its acknowledgements count only if they are meant for this process.
         peer = self._update_peer(sender, message.writer)
         peer.positions = dict(message.positions)
         peer.received = {id_: position for id_, position in peer.received.items() if id_ in peer.positions}
@@ -155,6 +162,8 @@ class Exchange(Subsystem):
         peer.received_number = message.number
         if message.receiver == self._store.own.writer and message.answered >= peer.awaited_number:
             peer.awaited_number = 0
+
+        # Store the parts that continue a copy without a gap.
         for part in message.parts:
             id_ = part.changes.id
             if id_.writer == self._store.own.writer or self._machine.merging.has(id_):
@@ -163,12 +172,14 @@ class Exchange(Subsystem):
                 self._store.add(part.changes)
                 peer.received[id_] = part.last
                 if not peer.is_read(id_):
-                    self._waiting.add(sender)
+                    self._next_receivers.add(sender)
+
+        # Answer in the next tick if the sender needs an acknowledgement, or is ready for the next part.
         if peer.positions and not self._list_shared_deltas():  # otherwise the sender gets the regular message
-            self._waiting.add(sender)
+            self._next_receivers.add(sender)
         sent = peer.unfinished
         if sent is not None and peer.acknowledged.get(sent.changes.id, 0) >= sent.last:
-            self._waiting.add(sender)
+            self._next_receivers.add(sender)
 
     def _update_peer(self, member: MemberId, writer: str) -> _Peer:
         """Return the state of the transfers with a member's process. Begin again if that process is new."""
@@ -180,7 +191,7 @@ class Exchange(Subsystem):
             self._peers[member] = _Peer(writer)
         return self._peers[member]
 
-    def _others(self) -> list[MemberId]:
+    def _other_members(self) -> list[MemberId]:
         return [member for member in self._raft.configuration.members if member != self._raft.member]
 
     def _list_shared_deltas(self) -> list[DeltaId]:
@@ -189,21 +200,25 @@ class Exchange(Subsystem):
         own = self._store.own
         return sorted(id_ for id_ in self._store.unmerged if has_no_leader or id_.writer != own.writer)
 
-    def _message_for(self, member: MemberId) -> Deltas:
+    def _build_message(self, member: MemberId) -> Deltas:
         peer = self._peers[member]
         shared = self._list_shared_deltas()
         is_merged = self._machine.merging.has
         number = next(self._numbers)
-        parts = [] if peer.awaited_number else self._parts_for(peer, shared, number)
+        parts = [] if peer.awaited_number else self._take_parts(peer, shared, number)
         positions = [(id_, self._store.unmerged[id_].position) for id_ in shared]
         acknowledged = [(id_, MERGED if is_merged(id_) else peer.received.get(id_, 0)) for id_ in peer.positions]
         return Deltas(self._store.own.writer, parts, positions, peer.writer, acknowledged, number, peer.received_number)
 
-    def _parts_for(self, peer: _Peer, shared: list[DeltaId], number: int) -> list[DeltaPart]:
-        """Return the changes for the message with this number."""
+    def _take_parts(self, peer: _Peer, shared: list[DeltaId], number: int) -> list[DeltaPart]:
+        """Return as many of the changes that `peer` lacks as fit into message `number`.
+
+        Records in `peer` whether more changes follow, and whether they must wait for the answer to this message.
+        """
         parts: list[DeltaPart] = []
         count = size = 0
         peer.unfinished = None
+
         for id_ in shared:
             unmerged = self._store.unmerged[id_]
             after = peer.acknowledged.get(id_, 0)
@@ -217,17 +232,22 @@ class Exchange(Subsystem):
                 if part.last < unmerged.position or count >= MAX_PART_CHANGES or size >= MAX_PART_BYTES:
                     peer.unfinished = part
                     break
+
         if size >= LONG_BYTES:
             peer.awaited_number = number
         return parts
 
-    def _ended_deltas(self) -> list[bytes]:
-        """Return the commands that merge the deltas of ended processes, if this member has read all their copies."""
+    def _take_orphan_merges(self) -> list[bytes]:
+        """Return the commands that merge the deltas of ended processes, if this member has read all their copies.
+
+        Each delta is returned only once per term.
+        """
         assert self._raft.is_leader, "the leader admits the deltas of other members only from itself"
         term = self._raft.term
         unmerged = self._store.unmerged
         self._proposed = {id_: term for id_, earlier in self._proposed.items() if earlier == term and id_ in unmerged}
-        peers = [self._peers[member] for member in self._others()]
+
+        peers = [self._peers[member] for member in self._other_members()]
         running = {self._store.own.writer, *(peer.writer for peer in peers)}
         proposals: list[bytes] = []
         for id_ in sorted(unmerged.keys() - self._proposed.keys()):
@@ -237,7 +257,7 @@ class Exchange(Subsystem):
                 proposals.append(commands.encode(bodies.Merge(unmerged[id_].delta)))
         return proposals
 
-    def _hand_over_commands(self) -> list[bytes]:
+    def _advance_hand_over(self) -> list[bytes]:
         """Begin a hand-over if one is due. Return its command as soon as the disk has the state that it refers to:
         after a restart, this member must not accept writes in an older state."""
         if self._hand_over_token is not None:
@@ -245,6 +265,8 @@ class Exchange(Subsystem):
                 return []
             self._hand_over_token = None
             return [commands.encode(bodies.WritesHandedOver(self._raft.member, *self._hand_over))]
+
+        # A hand-over is due if a policy was closed, or this member's removal was requested, since the last one.
         machine = self._machine
         store = self._store
         policies = machine.indexes.policies
@@ -253,8 +275,12 @@ class Exchange(Subsystem):
         leaves_at = machine.members.leaves_at(self._raft.member)
         if policies.latest_close <= self._hand_over.applied_index and leaves_at in (0, self._hand_over.leaves_at):
             return []
+
+        # The log must first merge the affected writes.
         if store.unmerged and (leaves_at or any(map(store.count_entries, policies.closed))):
             return []
+
+        # Begin the hand-over. A later call returns its command.
         assert machine.applied_index >= self._hand_over.applied_index, "a hand-over covers all earlier hand-overs"
         self._hand_over = HandOver(machine.applied_index, leaves_at)
         store.store_commit_index()

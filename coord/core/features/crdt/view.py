@@ -77,10 +77,12 @@ class DeltaView:
         base = self._machine.znodes.get(path) or self._new.get(path)
         if base is None or (type_ := self.type_of(path)) is None:
             return base
+
         entries = [entry for entry in self._find_fitting_entries(path) if entry not in self._hidden.get(path, ())]
         data, siblings = self._merged_value(path, base, entries)
         if not data and type_ is DataType.COUNTER:
             data = b"0"
+
         new_children = self.new_children(path)
         version = wrap32(base.version + sum(entry.writes for entry in entries))
         children = _Children(base.children or {}, new_children)
@@ -175,14 +177,14 @@ class DeltaView:
 
     def count_repeated(self, path: str, change: int) -> None:
         """Subtract `change` from a counter, because two deltas contain the same addition."""
-        _add(self._repeated, path, change)
+        _add_to_total(self._repeated, path, change)
 
     def refresh(self, path: str) -> list[str]:
         """Update the index after a change of a znode or of its entries. Return the paths of the znodes that appear."""
         appeared: list[str] = []
         self._hidden.pop(path, None)
-        is_changed = True
-        while is_changed:  # if a znode appears or disappears, its parent may do so too, or may have been merged
+        has_toggled = True
+        while has_toggled:  # if a znode appears or disappears, its parent may do so too, or may have been merged
             base = self._machine.znodes.get(path)
             entries = self._find_fitting_entries(path)
             stored = self._entries.get(path, _NO_ENTRIES)
@@ -190,15 +192,18 @@ class DeltaView:
                 self._hidden[path] = [
                     entry for entry in stored.values() if not fits_policy(self._machine.tree, path, entry)
                 ]
+
+            # A znode that the tree lacks exists as long as it has entries or unmerged children.
             is_new = base is None and (bool(entries) or path in self._new_children)
-            is_changed = is_new != (path in self._new)
-            if is_changed and is_new:
+            has_toggled = is_new != (path in self._new)
+            if has_toggled and is_new:
                 self._add_new(path)
                 appeared.append(path)
-            elif is_changed:
+            elif has_toggled:
                 self._remove_new(path)
-            self._measure(path, base, entries)
-            if is_changed:
+
+            self._update_sizes(path, base, entries)
+            if has_toggled:
                 path = parent_of(path)
         return appeared[::-1]
 
@@ -210,8 +215,11 @@ class DeltaView:
             if path in self._new:
                 self.refresh(path)
 
-    def revealed(self) -> list[str]:
-        """Return paths with hidden entries that fit a policy now. The caller then calls `refresh` for each path."""
+    def recheck_hidden(self) -> list[str]:
+        """Return paths with hidden entries that fit a policy now. The caller then calls `refresh` for each path.
+
+        Each call checks at most `STEP` paths, in rotation.
+        """
         paths = list(islice(self._hidden, STEP))
         self._hidden.update({path: self._hidden.pop(path) for path in paths})  # the next call checks other paths
         tree = self._machine.tree
@@ -231,25 +239,26 @@ class DeltaView:
         if not siblings:
             del self._new_children[parent_of(path)]
 
-    def _measure(self, path: str, base: Znode | None, entries: list[Entry]) -> None:
+    def _update_sizes(self, path: str, base: Znode | None, entries: list[Entry]) -> None:
         """Update the size that the deltas add to a znode and to the subtrees that contain it."""
         length = len(self._merged_value(path, base, entries).data or b"")
         base_length = 0 if base is None else len(base.data or b"")
         growth = DATA_BYTE * max(length - base_length, 0)
         if path in self._new:
             growth += ZNODE + self.count_overhead(path)
+
         change = growth - self._growth.get(path, 0)
         if not change:
             return
-        _add(self._growth, path, change)
+        _add_to_total(self._growth, path, change)
         while path != ROOT:
-            _add(self.sizes, path, change)
+            _add_to_total(self.sizes, path, change)
             path = parent_of(path)
-        _add(self.sizes, ROOT, change)
+        _add_to_total(self.sizes, ROOT, change)
         assert self.sizes.get(ROOT, 0) >= growth, "the root contains every znode"
 
 
-def _add(totals: dict[str, int], path: str, change: int) -> None:
+def _add_to_total(totals: dict[str, int], path: str, change: int) -> None:
     """Change a total. A total of 0 takes no memory."""
     total = totals[path] = totals.get(path, 0) + change
     if not total:

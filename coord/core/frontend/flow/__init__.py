@@ -1,4 +1,4 @@
-"""The way of a request from the client's bytes to the reply's bytes, with the limits for time and memory.
+"""The path from a request's bytes to its reply's bytes, with the time and memory limits along it.
 
 intake           splits the bytes of a client into frames, and serves them within the time budget of a turn
 backlog          orders and limits the requests that wait for a later turn

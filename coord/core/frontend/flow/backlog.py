@@ -75,8 +75,8 @@ class Backlog:
     def retry_postponed(self, now: float) -> None:
         """Schedule the postponed connections again, if their pause is over.
 
-        All of them enter `short`, and so keep their order. Otherwise the connections with few requests could take all
-        room, each time.
+        All of them enter `short`, and so keep their order. Otherwise the connections with few requests could fill the
+        listener on every retry, and starve the others.
         """
         if now >= self.retry_at:
             for connection in self.postponed:
@@ -127,6 +127,7 @@ class Backlog:
                 candidates.append((size, connection.id, connection))
         if total <= self._max_bytes:
             return
+
         for size, _, connection in sorted(candidates, reverse=True):
             self._connections.close_at_limit(connection, f"limits.max_waiting_bytes = {self._max_bytes}")
             total -= size

@@ -68,8 +68,11 @@ class FairQueue:
         unapplied = self._unapplied
         waiting = self._waiting
 
+        # Applied commands free their part of the window.
         while unapplied and unapplied[0].last <= queue.applied:
             self._free_window += unapplied.popleft().work
+
+        # Admit one command at a time, from the connection with the lowest rank.
         while waiting and self._turn_work < self._free_window:
             _, _, connection = heappop(waiting)
             if commands := connection.queue.waiting:  # a closed connection has no commands
@@ -79,12 +82,15 @@ class FairQueue:
                 self._virtual_time += work / (len(waiting) + 1)
                 if commands:
                     self._schedule(connection)
+
+        # Charge this turn's work to the window, including the work from `try_admit`.
         if self._turn_work:
             unapplied.append(_Admitted(queue.last_number, self._turn_work))
             self._free_window -= self._turn_work
             self._turn_work = 0
 
     def _schedule(self, connection: Connection) -> None:
+        """Put a connection on the heap, ranked by the virtual time at which its next command would finish."""
         queue = connection.queue
         queue.virtual_finish = max(queue.virtual_finish, self._virtual_time) + queue.waiting[0].work
         heappush(self._waiting, (queue.virtual_finish, connection.id, connection))

@@ -80,15 +80,18 @@ class Intake:
         if connection is None:
             return
         if connection.inbox.unread or connection.pauses or self._backlog.short or self.is_spent:
-            self._keep(connection, data)
+            self._add_to_inbox(connection, data)
             return
+
+        # Anything other than exactly one short frame takes the general path.
         size = len(data)
         if size > SLICE_BYTES or size < 4 or _unpack_length(data)[0] != size - 4 or size > self._max_frame_bytes:
             if size > SLICE_BYTES and self._backlog.long:
-                self._keep(connection, data)
+                self._add_to_inbox(connection, data)
             else:
                 self._serve_frames(connection, data)
             return
+
         # Nearly always, the bytes are one short request. `_serve_frames` would do the same, but would add 0.4 µs to the
         # 12 µs that such a read costs a server.
         try:
@@ -96,6 +99,7 @@ class Intake:
         except Exception as error:  # a defect in one handler must not stop the server
             self._connections.close_failed(connection, error)
             return
+
         self._served_bytes += size
         if served is BLOCKED:
             connection.inbox.unread += data
@@ -130,6 +134,8 @@ class Intake:
                 break
 
     def _take_steps(self, connection: Connection, steps: Steps) -> None:
+        """Continue a request that is served in steps, until it finishes, has to wait, or has spent the turn's
+        budget."""
         try:
             for wait in steps:
                 if wait is not None:
@@ -141,32 +147,38 @@ class Intake:
         except Exception as error:  # a defect in one handler must not stop the server
             self._connections.close_failed(connection, error)
             return
+
         connection.inbox.steps = None
         connection.queue.weight = 0
         self._backlog.resume(connection, Pause.IN_STEPS)
 
-    def _keep(self, connection: Connection, data: bytes) -> None:
-        """Store bytes that cannot be served at once, or only together with earlier bytes."""
+    def _add_to_inbox(self, connection: Connection, data: bytes) -> None:
+        """Append bytes to a connection's inbox, and serve or schedule its requests if a frame is now complete.
+
+        A ping among the bytes is served at once, ahead of the waiting requests.
+        """
         inbox = connection.inbox
         inbox.unread += data
+
         may_ping = connection.phase is OPEN and Pause.ENDING not in connection.pauses
         if may_ping and _PING in data and _remove_ping(inbox.unread):
             # A ping is cheap, and its reply keeps the client connected.
             self._dispatcher.serve(connection, _PING[LENGTH.size :])
             if data == _PING:
                 return
+
         self._backlog.count(len(data))
-        if connection.phase is Phase.CLOSING:
+        if connection.phase is Phase.CLOSING:  # the memory limit may have closed this connection
             return
         if connection.pauses:
-            self._wait(connection)
+            self._defer_requests(connection)
         elif len(inbox.unread) >= inbox.needed:
             if self._backlog.has_work or self.is_spent:
-                self._wait(connection)
+                self._defer_requests(connection)
             else:
                 self._serve_unread(connection)
 
-    def _wait(self, connection: Connection) -> None:
+    def _defer_requests(self, connection: Connection) -> None:
         """Leave the unread requests of a connection for later. They already count as a heartbeat."""
         if connection.phase is OPEN:
             self._keep_alives.touch(connection)
@@ -203,7 +215,9 @@ class Intake:
         size = len(data)
         needed: int | None = LENGTH.size  # length of the incomplete frame at `offset`; None if the loop stops early
         slice_end = SLICE_BYTES
+
         while offset + 4 <= size:
+            # Find the end of the next frame.
             (length,) = _unpack_length(data, offset)
             if not 0 <= length <= self._max_frame_bytes and not self._fits_without_number(connection, length):
                 self._on_event(FrameTooLong(connection.caller.address, length, self._max_frame_bytes))
@@ -213,6 +227,8 @@ class Intake:
             if end > size:
                 needed = 4 + length
                 break
+
+            # Serve the frame. A blocked request stays unread, so that it is served again.
             try:
                 served = self._dispatcher.serve(connection, data[offset + 4 : end])
             except Exception as error:  # a defect in one handler must not stop the server
@@ -220,6 +236,8 @@ class Intake:
                 return
             if served is not BLOCKED:
                 offset = end
+
+            # After each slice, stop if the budget is spent or other connections are waiting.
             if served is SLOW or offset > slice_end:
                 slice_end = offset + SLICE_BYTES
                 self._check_budget()
@@ -229,15 +247,18 @@ class Intake:
             if connection.pauses:
                 needed = None
                 break
+
         self._served_bytes += offset
         if self._served_bytes > SLICE_BYTES:
             self._check_budget()
+
+        # Store the rest. If only the end of a slice stopped the loop, schedule the connection again.
         if offset < size and connection.phase is not Phase.CLOSING:
             connection.inbox.needed = needed or 0
             connection.inbox.unread += data[offset:]
             self._backlog.count(size - offset)
             if needed is None and not connection.pauses:
-                self._wait(connection)
+                self._defer_requests(connection)
 
 
 def _remove_ping(unread: bytearray) -> bool:

@@ -49,20 +49,23 @@ class ClientOutput:
     def enqueue(self, connection: Connection, data: bytes) -> None:
         """Add complete frames to the output of a connection."""
         outbox = connection.outbox
+
+        # Held output always counts towards the connection's limit. Other output counts only if it is large.
         if self.held and connection.id in self.held:
             connection.count_unsent(len(data))
             outbox.held_bytes += len(data)
             self.held_bytes += len(data)
         elif len(data) > SMALL_BYTES:
             connection.count_unsent(len(data))
+
         outbox.frames.append(data)
         outbox.sent += 1
         if not outbox.is_listed:
             outbox.is_listed = True
             self._ready.append(connection)
 
-    def release(self, connection: Connection) -> None:
-        """Try again to send the held output of a connection, because its session is covered or a gate has opened."""
+    def release_held(self, connection: Connection) -> None:
+        """Try again to send a connection's held output, because a heartbeat was confirmed or a gate has opened."""
         if self.held.pop(connection.id, None) is not None:
             self._ready.append(connection)
 
@@ -94,15 +97,18 @@ class ClientOutput:
         self.gates.turn += 1
         if not (self._ready or self._closing or self._reading):
             return NO_REPLIES
+
         ready = self._ready
         self._ready = self._ready[MAX_CHUNKS:]
         del ready[MAX_CHUNKS:]
+
         replies = Replies([])
         now = self._clock.now
         gated = self.gates.closed
         for connection in ready:
-            if not connection.is_covered(now) and connection.phase is not Phase.CLOSING:
-                self.needs_keep_alive |= connection.liveness.is_touched
+            if not connection.may_reply(now) and connection.phase is not Phase.CLOSING:
+                # The session may have expired. Hold the output until the log confirms a heartbeat.
+                self.needs_keep_alive |= connection.liveness.is_in_next_keep_alive
                 self._hold(connection)
             elif gated and connection in gated:
                 self._send_until_gate(connection, replies)
@@ -113,6 +119,7 @@ class ClientOutput:
                 outbox.is_listed = False
                 if connection.pauses and Pause.OUTPUT_FULL in connection.pauses:
                     replies.full.append(connection.id)
+
         if self._closing:
             self._take_closing(replies)
         if self._reading:
@@ -129,6 +136,7 @@ class ClientOutput:
             replies.closing.append(connection.id)
 
     def _send_until_gate(self, connection: Connection, replies: Replies) -> None:
+        """Add the output before a connection's first closed gate to `replies`, and hold the rest."""
         output = self.gates.take_output(connection)
         self._hold(connection)
         if output:
@@ -138,6 +146,7 @@ class ClientOutput:
                 replies.full.append(connection.id)
 
     def _hold(self, connection: Connection) -> None:
+        """Keep a connection's output back until `release_held` is called, and count it towards the memory limits."""
         outbox = connection.outbox
         self.held[connection.id] = connection
         outbox.held_bytes = size = sum(map(len, outbox.frames))

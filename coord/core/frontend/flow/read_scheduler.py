@@ -33,11 +33,14 @@ class ReadScheduler:
         if not queue.pending:
             self._replies.answer_read(connection, operation, answer, xid, frame)
             return FAST if operation.is_cheap and not connection.outbox.large_bytes else SLOW
+
+        # Estimate the reply's size. The read may return the data of a long write that is still pending.
         weight = SLOT_BYTES + len(frame) + self.reads.weigh(operation, frame)
         if queue.longest_write:
             weight = max(weight, queue.longest_write)
         if queue.weight + weight > MAX_QUEUED_BYTES:
             return connection.block()
+
         now = self._clock.now
         self._replies.append(Slot(connection, xid, now, answer=answer, frame=frame, weight=weight, read=operation))
         return FAST
@@ -52,6 +55,7 @@ class ReadScheduler:
             slot.read = operation
             replies.when_current(slot, partial(replies.settle, slot, self.handlers[operation.opcode]))
             return FAST
+
         if not queue.pending:
             # The reply is long, and may need several turns. So a placeholder waits for the quorum round, and the read
             # is then served again, as a read that needs no round.

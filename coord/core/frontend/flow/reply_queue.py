@@ -36,7 +36,7 @@ from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.fair_queue import FairQueue
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.operations import Operation
-from coord.core.frontend.request import Caller, LimitExceeded, RequestRefused, explained
+from coord.core.frontend.request import Caller, LimitExceeded, RequestRefused, build_refusal
 from coord.core.frontend.turn.clock import TurnClock
 from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.frontend.turn.read_index import ReadIndexWaiters
@@ -109,16 +109,20 @@ class ReplyQueue:
             return
         else:
             self._fair_queue.add(connection, HeldCommand(command, receiver, work))
+
+        # The command waits in its connection, so it counts towards the connection's memory.
         weight = SLOT_BYTES + len(command)
         slot.weight += weight
-        self._count(connection, weight)
+        self._add_weight(connection, weight)
 
     def on_outcome(self, zxid: int, outcome: Outcome) -> None:
         """Handle the outcome of the oldest command in the command queue. For a write, this sends the reply."""
         slot = self._command_queue.take_applied()
         if not isinstance(slot, Slot):
-            slot(zxid, outcome)
+            slot(zxid, outcome)  # this receiver is a callback, not a client's write
             return
+
+        # The observer gets the reply even if the client has disconnected.
         assert slot.encode is not None, "only the slot of a write is in the command queue"
         reply = slot.encode(slot.xid, zxid, outcome)
         if slot.observer is not None:
@@ -126,6 +130,8 @@ class ReplyQueue:
         connection = slot.connection
         if connection.phase is not OPEN:
             return
+
+        # A lost session closes the connection. For an exceeded quota, the SDK also learns which limit was hit.
         if type(outcome) is Code or type(outcome) is MultiFailed:
             if outcome in (Code.SESSION_MOVED, Code.SESSION_EXPIRED):
                 self._connections.close(connection)
@@ -133,11 +139,15 @@ class ReplyQueue:
             code = outcome.code if type(outcome) is MultiFailed else outcome
             if code is Code.QUOTA_EXCEEDED and connection.caller.has_extensions:
                 reply = reply_encoding.with_limit(reply, self._machine.tree.refusal)
+
         self._newest_write = slot
-        if slot.received_at > connection.liveness.covered_at:  # each command is a heartbeat of its session
-            connection.liveness.covered_at = slot.received_at
+        # Each applied command also counts as a heartbeat.
+        if slot.received_at > connection.liveness.confirmed_request_at:
+            connection.liveness.confirmed_request_at = slot.received_at
             if self._output.held:
-                self._output.release(connection)
+                self._output.release_held(connection)
+
+        # Free the slot, and send the reply.
         queue = connection.queue
         pending = queue.pending
         first = pending.popleft()
@@ -180,7 +190,7 @@ class ReplyQueue:
             slot.weight += SLOT_BYTES + weight
             connection.queue.pending.append(slot)
             connection.queue.held.append(slot)
-            self._count(connection, SLOT_BYTES + weight)
+            self._add_weight(connection, SLOT_BYTES + weight)
         return slot
 
     def settle(self, slot: Slot, answer: Answer) -> None:
@@ -223,6 +233,7 @@ class ReplyQueue:
             if isinstance(first, HeldCommand):
                 self._fair_queue.add(connection, first)
             elif first.on_current is not None and isinstance(held[-1], HeldCommand):
+                # A write waits behind a quorum round. An empty command replaces the round: see `when_current`.
                 self._fair_queue.add(connection, HeldCommand(_NO_OP, partial(_on_current, first), SLOT_BYTES))
             elif first.answer is None:
                 break
@@ -252,7 +263,7 @@ class ReplyQueue:
     def append(self, slot: Slot) -> None:
         """Add a slot with an `answer` behind the pending requests of its connection."""
         slot.connection.queue.pending.append(slot)
-        self._count(slot.connection, slot.weight)
+        self._add_weight(slot.connection, slot.weight)
 
     def answer_read(self, connection: Connection, read: Operation, answer: Answer, xid: int, frame: bytes) -> None:
         """Answer a read of a connection that has no pending request. A long read takes several turns."""
@@ -293,28 +304,36 @@ class ReplyQueue:
         self._output.enqueue(connection, reply)
 
     def _drain(self, connection: Connection) -> None:
-        """Send the replies at the head of a connection's queue that are available."""
+        """Send the replies at the head of a connection's queue that are available.
+
+        If that empties the queue, a blocked connection is resumed and an ending connection is closed. A client whose
+        replies are too large is disconnected.
+        """
         queue = connection.queue
         outbox = connection.outbox
         pending = queue.pending
         large_before = outbox.large_bytes
+
         while pending and (answer := pending[0].answer) is not None:
             slot = pending.popleft()
             queue.weight -= slot.weight
             for _ in self._answer(connection, slot.read, answer, slot.xid, slot.frame) or ():
                 pass  # all steps are taken now, before the next write changes the state
-            large = outbox.large_bytes - large_before
-            self._drained_bytes += max(large, slot.weight)
+
+            new_large_bytes = outbox.large_bytes - large_before
+            self._drained_bytes += max(new_large_bytes, slot.weight)
             if self._drained_bytes > MAX_QUEUED_BYTES:
                 # Each write of an entry batch may have a full queue of reads behind it. Without a pause, one turn would
                 # answer all these reads.
                 self._drained_bytes = 0
                 self._machine.request_pause()
-            if large and (large > MAX_ANSWERED_BYTES or outbox.large_bytes > MAX_UNSENT_BYTES):
+            if new_large_bytes and (new_large_bytes > MAX_ANSWERED_BYTES or outbox.large_bytes > MAX_UNSENT_BYTES):
                 self._disconnect_for_large_replies(connection)
                 return
         if pending:
             return
+
+        # All requests are answered.
         assert not queue.held, "a command is held only behind a request without a reply"
         queue.longest_write = queue.weight = 0
         if not connection.pauses:
@@ -324,7 +343,7 @@ class ReplyQueue:
         elif Pause.BLOCKED in connection.pauses:
             self._backlog.resume(connection, Pause.BLOCKED)
 
-    def _count(self, connection: Connection, weight: int) -> None:
+    def _add_weight(self, connection: Connection, weight: int) -> None:
         """Count the memory of a pending request. Above `limits.max_waiting_bytes`, this closes connections."""
         before = connection.queue.weight
         connection.queue.weight = after = before + weight
@@ -343,9 +362,9 @@ class ReplyQueue:
                     self._on_event(LimitReached(caller.address, "refused a request", error.limit))
                 refused = RequestRefused(Code.MARSHALLING_ERROR)
             case LimitExceeded():
-                refused = self._at_limit(caller, error.what, error.limit)
+                refused = self._refuse_at_limit(caller, error.what, error.limit)
             case TooManyWatches():
-                refused = self._at_limit(caller, "one more watch", f"limits.max_watch_bytes = {error.limit}")
+                refused = self._refuse_at_limit(caller, "one more watch", f"limits.max_watch_bytes = {error.limit}")
             case _:
                 raise AssertionError(f"{error!r} is not a refusal")
 
@@ -356,9 +375,9 @@ class ReplyQueue:
             return lambda xid, zxid: reply_encoding.with_limit(reply_encoding.error(xid, zxid, code), text)
         return lambda xid, zxid: reply_encoding.error(xid, zxid, code, text, leader_hint)
 
-    def _at_limit(self, caller: Caller, what: str, limit: str) -> RequestRefused:
+    def _refuse_at_limit(self, caller: Caller, what: str, limit: str) -> RequestRefused:
         self._on_event(LimitReached(caller.address, f"refused {what}", limit))
-        return explained(caller, f"refused {what}: {limit}")
+        return build_refusal(caller, f"refused {what}: {limit}")
 
     def send_failure(self, connection: Connection, xid: int, error: Exception) -> None:
         """Reply at once to a request whose handler has raised `error`, or close the connection if that is a defect."""

@@ -61,7 +61,7 @@ class Authentication:
         self._backlog = backlog
         self._entropy = entropy
         self._secrets = secrets
-        self._report = context.connections.report_failed_login
+        self._report_failure = context.connections.report_failed_login
         self.handlers: Mapping[int, ConnectionHandler] = {OpCode.AUTH: self._auth, OpCode.SASL: self._sasl}
         self.is_required = bool(config.required_auth)
         """Whether each frame must pass `refuse_without_identity`."""
@@ -77,8 +77,10 @@ class Authentication:
         if login.is_admitted:
             return False
         if connection.phase is Phase.HANDSHAKE:
+            # These identities come from the socket, so they need no login request.
             login.is_admitted = caller.is_operator or "ip" in required or ("x509" in required and bool(caller.subject))
             return False
+
         if len(frame) < REQUEST_HEADER.size:
             return False  # the dispatcher closes the connection
         xid, opcode = REQUEST_HEADER.unpack_from(frame)
@@ -86,25 +88,26 @@ class Authentication:
         may_overtake_login = bool(connection.inbox.unread) or Pause.CHECKING_TOKEN in connection.pauses
         if opcode in self.handlers or (opcode == OpCode.PING and may_overtake_login):
             return False
-        self._report(
+        self._report_failure(
             connection, " or ".join(required), "it sent a request without the identity that required_auth names"
         )
-        self._end(connection, xid, Code.SESSION_CLOSED_REQUIRE_SASL_AUTH)
+        self._fail_and_close(connection, xid, Code.SESSION_CLOSED_REQUIRE_SASL_AUTH)
         return True
 
     # The request `auth`
 
     def _auth(self, connection: Connection, xid: int, frame: bytes) -> None:
+        """Serve an `auth` request. An unknown scheme, or `x509` without a certificate, ends the connection."""
         request = AuthPacket.decode(frame, BODY)
         caller = connection.caller
         scheme = request.scheme
         data = request.auth or b""
         if scheme == "digest":
-            self._add(connection, xid, self._identities_of_password(connection, data))
+            self._add_identities(connection, xid, self._identities_of_password(connection, data))
         elif scheme == "ip":
-            self._add(connection, xid, [("ip", caller.address)])
+            self._add_identities(connection, xid, [("ip", caller.address)])
         elif scheme == "x509" and caller.subject:
-            self._add(
+            self._add_identities(
                 connection, xid, [(APPLICATION, caller.application) if caller.application else ("x509", caller.subject)]
             )
         elif scheme == "ensemble":
@@ -112,8 +115,8 @@ class Authentication:
         else:
             reason = "it has no certificate" if scheme == "x509" else "`auth` accepts digest, ip, x509 and ensemble"
             # A user who confuses the arguments puts `USER:PASSWORD` here.
-            self._report(connection, scheme.partition(":")[0][:_LOGGED_CHARACTERS], reason)
-            self._end(connection, xid, Code.AUTH_FAILED)
+            self._report_failure(connection, scheme.partition(":")[0][:_LOGGED_CHARACTERS], reason)
+            self._fail_and_close(connection, xid, Code.AUTH_FAILED)
 
     def _identities_of_password(self, connection: Connection, credentials: bytes) -> list[Identity]:
         """Return the identities of `USER:PASSWORD`. The scheme `digest` accepts any name and password: it only proves
@@ -124,7 +127,7 @@ class Authentication:
         if is_digest_of(super_digest, credentials):
             return [SUPER, ("digest", digest)]
         if super_digest and digest.partition(":")[0] == super_digest.partition(":")[0]:
-            self._report(connection, "digest", "wrong password for the superuser")
+            self._report_failure(connection, "digest", "wrong password for the superuser")
         return [("digest", digest)]
 
     def _check_ensemble(self, connection: Connection, xid: int, name: str) -> None:
@@ -135,7 +138,7 @@ class Authentication:
             self._replies.answer_in_order(connection, xid, lambda xid, zxid: reply_encoding.ok(xid, 0))
             return
         reason = f"it expects the cluster {name[:_LOGGED_CHARACTERS]!r}, and ensemble_names is {', '.join(names)}"
-        self._report(connection, "ensemble", reason)
+        self._report_failure(connection, "ensemble", reason)
         self._connections.close(connection)
 
     # SASL
@@ -146,13 +149,14 @@ class Authentication:
         token = GetSASLRequest.decode(frame, BODY).token or b""
         login = connection.login
         users = self._secrets.sasl_users()
+
         if not users and self._secrets.kerberos is None:
-            self._report(
+            self._report_failure(
                 connection, "sasl", "neither sasl_users nor kerberos.keytab is set; the client stays anonymous"
             )
             self._send_token(connection, xid, None)  # as in ZooKeeper
         elif login.kerberos is not None or (token and not login.nonce):
-            self._check_token(connection, xid, token)
+            self._check_kerberos_token(connection, xid, token)
         elif token:
             self._check_password(connection, xid, token)
         elif users:
@@ -162,6 +166,7 @@ class Authentication:
             self._refuse_sasl(connection, xid, "DIGEST-MD5", "sasl_users is not set; the server accepts only Kerberos")
 
     def _check_password(self, connection: Connection, xid: int, token: bytes) -> None:
+        """Check the client's response to the DIGEST-MD5 challenge. Each nonce is valid for one attempt."""
         nonce = connection.login.nonce
         connection.login.nonce = ""
 
@@ -172,7 +177,7 @@ class Authentication:
         else:
             self._accept_sasl(connection, xid, "DIGEST-MD5", user, proof)
 
-    def _check_token(self, connection: Connection, xid: int, token: bytes) -> None:
+    def _check_kerberos_token(self, connection: Connection, xid: int, token: bytes) -> None:
         """Pass a token to Kerberos. The connection is paused until `on_token_checked` answers the request."""
         login = connection.login
         if self._secrets.kerberos is None:
@@ -183,12 +188,15 @@ class Authentication:
         if len(token) > MAX_TOKEN_BYTES:
             self._refuse_sasl(connection, xid, "GSSAPI", f"the token has more than {MAX_TOKEN_BYTES} bytes")
             return
+
         login.kerberos = login.kerberos or self._secrets.kerberos(connection.id)
         login.xid = xid
         if login.kerberos(token):
             connection.pause(Pause.CHECKING_TOKEN)
         else:  # not an error reply, after which the client would not try again
-            self._report(connection, "sasl GSSAPI", "too many logins wait; check that the keytab's disk responds")
+            self._report_failure(
+                connection, "sasl GSSAPI", "too many logins wait; check that the keytab's disk responds"
+            )
             self._connections.close(connection)
 
     def on_token_checked(self, result: TokenChecked) -> None:
@@ -211,12 +219,12 @@ class Authentication:
             self._refuse_sasl(connection, xid, mechanism, f"the user name has more than {MAX_ID_LENGTH} characters")
             return
         rights = [SUPER] if user in self._config.sasl_superusers else []
-        self._add(connection, xid, [*rights, ("sasl", user)], SetSASLResponse(token).encode())
+        self._add_identities(connection, xid, [*rights, ("sasl", user)], SetSASLResponse(token).encode())
 
     def _refuse_sasl(self, connection: Connection, xid: int, mechanism: str, reason: str) -> None:
         """End a failed exchange, with the replies of ZooKeeper's `processSasl`."""
         connection.login.kerberos = None
-        self._report(connection, f"sasl {mechanism}", reason)
+        self._report_failure(connection, f"sasl {mechanism}", reason)
         is_required = "sasl" in self._config.required_auth
         if self._config.sasl_allow_failed and not is_required:
             self._send_token(connection, xid, None)
@@ -229,10 +237,10 @@ class Authentication:
 
     # Outcomes
 
-    def _end(self, connection: Connection, xid: int, code: Code) -> None:
+    def _fail_and_close(self, connection: Connection, xid: int, code: Code) -> None:
         self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.error(xid, 0, code))
 
-    def _add(self, connection: Connection, xid: int, identities: list[Identity], body: bytes = b"") -> None:
+    def _add_identities(self, connection: Connection, xid: int, identities: list[Identity], body: bytes = b"") -> None:
         """Add identities, and reply with `body` when the log has applied them. Raises `MarshallingError` if an identity
         is too long."""
         caller = connection.caller
@@ -240,9 +248,11 @@ class Authentication:
         encoded = [commands.encode(bodies.AddAuth(*identity), caller.session, caller.epoch) for identity in identities]
         *earlier, last = encoded
 
+        # These fields change before the log applies the commands, because clients do not wait for the reply.
         caller.is_operator |= SUPER in identities
         caller.logins.update(identity for identity in identities if identity[0] in ("digest", "sasl"))
         connection.login.is_admitted |= any(scheme in self._config.required_auth for scheme, _ in identities)
+
         if connection.phase is Phase.READ_ONLY:  # there is no log, and no other member checks this client's requests
             caller.identities = tuple(dict.fromkeys((*caller.identities, *identities)))
             if len(caller.identities) > MAX_IDENTITIES:
@@ -250,6 +260,7 @@ class Authentication:
             else:
                 self._output.enqueue(connection, reply)
             return
+
         slot = Slot(connection, xid, self._clock.now)
         connection.queue.pending.append(slot)
         for command in earlier:
@@ -269,6 +280,7 @@ class Authentication:
         if outcome is not None:
             self._connections.close(connection)
             return
+
         session = self._machine.leases.session(connection.caller.session)
         assert session is not None, "a session is alive when the command that adds its identity has succeeded"
         connection.caller.identities = session.identities

@@ -133,24 +133,32 @@ class _Selection:
         return self._scope is HistoryScope.SUBTREE or "/" not in path[len(self._below) :]
 
     def take(self, segment: Segment, index: int) -> RecordedChange:
+        """Decode one change, and count that work towards the page's limit."""
         self._work += _WORK_PER_CHANGE
         return segment.change(index)
 
     def may_see(self, change: RecordedChange, *, shows_data: bool = True) -> bool:
         """Return whether the client could read the znode, and list its ancestors from the root of the request down, at
-        the time of the change, and whether it still can. A deleted znode keeps its last ACL."""
+        the time of the change, and whether it still can. A deleted znode keeps its last ACL.
+
+        Also counts the work towards the page's limit, and sets `has_met_dropped_acl`.
+        """
         if (shows_data and self._is_locked_out) or not self._caller.reaches(self._machine.znodes, change.path):
             return False
+
         acls = [change.acl, *(acl for length, acl in change.ancestor_acls if length >= len(self._root))]
         acls += self._later_acls(change)
         if shows_data:
             acls += self._last_acls_above_root(change)
         self._work += change.path.count("/") + sum(map(len, acls))
+
         refusing = [acl for acl in acls if not permits(acl, READ, self._caller.identities)]
         self.has_met_dropped_acl |= bool(refusing) and all(acl == DROPPED_ACL for acl in refusing)
         return not refusing
 
     def _later_acls(self, change: RecordedChange) -> Iterator[Acl]:
+        """Yield the current ACLs, and the last ACLs of deleted znodes, from the changed znode up to the request's
+        root."""
         path = change.path
         while True:
             if (znode := self._machine.znodes.get(path)) is not None:
@@ -243,6 +251,10 @@ class ChangesHandler:
         return self._reply(xid, request.path, files, partial(self._page_of_changes, caller, request))
 
     def _page_of_changes(self, caller: Caller, request: ReadChangesRequest, segments: Iterable[Segment]) -> bytes:
+        """Encode the next page for a watch. If the client has caught up, set the watch that it asked for.
+
+        Raises `RequestRefused` if the history no longer has changes that the client may have missed.
+        """
         machine = self._machine
         start = self._history.start
         scope = HistoryScope.SUBTREE if request.is_recursive else HistoryScope.CHILDREN
@@ -250,6 +262,7 @@ class ChangesHandler:
         policies = machine.indexes.policies
         is_partial = policies is not None and policies.has_writes_outside_log(request.path)
         page = ChangesPage(changes=[], after=machine.applied_index, skip=0, has_more=False, is_partial=is_partial)
+
         if request.after >= machine.applied_index:  # the client may come from a member that is ahead
             page.after = request.after
             page.skip = request.skip
@@ -261,12 +274,14 @@ class ChangesHandler:
         elif self._is_unchanged(caller, request):
             page.is_partial = True  # a new ACL leaves no zxid in the tree
         elif self._history.is_being_copied:
+            # The missing changes may still arrive from another member, so the client asks again.
             page.after = request.after
             page.skip = request.skip
             page.has_more = True
         else:
             text = f"this server has only the changes after zxid {start.complete_after}, not after {request.after}"
             raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
+
         if request.watch and not page.has_more:
             self._watches.add_resuming(caller.connection, request.path, is_recursive=request.is_recursive)
         return page.encode()
@@ -285,6 +300,7 @@ class ChangesHandler:
         if request.path not in znodes:
             ancestor = _nearest_znode(self._machine, request.path)
             return ancestor.pzxid <= request.after and _may_read(caller, ancestor)
+
         for path in paths:  # the list grows during the loop
             znode = znodes[path]
             if max(znode.mzxid, znode.pzxid) > request.after or not _may_read(caller, znode):
@@ -311,6 +327,7 @@ class ChangesHandler:
     def _page_of_history(
         self, caller: Caller, request: ReadHistoryRequest, before: Position, segments: Iterable[Segment]
     ) -> bytes:
+        """Encode one page of the changes before `before`, newest first."""
         start = self._history.start
         start_ms = self._history.start_ms
         selection = _Selection(self._machine, caller, request.path, HistoryScope(request.scope))
@@ -324,12 +341,14 @@ class ChangesHandler:
             reaches_ms=start_ms,
             is_filtered=False,
         )
+
         reached = _add_history(page, selection, caller, request, segments)
         if reached is not None and reached > Position(request.since_zxid):
             page.before, page.skip = reached
             if reached > start:
                 page.has_more = True
             elif reached < start or not _Period.of(request).begins_after(start_ms):
+                # The request goes back further than this member's history.
                 page.has_more = self._history.is_being_copied
                 page.has_gap = not page.has_more
         return page.encode()
@@ -344,14 +363,19 @@ def _add_changes(
         if segment.end <= position:
             continue
         for index in selection.indexes(segment, position, segment.end):
+            # A full page ends only after it has advanced the position, so that the client makes progress.
             if selection.is_full and (reached := segment.position_before(index)) > (request.after, request.skip):
                 return reached
             change = selection.take(segment, index)
             if not request.is_recursive and change.path != request.path and change.type not in _CHANGES_OF_CHILDREN:
                 continue
+
             is_deletion = change.type == EventType.DELETED
             is_shown = change.type != EventType.NONE and selection.may_see(change, shows_data=not is_deletion)
             data = None if is_deletion or not is_shown else change.data
+
+            # An int replaces a value that the history has dropped. The client first gets the changes before it, and its
+            # next request fails.
             if isinstance(data, int) or selection.has_met_dropped_acl:
                 if page.changes:
                     return segment.position_before(index)
@@ -360,9 +384,11 @@ def _add_changes(
             if not is_shown:
                 page.is_partial = True
                 continue
+
             selection.size += len(change.path.encode()) + len(data or b"")
             stat = change.znode().stat
             page.changes.append(ChangeRecord(change.zxid, change.time_ms, change.type, change.path, data, stat))
+
         position = segment.end
         if selection.is_full:
             break
@@ -392,6 +418,7 @@ def _add_history(
                 page.changes.append(_build_record(change, selection, caller, request.max_data_bytes))
             else:
                 page.is_filtered = True
+
         position = segment.start
         if period.begins_after(segment.start_ms):
             return None
@@ -401,6 +428,8 @@ def _add_history(
 
 
 def _build_record(change: RecordedChange, selection: _Selection, caller: Caller, max_data_bytes: int) -> HistoryRecord:
+    """Convert a change into its wire record, and add the record's size to `selection.size`."""
+
     def truncate_version(znode: ZnodeVersion) -> list[ZnodeVersion]:
         data = znode.data if znode.data is None or max_data_bytes < 0 else znode.data[:max_data_bytes]
         selection.size += len(data or b"")

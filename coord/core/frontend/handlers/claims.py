@@ -44,11 +44,15 @@ def _watch_and_reply(
     """Set the watch at the moment when the claim is applied, so that it misses no change, and return the reply."""
     if type(outcome) is Code:
         return reply_encoding.error(xid, zxid, outcome)
+
+    # An empty path means that the claim got no item.
     claimed = outcome if isinstance(outcome, Claimed) else Claimed("", 0, None, "")
     connection = connections.table.get(caller.connection)
     if connection is None or Pause.OUTPUT_FULL in connection.pauses:
         # Pipelined claims of a few bytes could ask for gigabytes. The client reads the item when its output has room.
         claimed = Claimed(claimed.path, claimed.attempt, None, "")
+
+    # A holder watches its claim. A waiting consumer that got no item watches the queue.
     is_watched = connection is not None and (bool(claimed.path) or request.waits)
     if is_watched:
         add = connections.watches.add_data if claimed.path else connections.watches.add_consumer
@@ -58,5 +62,6 @@ def _watch_and_reply(
             is_watched = False
     if is_watched and not claimed.path:
         wakeups.on_refused(request.path)
+
     response = ClaimResponse(claimed.path, claimed.attempt, claimed.data, claimed.error, is_watched)
     return reply_encoding.ok(xid, zxid, response.encode())

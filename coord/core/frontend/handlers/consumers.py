@@ -27,7 +27,7 @@ MAX_WOKEN: Final[Annotated[int, Limit(smallest=1)]] = 256
 
 
 class _Check(NamedTuple):
-    """The next look at a queue whose consumers were woken."""
+    """The next check of a queue whose consumers were woken."""
 
     deadline: float
     consumers: int
@@ -54,7 +54,7 @@ class ConsumerWakeups:
         return self._has_more_delays or bool(self._checks)
 
     def next_deadline(self) -> float:
-        return self._clock.now if self._has_more_delays else self._next_check()
+        return self._clock.now if self._has_more_delays else self._next_check_at()
 
     def on_applied(self) -> None:
         """Wake a consumer for each item that the latest entry batch has made due."""
@@ -70,7 +70,7 @@ class ConsumerWakeups:
         if self._has_more_delays:
             self._wake_for_delays()
         for _ in range(MAX_WOKEN):
-            if self._next_check() > self._clock.now:
+            if self._next_check_at() > self._clock.now:
                 return
             directory, check = self._checks.popitem(last=False)
             if check.skips:
@@ -79,16 +79,17 @@ class ConsumerWakeups:
                 self._wake(directory, check.consumers)
 
     def on_refused(self, directory: str) -> None:
-        """Check a directory soon in which a claim has got no item. Its due items may be left to other consumers now,
-        and nothing reports when that ends."""
+        """Schedule a check of a directory in which a claim got no item. Its due items may be reserved for other
+        consumers, and no event reports when that ends."""
         items = self._machine.indexes.queues.directories.get(directory)
         if items is not None and items.has_due(self._machine.clock_ms):
             self._checks.setdefault(directory, _Check(self._clock.now + CLAIM_TIMEOUT, 1))
 
-    def _next_check(self) -> float:
+    def _next_check_at(self) -> float:
         return next(iter(self._checks.values())).deadline if self._checks else inf
 
     def _wake_for_delays(self) -> None:
+        """Wake a consumer for each item whose delay has ended, for up to `MAX_WOKEN` items per call."""
         ended = list(self._machine.indexes.queues.ended_delays(self._last_delay, MAX_WOKEN))
         self._has_more_delays = len(ended) == MAX_WOKEN
         if ended:
@@ -97,11 +98,13 @@ class ConsumerWakeups:
                 self._wake(directory, count)
 
     def _wake(self, directory: str, count: int) -> None:
+        """Wake up to `count` consumers if the queue has a due item, and schedule a check that wakes twice as many."""
         machine = self._machine
         items = machine.indexes.queues.directories.get(directory)
         if self._watches.has_consumers(directory) and items is not None and items.has_due(machine.clock_ms):
             count = min(count, MAX_WOKEN)
             self._watches.wake_consumers(directory, count, machine.applied_index, machine.znodes[directory].acl)
+
             if directory in self._checks and self._checks[directory].skips:
                 del self._checks[directory]  # a new item must not wait for the long pause
             skips = SKIPPED_CHECKS if count == MAX_WOKEN and not self._watches.has_consumers(directory) else 0

@@ -106,10 +106,14 @@ class ControlRequests:
             self._output.enqueue(connection, reply_encoding.ok(xid, self._machine.applied_index))
 
     def _find_watched(self, connection: Connection, path: str) -> Znode | None:
-        """Return the znode that a client's watch is compared with."""
+        """Return the znode that a client's watch is compared with.
+
+        In a subtree with a backend, this may also close a gate, so that no event reveals a change before it is stable.
+        """
         route = self._router.route(path) if self._router.has_mounts else None
         if route is None:
             return self._machine.znodes.get(path)
+
         gates = self._output.gates
         gates.close(connection, gates.barrier.gate_for_znode(path))
         znode = self._mounted.views[route.backend].find(path)
@@ -123,6 +127,7 @@ class ControlRequests:
         if connection.phase is not OPEN:  # the log does not know the placeholder session of a read-only client
             self._replies.end(connection, xid, reply_encoding.ok)
             return
+
         assert Pause.ENDING not in connection.pauses, "a connection that is ending serves no further request"
         connection.pause(Pause.ENDING)
         slot = Slot(connection, xid, self._clock.now)
@@ -141,8 +146,8 @@ class ControlRequests:
         elif connection.phase is OPEN:
             # The session has lived until now. No keep-alive can confirm that any more, so the output that waits for
             # one, such as the reply to a ping just before this request, is released here.
-            connection.liveness.covered_at = self._clock.now
-            self._output.release(connection)
+            connection.liveness.confirmed_request_at = self._clock.now
+            self._output.release_held(connection)
             # Otherwise `Connections.close_departed` would close the connection while a reply may still wait.
             self._connections.by_session.pop(connection.caller.session, None)
             gates.close(connection, gates.barrier.gate_for_write(zxid))  # the command has deleted ephemeral znodes

@@ -34,6 +34,7 @@ def list_items(machine: Machine, caller: Caller, request: ListItemsRequest) -> L
     directory = machine.indexes.queues.directories.get(path)
     if request.state not in list(ListedState):
         raise MarshallingError(path, f"unknown state of items {request.state}")
+
     due, delayed, held, first_due_ms = ItemCounts(0, 0, 0, None) if directory is None else directory.counts(clock_ms)
     longest_due_ms = 0 if first_due_ms is None else clock_ms - first_due_ms
     page = ListItemsResponse(due, delayed, held, machine.znodes[path].child_count, longest_due_ms, [], after, False)
@@ -77,6 +78,7 @@ class _ItemReader:
         if not self._may_read(item):
             info.is_hidden = True
             return info
+
         info.attempts = item.attempts
         info.age_ms = max(0, time_ms - item.ctime_ms)
         info.delay_ms = max(0, item.due_ms - self._machine.clock_ms)
@@ -84,6 +86,7 @@ class _ItemReader:
         info.data_length = len(item.data or b"")
         if (error := znodes.get(f"{path}/{ERROR}")) is not None:
             info.error = self._read_text(error, info)
+
         # Only an error can be older than the claim. Clients may have added any number of other children.
         for child_path in islice(item.children or (), 2):
             child = znodes[child_path]

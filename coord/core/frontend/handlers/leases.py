@@ -80,18 +80,18 @@ class LeaseWrites:
 
     def _revoke(self, caller: Caller, frame: bytes) -> Proposal:
         request = LeaseRevokeRequest.decode(frame, BODY)
-        self._check(request.secret, request.lease_id)
+        self._check_secret(request.secret, request.lease_id)
         return bodies.LeaseRevoke(request.lease_id), 1
 
     def _create(self, caller: Caller, frame: bytes) -> Proposal:
         request = CreateWithLeaseRequest.decode(frame, BODY)
-        self._check(request.secret, request.lease_id)
+        self._check_secret(request.secret, request.lease_id)
         mode = request.flags if request.flags < CreateMode.CONTAINER else commands.NO_SUCH_MODE
         return create_in_mode(caller, request, mode, request.lease_id)
 
     def _end(self, caller: Caller, frame: bytes) -> Proposal:
         return bodies.EndLease(EndLeaseRequest.decode(frame, BODY).lease_id), 1
 
-    def _check(self, secret: bytes | None, lease: int) -> None:
+    def _check_secret(self, secret: bytes | None, lease: int) -> None:
         if self.proven_id(secret, lease) == _NO_LEASE_ID:
             raise RequestRefused(Code.NO_LEASE)

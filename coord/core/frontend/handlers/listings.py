@@ -86,17 +86,19 @@ class Listing:
         state = znode.pzxid, znode.creates, znode.child_count
         if state == self.state:
             return True
+
         self.state = None
         self._encoded = b""
         if self._paths is None:  # the paths are copied once per pass: a copy in each step would take quadratic time
             self._paths = state, list(znode.children or ())
-        copied, paths = self._paths
+        state_at_copy, paths = self._paths
         if not _update_chunks(self.chunks, self.path, paths, CHUNK, limit):
             return False
-        self.state = copied
+
+        self.state = state_at_copy
         self._paths = None
         self.passes += 1
-        return copied == state
+        return state_at_copy == state
 
 
 class Listings:
@@ -123,8 +125,10 @@ class Listings:
         `first_pass` is the value of `Listing.passes` when the request began.
         """
         is_complete = listing.catch_up(znode, MAX_ENCODED * (1 + listing.passes - first_pass))
-        _, before = self._cached.pop(listing.path, (None, 0))
-        self._cached_bytes -= before
+
+        # Move the listing to the end of the LRU cache, and evict listings above the memory limit.
+        _, old_size = self._cached.pop(listing.path, (None, 0))
+        self._cached_bytes -= old_size
         if is_complete:  # an incomplete listing is kept in memory only by its requests
             size = listing.size
             self._cached[listing.path] = listing, size
@@ -175,34 +179,37 @@ def _update_chunks(chunks: list[_Chunk], parent: str, paths: list[str], chunk_si
     >>> update(limit=9)
     (True, ['/a/c', '/d/x/f'])
     """
-    number = position = encoded = 0
-    while number < len(chunks):
-        known = chunks[number].paths
-        end = position + len(known)
-        if end > len(paths) or paths[position] is not known[0] or paths[end - 1] is not known[-1]:
-            if encoded >= limit:
+    # Encode the chunks that have lost children again, and drop the empty ones.
+    chunk_index = position = encoded_count = 0
+    while chunk_index < len(chunks):
+        chunk_paths = chunks[chunk_index].paths
+        end = position + len(chunk_paths)
+        if end > len(paths) or paths[position] is not chunk_paths[0] or paths[end - 1] is not chunk_paths[-1]:
+            if encoded_count >= limit:
                 return False
-            encoded += len(known)
+            encoded_count += len(chunk_paths)
             end = position
-            for path in known:  # the remaining children are still adjacent in `paths`
+            for path in chunk_paths:  # the remaining children are still adjacent in `paths`
                 if end < len(paths) and paths[end] is path:
                     end += 1
             if end == position:
-                del chunks[number]
+                del chunks[chunk_index]
                 continue
-            chunks[number] = _chunk(parent, paths[position:end])
-        number += 1
+            chunks[chunk_index] = _build_chunk(parent, paths[position:end])
+        chunk_index += 1
         position = end
+
+    # Append the new children. A partly filled last chunk is rebuilt together with them.
     if chunks and position < len(paths) and len(chunks[-1].paths) < chunk_size:
         position -= len(chunks.pop().paths)
-    while position < len(paths) and encoded < limit:
-        chunks.append(_chunk(parent, paths[position : position + chunk_size]))
+    while position < len(paths) and encoded_count < limit:
+        chunks.append(_build_chunk(parent, paths[position : position + chunk_size]))
         position += chunk_size
-        encoded += chunk_size
+        encoded_count += chunk_size
     return position >= len(paths)
 
 
-def _chunk(path: str, children: Sequence[str]) -> _Chunk:
+def _build_chunk(path: str, children: Sequence[str]) -> _Chunk:
     names = encode_texts(_names(path, children))
     return _Chunk(tuple(children), names, 2 * len(names) + _PATH_BYTES * len(children) + sum(map(getsizeof, children)))
 

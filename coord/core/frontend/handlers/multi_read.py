@@ -28,7 +28,7 @@ MAX_MULTI_READ_ACLS: Final = 200
 """Number of different ACLs that one multiRead checks. The slowest check, of eight IPv6 networks, takes 0.1 ms."""
 
 _COMPUTED_BYTES: Final = 400
-"""Length of data as which the computation of a backend's znode counts. It takes four times as long as a plain read."""
+"""Bytes that are charged for computing one znode of a backend, which takes four times as long as a plain read."""
 
 _RESULT_BYTES: Final = 81
 """Length of the result of a getData without the data. These bytes of each read do not count for the length limit of the
@@ -59,6 +59,8 @@ class MultiRead:
         reads = [(opcode, read.path or ROOT) for opcode, read in requests]  # type: ignore[attr-defined]
         if len(reads) > MAX_MULTI_READS:
             raise _refusal("too many reads", f"MAX_MULTI_READS = {MAX_MULTI_READS}")
+
+        # Start below zero, because the fixed part of each result does not count towards the limit.
         self._reply_bytes = -_RESULT_BYTES * len(reads)
         results: dict[tuple[OpCode, str], bytes] = {}
         for read, times in Counter(reads).items():

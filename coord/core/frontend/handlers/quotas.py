@@ -22,19 +22,22 @@ MAX_PAGE_QUOTAS: Final[Annotated[int, Limit(smallest=1)]] = 200
 def read_quotas(machine: Machine, caller: Caller, xid: int, frame: bytes) -> bytes:
     """Return the reply to readQuotas."""
     request = ReadQuotasRequest.decode(frame, BODY)
-    page = _page(machine, caller, request.path or "/", max(0, request.skip))
+    page = _build_page(machine, caller, request.path or "/", max(0, request.skip))
     return reply_encoding.ok(xid, machine.applied_index, page.encode())
 
 
-def _page(machine: Machine, caller: Caller, path: str, skip: int) -> ReadQuotasResponse:
+def _build_page(machine: Machine, caller: Caller, path: str, skip: int) -> ReadQuotasResponse:
+    """Return one page of the quotas above, at and below `path` that the client may see."""
     quotas = machine.indexes.quotas
     viewer = Viewer.of(caller, machine.znodes)
 
     if quotas is None:
         return ReadQuotasResponse([], 0, is_filtered=False)
+
     above = quotas.containing(path)
     prefix = path.removesuffix("/") + "/"
     subtrees = sorted({*above, *(subtree for subtree in quotas.limits if subtree.startswith(prefix))})
+
     records: list[QuotaRecord] = []
     is_filtered = False
     for position, subtree in enumerate(subtrees[skip:], skip):

@@ -165,6 +165,7 @@ class ReadHandler:
         return sum(self._weigh_znode(size, path) for path in operation.paths(frame))
 
     def _weigh_znode(self, size: ReplySize, path: str) -> int:
+        """Estimate how many bytes one znode adds to a reply of the given kind."""
         if (znode := self._view.find(path)) is None:
             return 0
         if size is ReplySize.DATA:
@@ -207,6 +208,7 @@ class ReadHandler:
             request = GetDataRequest.decode(frame, BODY)
             path = request.path
             watch = request.watch
+
         znode = self._machine.znodes.get(path or "/") if self._is_tree else self._view.find(path or "/")
         zxid = self._machine.applied_index
         if znode is None:
@@ -215,9 +217,10 @@ class ReadHandler:
             return reply_encoding.error(xid, zxid, Code.NO_AUTH)
         if watch:
             self._watches.add_data(caller.connection, path)
+
         body = znode.body
         if body is None:
-            return self._maybe_long(caller, path, reply_encoding.ok(xid, zxid, znode.get_data_body()))
+            return self._report_if_long(caller, path, reply_encoding.ok(xid, zxid, znode.get_data_body()))
         return pack_head(HEAD_BYTES + len(body), xid, zxid, 0) + body
 
     def _exists(self, caller: Caller, xid: int, frame: bytes) -> bytes:
@@ -270,7 +273,7 @@ class ReadHandler:
         if watch:
             self._watches.add_child(caller.connection, path)
         reply = reply_encoding.ok(xid, self._machine.applied_index, names, znode.stat_bytes() if has_stat else b"")
-        return self._maybe_long(caller, path, reply)
+        return self._report_if_long(caller, path, reply)
 
     def _list_page(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = ChildrenPageRequest.decode(frame, BODY)
@@ -281,6 +284,7 @@ class ReadHandler:
         return self._ok(xid, self._view.list_page(Page(self._machine, caller), path, found, request.before))
 
     def _read_children(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
+        """Return one page of children in name order, with pauses while the sorted index is being built."""
         request = ReadChildrenRequest.decode(frame, BODY)
         tree = self._machine.tree
         path = request.path or "/"
@@ -310,28 +314,29 @@ class ReadHandler:
         return self._ok(xid, GetAllChildrenNumberResponse(self._view.descendants(path)))
 
     def _get_ephemerals(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
+        """List the session's ephemeral znodes whose paths have the requested prefix, in steps."""
         prefix = GetEphemeralsRequest.decode(frame, BODY).prefix_path
         session = self._machine.leases.session(caller.session)
         paths = list(session.znodes) if session is not None else []
-        found: list[bytes] = []
-        number = size = 0
+
+        chunks: list[bytes] = []
+        count = size = 0
         for start in range(0, len(paths), MAX_COMPARED):
             if start:
                 yield None
-            some = [path for path in paths[start : start + MAX_COMPARED] if path.startswith(prefix)]
-            found.append(encode_texts(some))
-            number += len(some)
-            size += len(found[-1])
+            matching = [path for path in paths[start : start + MAX_COMPARED] if path.startswith(prefix)]
+            chunks.append(encode_texts(matching))
+            count += len(matching)
+            size += len(chunks[-1])
             if size > self._max_reply:
                 limit = f"limits.max_frame_bytes = {self._max_reply}"
                 raise LimitExceeded("a getEphemerals whose reply is too large", limit)
-        return reply_encoding.ok(xid, self._machine.applied_index, LENGTH.pack(number), b"".join(found))
+        return reply_encoding.ok(xid, self._machine.applied_index, LENGTH.pack(count), b"".join(chunks))
 
     def _multi_read(self, caller: Caller, xid: int, frame: bytes) -> bytes:
-        body = MultiRead(self._view, caller, partial(caller.reaches, self._machine.znodes), self._max_reply).answer(
-            frame
-        )
-        return self._maybe_long(caller, "/", reply_encoding.ok(xid, self._machine.applied_index, body))
+        reaches = partial(caller.reaches, self._machine.znodes)
+        body = MultiRead(self._view, caller, reaches, self._max_reply).answer(frame)
+        return self._report_if_long(caller, "/", reply_encoding.ok(xid, self._machine.applied_index, body))
 
     def _look_up(self, caller: Caller, path: str, perms: int) -> Znode | Code:
         """Return the znode, or an error code."""
@@ -355,6 +360,7 @@ class ReadHandler:
         lock_znode = self._machine.znodes[contender.lock]
         if not (permits(znode.acl, READ, caller.identities) and permits(lock_znode.acl, READ, caller.identities)):
             return self._error(xid, Code.NO_AUTH)
+
         is_holder = contenders.is_holder(contender)
         if watch:
             self._watches.add_data(caller.connection, contender.path)
@@ -397,12 +403,14 @@ class ReadHandler:
         kinds = [request.data, request.exist, request.child]
         if isinstance(request, SetWatches2):
             kinds += [request.persistent, request.persistent_recursive]
+
         for kind, paths in enumerate(kinds):
             for start in range(0, len(paths), _WATCHES_IN_STEP):
-                step: list[Sequence[str]] = [()] * len(kinds)
-                some = paths[start : start + _WATCHES_IN_STEP]
-                step[kind] = [path for path in some if caller.reaches(self._machine.znodes, path)]
-                missed = self._watches.set_watches(caller.connection, request.relative_zxid, find, *step)
+                # `set_watches` takes one list of paths per kind of watch. Each step fills only one of them.
+                paths_by_kind: list[Sequence[str]] = [()] * len(kinds)
+                batch = paths[start : start + _WATCHES_IN_STEP]
+                paths_by_kind[kind] = [path for path in batch if caller.reaches(self._machine.znodes, path)]
+                missed = self._watches.set_watches(caller.connection, request.relative_zxid, find, *paths_by_kind)
                 yield b"".join(
                     reply_encoding.notification(_NO_ZXID, event_type, path)
                     for event_type, path in missed
@@ -422,19 +430,18 @@ class ReadHandler:
 
     def _remove_watches(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = RemoveWatchesRequest.decode(frame, BODY)
-        had_one = self._watches.remove(caller.connection, request.path, _watcher_type(request))
-        return self._done(xid) if had_one else self._error(xid, Code.NO_WATCHER)
+        was_removed = self._watches.remove(caller.connection, request.path, _watcher_type(request))
+        return self._done(xid) if was_removed else self._error(xid, Code.NO_WATCHER)
 
     def _check_watches(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = CheckWatchesRequest.decode(frame, BODY)
-        is_there = self._watches.contains(caller.connection, request.path, _watcher_type(request))
-        return self._done(xid) if is_there else self._error(xid, Code.NO_WATCHER)
+        has_watch = self._watches.contains(caller.connection, request.path, _watcher_type(request))
+        return self._done(xid) if has_watch else self._error(xid, Code.NO_WATCHER)
 
     # The client
 
     def _who_am_i(self, caller: Caller, xid: int, frame: bytes) -> bytes:
-        """Return the client's identities. Of a digest only the user name is shown, which is the part before the
-        colon."""
+        """Return the client's identities. A digest identity shows only the user name, without the password hash."""
         return self._ok(
             xid,
             WhoAmIResponse(
@@ -462,7 +469,7 @@ class ReadHandler:
         page = Page(self._machine, caller)
         return self._ok(xid, page.leases(request.kind, request.after, with_znodes=not request.omits_znodes))
 
-    def _maybe_long(self, caller: Caller, path: str, reply: bytes) -> bytes:
+    def _report_if_long(self, caller: Caller, path: str, reply: bytes) -> bytes:
         """Return the reply, and report it if it is longer than clients accept by default. A client that does not accept
         such a reply disconnects, and then asks again, endlessly."""
         if len(reply) - LENGTH.size > self._max_reply:

@@ -129,6 +129,7 @@ def _create(caller: Caller, frame: bytes) -> Proposal:
     path, data, rest = _path_and_data(frame)
     if path and (plain_mode := _PLAIN_MODES.get(frame[rest:])) is not None:
         return bodies.Create(path, data, None, plain_mode), 1
+
     request = CreateRequest.decode(frame, BODY)
     mode = request.flags
     if mode >= CreateMode.CONTAINER:
@@ -202,6 +203,8 @@ def _erase_history(caller: Caller, frame: bytes) -> Proposal:
 def _multi(rules: MultiRules, caller: Caller, frame: bytes) -> Proposal:
     """Return the body of a multi."""
     operations: list[bytes] = []
+
+    # The generator yields running totals, so the largest is the final count.
     count = max(_add_operations(rules, caller, frame, operations), default=1)
     return bodies.Multi(operations), count
 
@@ -264,7 +267,7 @@ def _settle(caller: Caller, request: SettleRequest) -> Proposal:
 
 
 def weigh_path(path: str) -> int:
-    """Return the number of operations that work on each ancestor of `path` counts as."""
+    """Return the cost, in operations, of a request that visits every ancestor of `path`."""
     return 1 + path.count("/") * (_ANCESTOR_BYTES + len(path)) // _BYTES_PER_OPERATION
 
 

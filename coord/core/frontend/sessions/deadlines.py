@@ -51,7 +51,7 @@ class ClientDeadlines:
         on_event: Callable[[ClientEvent], None],
     ) -> None:
         self._tick = config.timing.tick
-        self._election = ELECTION_TIMEOUTS * config.raft.election_timeout
+        self._election_wait = ELECTION_TIMEOUTS * config.raft.election_timeout
         self._outage_delay = OUTAGE_ELECTION_TIMEOUTS * config.raft.election_timeout
         self._clock = clock
         self._connections = connections
@@ -79,9 +79,11 @@ class ClientDeadlines:
         may wait until that mode begins.
         """
         timeout = connection.liveness.timeout_ms / 1000
-        wait = max(timeout / 6, min(self._election, timeout / 3))
+
+        # Wait long enough for an election, but between a sixth and a third of the session timeout.
+        wait = max(timeout / 6, min(self._election_wait, timeout / 3))
         if awaits_read_only:
-            wait = max(wait, self._election + self._outage_delay)
+            wait = max(wait, self._election_wait + self._outage_delay)
         deadline = self._connections.attaching[connection.id] = self._clock.now + wait
         self._check_handshakes_at = min(self._check_handshakes_at, deadline, self.outage_at)
 
@@ -92,7 +94,11 @@ class ClientDeadlines:
     def next_deadline(self) -> float:
         """Return the time at which `close_overdue` may have work."""
         deadline = min(self._check_handshakes_at, self._check_sessions_at)
-        return min(deadline, self._blocked_since + self._election) if self._connections.without_handshake else deadline
+        return (
+            min(deadline, self._blocked_since + self._election_wait)
+            if self._connections.without_handshake
+            else deadline
+        )
 
     def close_overdue(self, *, may_serve: bool) -> None:
         """Close the connections that have waited too long. The frontend calls this in each turn.
@@ -102,14 +108,15 @@ class ClientDeadlines:
         now = self._clock.now
         if may_serve:
             self._blocked_since = inf
-        elif now < self._blocked_since + self._election:
+        elif now < self._blocked_since + self._election_wait:
             self._blocked_since = min(self._blocked_since, now)
         else:  # the handshakes of these clients are not decoded, so their timeouts are unknown
             self._close(list(self._connections.without_handshake.values()))
+
         if now >= self._check_handshakes_at:
-            self._close(self._find_overdue_handshakes())
+            self._close(self._scan_handshakes())
         if now >= self._check_sessions_at:
-            self._close(self._find_overdue_sessions())
+            self._close(self._scan_sessions())
 
     def _close(self, overdue: list[Connection]) -> None:
         for connection in overdue:
@@ -117,7 +124,8 @@ class ClientDeadlines:
         if overdue:
             self._on_event(ClientsDisconnected(len(overdue), self._connections.has_leader))
 
-    def _find_overdue_handshakes(self) -> list[Connection]:
+    def _scan_handshakes(self) -> list[Connection]:
+        """Return the connections whose handshakes are overdue, and schedule the next scan."""
         now = self._clock.now
         overdue = []
         earliest = inf
@@ -128,6 +136,8 @@ class ClientDeadlines:
                 overdue.append(self._connections.table[connection_id])
             else:
                 earliest = min(earliest, deadline)
+
+        # If only slow disks delay the log, no other server would be faster. Allow the full session timeout.
         if overdue and self._waits_for_disks():
             earliest = now
             overdue = [
@@ -135,16 +145,20 @@ class ClientDeadlines:
                 for connection in overdue
                 if now >= connection.opened_at + connection.liveness.timeout_ms / 1000
             ]
+
         self._check_handshakes_at = max(earliest, now + self._tick)
         return overdue
 
-    def _find_overdue_sessions(self) -> list[Connection]:
-        """Return the overdue connections with a session. While a leader is known, a silent client is not overdue: it
-        keeps its connection until its session expires."""
+    def _scan_sessions(self) -> list[Connection]:
+        """Return the overdue connections that have a session, and schedule the next scan.
+
+        While a leader is known, a silent client is not overdue: it keeps its connection until its session expires.
+        """
         now = self._clock.now
         connections = self._connections
         overdue = []
         earliest = inf
+
         # The reply to a closeSession may still wait behind a gate when the session is gone.
         ending = [connection for connection in self._gates.closed if Pause.ENDING in connection.pauses]
         for connection in dict.fromkeys([*connections.by_session.values(), *ending]):
@@ -154,18 +168,25 @@ class ClientDeadlines:
                 overdue.append(connection)
             else:
                 earliest = min(earliest, deadline)
+
         self._check_sessions_at = max(earliest, now + self._tick)  # at most one scan of all connections per tick
         return overdue
 
     def _compute_deadline(self, connection: Connection, waiting_since: float) -> float:
         """Return the time at which a client with a session is disconnected, unless the log confirms a message."""
         liveness = connection.liveness
-        covered_at = liveness.covered_at
+        confirmed_request_at = liveness.confirmed_request_at
         timeout = liveness.timeout_ms / 1000
-        usual = max(covered_at + timeout * 2 / 3, max(waiting_since, covered_at) + self._election)
-        in_outage = max(covered_at + liveness.reply_window, self.outage_at)
+
+        # Two thirds of the session timeout, but at least long enough for an election.
+        usual = max(
+            confirmed_request_at + timeout * 2 / 3, max(waiting_since, confirmed_request_at) + self._election_wait
+        )
+
+        # In an outage, waiting is useless once the client may get no more replies.
+        in_outage = max(confirmed_request_at + liveness.reply_window, self.outage_at)
         # kazoo does not give up while it sends requests, and must not believe in a session that has expired.
-        before_expiry = covered_at + timeout - self._tick
+        before_expiry = confirmed_request_at + timeout - self._tick
         return min(usual, in_outage, before_expiry)
 
 
@@ -174,6 +195,6 @@ def _waiting_since(connection: Connection) -> float:
     liveness = connection.liveness
     pending = connection.queue.pending
     if Pause.ENDING in connection.pauses and not pending:
-        return liveness.touched_at
-    since = liveness.unconfirmed_since if liveness.touched_at > liveness.covered_at else inf
+        return liveness.last_request_at
+    since = liveness.unconfirmed_since if liveness.last_request_at > liveness.confirmed_request_at else inf
     return min(since, pending[0].received_at) if pending else since

@@ -5,8 +5,8 @@ that accepts read-only mode (`coord.core.frontend.sessions.read_only`). `coord.c
 the wait.
 
 A status-only connection has no session, so its handshake is answered at once in every state of the server. Tools use it
-to diagnose an outage, and clients to find a near server. No session limits its life, so it is closed like a connection
-that has sent no handshake.
+to diagnose an outage, and clients to find a nearby server. No session limits its life, so it is closed like a
+connection that has sent no handshake.
 """
 
 from functools import partial
@@ -46,7 +46,7 @@ of containers, and ids with the first byte 0xff for znodes with a TTL.
 
 
 class Handshakes:
-    """Leads each connection from `Phase.HANDSHAKE` to `Phase.OPEN` or `Phase.READ_ONLY`."""
+    """Takes each connection from `Phase.HANDSHAKE` to `Phase.OPEN` or `Phase.READ_ONLY`."""
 
     def __init__(
         self,
@@ -92,7 +92,10 @@ class Handshakes:
             self._connections.close(next(iter(waiting.values())))
 
     def decode(self, connection: Connection, first_frame: bytes) -> ConnectRequest | None:
-        """Decode the handshake of a new client. Return None, and close the connection, if the handshake is invalid."""
+        """Decode a new client's handshake, negotiate its session timeout, and move it to `Phase.ATTACHING`.
+
+        Returns None, and closes the connection, if the handshake is invalid.
+        """
         assert connection.phase is Phase.HANDSHAKE, "a connection has one handshake"
         try:
             request, end = ConnectRequest.decode_from(first_frame, 0)
@@ -101,6 +104,7 @@ class Handshakes:
         except MarshallingError:
             self._connections.close(connection)
             return None
+
         caller = connection.caller
         caller.is_status_only = request.protocol_version == STATUS_ONLY_VERSION
         caller.has_extensions = caller.is_status_only or request.protocol_version == EXTENSIONS_VERSION
@@ -109,6 +113,7 @@ class Handshakes:
         connection.phase = Phase.ATTACHING
         connection.pause(Pause.ATTACHING)
         connection.knows_read_only = request.read_only is not None
+
         timing = self._config.timing
         timeout = min(max(request.timeout_ms / 1000, timing.min_session), timing.max_session)
         connection.liveness.timeout_ms = round(timeout * 1000)
@@ -152,7 +157,10 @@ class Handshakes:
 
     def accept_read_only(self, connection: Connection) -> None:
         """Answer a handshake with a placeholder session. Such a session owns nothing, so no reply can make the client
-        believe in a lock that it has lost."""
+        believe in a lock that it has lost.
+
+        A client whose certificate is not admitted is disconnected instead, unless it only asks for the status.
+        """
         assert connection.phase is Phase.ATTACHING, "a connection gets a session only after its handshake is decoded"
         caller = connection.caller
         assert caller.is_status_only or not self._connections.has_leader, "with a leader, clients get real sessions"
@@ -160,13 +168,14 @@ class Handshakes:
         if identity is None and not caller.is_status_only:
             self._connections.close(connection)  # without a reason: this server may not know the newest certificate
             return
+
         connection.phase = Phase.READ_ONLY
         caller.session = READ_ONLY_SESSIONS + connection.id
         caller.identities = (("ip", caller.address),)
         if identity is not None and identity != NO_IDENTITY:
             caller.identities += (identity,)
             caller.application = identity[1] if identity[0] == APPLICATION else ""
-        connection.liveness.touched_at = self._clock.now
+        connection.liveness.last_request_at = self._clock.now
         self._connections.without_leader.pop(connection.id, None)
         self._accept(connection)
 
@@ -177,8 +186,11 @@ class Handshakes:
             self._read_index.add(partial(self._attach_when_current, connection, request))
 
     def _attach_when_current(self, connection: Connection, request: ConnectRequest, read_index: int) -> None:
+        """Create, resume or refuse the client's session, now that this server has applied the log up to
+        `read_index`."""
         if connection.phase is not Phase.ATTACHING:
             return
+
         if request.last_zxid_seen > read_index:
             # Data was lost, or restored from a backup, so the client needs a new session (python-zk/kazoo#42).
             self._refuse(connection)
@@ -215,6 +227,8 @@ class Handshakes:
         self._command_queue.add(commands.encode(body), partial(self._on_attached, connection, self._clock.now))
 
     def _on_attached(self, connection: Connection, proposed_at: float, zxid: int, outcome: Outcome) -> None:
+        """Accept or refuse a handshake, according to the outcome of the command that creates or attaches its
+        session."""
         if connection.phase is not Phase.ATTACHING:
             return  # the client has disconnected, or is read-only by now; the session expires if no client attaches
         if outcome is Code.QUOTA_EXCEEDED:
@@ -233,13 +247,16 @@ class Handshakes:
         caller = connection.caller
         liveness = connection.liveness
         by_session = self._connections.by_session
+
         connection.phase = Phase.OPEN
         caller.session = session.id
         caller.epoch = session.epoch
         caller.identities = session.identities
         caller.application = session.application
         liveness.reply_window = (session.ttl_ms / 3 + grace_ms(session.ttl_ms)) / 1000
-        liveness.covered_at = proposed_at
+        liveness.confirmed_request_at = proposed_at
+
+        # A session has only one connection.
         former = by_session.get(session.id)
         if former is not None:
             assert former.caller.epoch <= session.epoch, "the newest connection keeps the session"
@@ -249,6 +266,7 @@ class Handshakes:
         self._accept(connection)
 
     def _accept(self, connection: Connection) -> None:
+        """Send the reply to a successful handshake, and start serving the connection's requests."""
         session = connection.caller.session
         # A server that has applied no entry yet has no secret for passwords.
         is_status_only = connection.caller.is_status_only
@@ -285,6 +303,7 @@ class Handshakes:
             read_only=connection.phase is Phase.READ_ONLY if connection.knows_read_only else None,
         )
         body = response.encode()
+
         if has_extensions and connection.knows_read_only:
             cluster = 0 if self._machine.cluster is None else self._machine.cluster.id
             limit = self._config.limits.max_frame_bytes

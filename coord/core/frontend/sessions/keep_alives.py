@@ -2,7 +2,7 @@
 
 ZooKeeper's clients take any reply as proof that their session is alive, and give up by themselves only two thirds of
 the timeout later. So the server sends a reply only if the log has recorded a message that the client sent within the
-last third of the timeout, plus the grace period of every deadline: see `Connection.is_covered`.
+last third of the timeout, plus the grace period of every deadline: see `Connection.may_reply`.
 
 A keep-alive normally counts when it is applied. While a long command is applied, the keep-alives behind it count as
 soon as they are committed, so that no session is lost to another client's multi: see `on_committed`.
@@ -16,7 +16,7 @@ from math import inf
 from typing import Annotated, Final, NamedTuple
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.connection import OPEN, Connection
+from coord.core.frontend.connection import OPEN, Connection, Pause
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.turn.clock import TurnClock
@@ -39,7 +39,7 @@ class _Heartbeat(NamedTuple):
     """One connection's part of a keep-alive command: the messages that the command confirms."""
 
     connection: Connection
-    touched_at: float
+    last_request_at: float
     pings: int
     """Number of pings that are answered when the command is confirmed."""
 
@@ -77,17 +77,19 @@ class KeepAlives:
         return self._clock.now if self._output.needs_keep_alive else self._propose_at
 
     def touch(self, connection: Connection) -> None:
-        """Record that a message of the client has arrived in this turn."""
+        """Count a client's message as a heartbeat, and queue its connection for the next keep-alive command."""
         liveness = connection.liveness
         now = self._clock.now
 
-        if liveness.touched_at <= liveness.covered_at:
+        # If the log has confirmed all earlier messages, the client's wait starts with this one.
+        if liveness.last_request_at <= liveness.confirmed_request_at:
             liveness.unconfirmed_since = now
-        liveness.touched_at = now
-        if not liveness.is_touched and connection.phase is OPEN:  # the log does not know a read-only session
-            liveness.is_touched = True
+        liveness.last_request_at = now
+
+        if not liveness.is_in_next_keep_alive and connection.phase is OPEN:  # the log does not know a read-only session
+            liveness.is_in_next_keep_alive = True
             self.touched.append(connection)
-            if connection.id in self._output.held and not connection.is_covered(now):
+            if connection.id in self._output.held and not connection.may_reply(now):
                 self._output.needs_keep_alive = True
 
     def propose(self) -> None:
@@ -103,15 +105,17 @@ class KeepAlives:
             return
         self._propose_at = now + self._tick
         self._output.needs_keep_alive = False
+
         heartbeats = []
         for connection in self.touched:
             liveness = connection.liveness
-            heartbeats.append(_Heartbeat(connection, liveness.touched_at, min(liveness.pings, MAX_PINGS)))
-            liveness.is_touched = False
+            heartbeats.append(_Heartbeat(connection, liveness.last_request_at, min(liveness.pings, MAX_PINGS)))
+            liveness.is_in_next_keep_alive = False
             liveness.pings = 0
         callers = [connection.caller for connection in self.touched]
         alive = [(caller.session, caller.epoch) for caller in callers if caller.session]
         self.touched = []
+
         number = self._command_queue.last_number + 1
         self._unconfirmed[number] = heartbeats
         self._command_queue.add(commands.encode(bodies.KeepAlive(alive)), partial(self._on_applied, number))
@@ -127,6 +131,7 @@ class KeepAlives:
         origin = Origin(MemberId(self._command_queue.member), self._command_queue.incarnation)
         if not self._unconfirmed or not self._machine.members.knows(origin.member):
             return
+
         for encoded in batches:
             if not encoded.data:
                 continue
@@ -159,6 +164,7 @@ class KeepAlives:
         self._unconfirmed.clear()
 
     def _on_applied(self, number: int, zxid: int, outcome: Outcome) -> None:
+        """Confirm the heartbeats of an applied keep-alive command, unless `on_committed` has already done so."""
         heartbeats = self._unconfirmed.pop(number, ())
         if outcome is not None:
             return  # a refused command has extended no session
@@ -168,14 +174,19 @@ class KeepAlives:
                 self._confirm(heartbeat)
 
     def _confirm(self, heartbeat: _Heartbeat) -> None:
-        connection, touched_at, pings = heartbeat
-        if connection.phase is OPEN:
-            connection.liveness.covered_at = max(connection.liveness.covered_at, touched_at)
-            self._output.release(connection)
-            if pings:
-                self.answer_pings(connection, pings)
-            if connection.pauses:
-                self._connections.close_if_finished(connection)
+        """Handle a heartbeat that the log has recorded: release the client's held output, and answer its pings."""
+        connection, last_request_at, pings = heartbeat
+        if connection.phase is not OPEN:
+            return
+
+        connection.liveness.confirmed_request_at = max(connection.liveness.confirmed_request_at, last_request_at)
+        self._output.release_held(connection)
+        if pings:
+            self.answer_pings(connection, pings)
+
+        # A connection that has served its last request may have stayed open only to send the held output.
+        if Pause.ENDING in connection.pauses:
+            self._connections.close_if_finished(connection)
 
     def answer_pings(self, connection: Connection, count: int) -> None:
         """Reply to pings. The replies pass closed gates, so that a client whose output waits stays connected."""
@@ -188,4 +199,4 @@ class KeepAlives:
         output.enqueue(connection, reply_encoding.ok(PING_XID, zxid) * count)
         if is_gated:
             output.gates.pass_last_output(connection)
-            output.release(connection)
+            output.release_held(connection)

@@ -70,14 +70,14 @@ class ReadOnlyMode:
         return self._clock.now >= self._begins_at() and self._machine.cluster is not None
 
     def _begins_at(self) -> float:
-        return self._deadlines.outage_at if self._is_wanted() else inf
+        return self._deadlines.outage_at if self._is_enabled() else inf
 
-    def _is_wanted(self) -> bool:
+    def _is_enabled(self) -> bool:
         return not self._connections.is_removed and (self._is_configured or self._router.needs_read_only_mode())
 
     def would_accept(self, request: ConnectRequest) -> bool:
         """Return whether the mode applies to this client, now or when it begins."""
-        return bool(request.read_only) and self._is_wanted() and self._handshakes.needs_new_session(request)
+        return bool(request.read_only) and self._is_enabled() and self._handshakes.needs_new_session(request)
 
     def on_leader_known(self) -> None:
         """End the mode, and disconnect its clients."""
@@ -95,7 +95,10 @@ class ReadOnlyMode:
         return min(self._silent_at, self._begins_at())
 
     def try_handshake(self, connection: Connection, request: ConnectRequest) -> bool:
-        """Answer a handshake if the mode is on and applies to this client. Return whether it has done so."""
+        """Handle a handshake if the mode is on and applies to this client. Return whether it was handled.
+
+        The client is accepted, or disconnected if it has seen newer data than this server has.
+        """
         if not self.is_on or not self.would_accept(request):
             return False
         if request.last_zxid_seen > self._machine.applied_index:
@@ -128,4 +131,4 @@ class ReadOnlyMode:
 
 def _silent_at(connection: Connection) -> float:
     """Return the time at which the client will have been silent for its session timeout."""
-    return connection.liveness.touched_at + connection.liveness.timeout_ms / 1000
+    return connection.liveness.last_request_at + connection.liveness.timeout_ms / 1000

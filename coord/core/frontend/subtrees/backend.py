@@ -19,7 +19,7 @@ from enum import Enum, auto
 from typing import Protocol
 
 from coord.core.frontend.reply import Reply
-from coord.core.frontend.request import Caller, Request, RequestRefused, explained
+from coord.core.frontend.request import Caller, Request, RequestRefused, build_refusal
 from coord.core.frontend.subtrees.view import View
 from coord.core.state.znodes.acl import CREATE, DELETE, OPEN, Acl, is_stored_as, permits
 from coord_protocol.errors import Code
@@ -88,4 +88,4 @@ def check_inherited_acl(caller: Caller, requested: Acl, inherited: Acl) -> None:
             "in this subtree, a new znode gets the ACL of its parent, which differs from the requested ACL or the"
             " client's default ACL: give the parent that ACL, or accept the parent's ACL by asking for the open ACL"
         )
-        raise explained(caller, text, Code.INVALID_ACL)
+        raise build_refusal(caller, text, Code.INVALID_ACL)

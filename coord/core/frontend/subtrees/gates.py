@@ -68,9 +68,11 @@ class Gates:
         """
         if index <= self.barrier.stable_index or connection.phase is Phase.READ_ONLY:
             return
+
         gates = self.closed.setdefault(connection, deque())
         position = len(connection.outbox.frames)
         if gates and (index <= gates[-1].index or gates[-1].turn == self.turn):
+            # Reuse the last gate: it already waits long enough, or was closed in this turn (see `turn`).
             gates[-1].index = max(index, gates[-1].index)
         else:
             assert not gates or gates[-1].position <= position, "the positions of a connection's gates never decrease"

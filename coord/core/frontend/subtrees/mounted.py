@@ -25,7 +25,7 @@ from coord.core.frontend.connection import (
 from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.operations import Operation
 from coord.core.frontend.reply import Reply, ReplyContext
-from coord.core.frontend.request import BODY, Caller, Request, RequestRefused, explained
+from coord.core.frontend.request import BODY, Caller, Request, RequestRefused, build_refusal
 from coord.core.frontend.subtrees.backend import Backend, ReadPlan, check_inherited_acl, check_permission
 from coord.core.frontend.subtrees.router import Route, Router
 from coord.core.frontend.subtrees.view import View, ViewWithTreeAcls
@@ -67,13 +67,14 @@ class MountedRequests:
             return FAST
         if route.conflict:
             text = f"one request cannot read {route.name} znodes and {route.conflict} znodes: read them separately"
-            self._context.reply_to(connection, operation, xid, frame).refuse(explained(connection.caller, text))
+            self._context.reply_to(connection, operation, xid, frame).refuse(build_refusal(connection.caller, text))
             return SLOW
+
         scheduler = self.schedulers[backend]
-        is_confirmed = queue.confirmed_xid == xid
+        has_had_quorum_round = queue.confirmed_xid == xid
         queue.confirmed_xid = None
         plan = backend.plan_read()
-        if plan is ReadPlan.NOW or (is_confirmed and not backend.has_own_data):
+        if plan is ReadPlan.NOW or (has_had_quorum_round and not backend.has_own_data):
             served = scheduler.serve(connection, operation, xid, frame)
             # A view may have to compute its znodes, so no read of it is known to be cheap.
             return SLOW if served is FAST and backend.has_own_data else served
@@ -103,7 +104,7 @@ class MountedRequests:
         if not caller.reaches(self._machine.znodes, path, writes=True):
             raise RequestRefused(Code.NO_AUTH)
         if self._router.with_own_data and (route := self._router.route(path)) and route.backend.has_own_data:
-            raise explained(
+            raise build_refusal(
                 caller,
                 f"a transaction or a lock needs one order of all writes, and {route.name} znodes have none: write to"
                 " them separately, or choose another path",
@@ -125,10 +126,13 @@ class MountedRequests:
         return SLOW
 
     def _check_and_serve(self, backend: Backend, operation: Operation, request: Request, reply: Reply) -> None:
+        """Check a write's session and ACLs, and pass it to the backend. Disconnect the client if it has lost its
+        session, or if the backend accepts no writes now."""
         caller = request.caller
         if self._has_departed(caller) or not backend.accepts_writes(caller):
             reply.disconnect()
             return
+
         view = self.views[backend]
         for path in operation.paths(request.frame):
             check_permission(view, caller, path, operation.permission)

@@ -54,16 +54,16 @@ class CommandQueue:
         self.is_full = False
         """Whether `outstanding_bytes` is above `max_bytes`."""
         self._max_bytes = max_bytes
-        self._fresh: list[bytes] = []
+        self._unsealed: list[bytes] = []
         """Commands that are not sealed yet."""
         self._sealed: deque[SealedBlock] = deque()
-        self._has_rest = False
+        self._has_leftover = False
         """Whether commands wait for the next turn because of `MAX_SEALED_BYTES`. No requests are read meanwhile, or the
         waiting commands could grow without a limit."""
         self.is_congested = False
         """Whether so many commands are not applied yet that no more requests should be read from clients."""
-        self._next = 1
-        """Number of the first command in `_fresh`."""
+        self._next_number = 1
+        """Number of the first command in `_unsealed`."""
         self.applied = 0
         """Number of the last applied command."""
 
@@ -72,56 +72,59 @@ class CommandQueue:
 
         Its outcome is the reply to the write in a `Slot`, or is passed to a function.
         """
-        self._fresh.append(command)
+        self._unsealed.append(command)
         self.receivers.append(receiver)
 
     @property
     def last_number(self) -> int:
         """Number of the last added command."""
-        return self._next - 1 + len(self._fresh)
+        return self._next_number - 1 + len(self._unsealed)
 
     @property
     def can_seal(self) -> bool:
         """Whether `seal` would return a block."""
-        return bool(self._fresh) and not self.is_full
+        return bool(self._unsealed) and not self.is_full
 
     def seal(self, now: float) -> list[bytes]:
         """Seal the added commands into blocks, as far as there is room, and return the new blocks. They are kept until
         applied. After `MAX_SEALED_BYTES`, the rest follows in the next turn."""
         blocks: list[bytes] = []
-        if not self._fresh:
+        if not self._unsealed:
             return blocks
+
         limit = self.outstanding_bytes + MAX_SEALED_BYTES
-        while self._fresh and not self.is_full and self.outstanding_bytes < limit:
-            fresh = self._take_fresh()
-            block = commands.block(self.member, self.incarnation, self._next, fresh)
-            count = len(fresh)
-            self._next += count
-            sealed = SealedBlock(block, self._next - 1, len(block) + SLOT_BYTES * count, now)
+        while self._unsealed and not self.is_full and self.outstanding_bytes < limit:
+            block_commands = self._take_block_commands()
+            block = commands.block(self.member, self.incarnation, self._next_number, block_commands)
+            count = len(block_commands)
+            self._next_number += count
+            sealed = SealedBlock(block, self._next_number - 1, len(block) + SLOT_BYTES * count, now)
             self._sealed.append(sealed)
             self.outstanding_bytes += sealed.size
             self.is_full = self.outstanding_bytes > self._max_bytes
             blocks.append(block)
-        self._has_rest = bool(self._fresh)
-        self.is_congested = self.is_full or self._has_rest
+
+        self._has_leftover = bool(self._unsealed)
+        self.is_congested = self.is_full or self._has_leftover
         assert len(self.receivers) == self.last_number - self.applied, "each command has a receiver"
         return blocks
 
-    def _take_fresh(self) -> list[bytes]:
+    def _take_block_commands(self) -> list[bytes]:
         """Remove and return the next commands for one block: as many as fit, or a single command that is longer than a
         block."""
-        fresh = self._fresh
-        if len(fresh) <= commands.MAX_BLOCK_COUNT and sum(map(len, fresh)) <= commands.MAX_BLOCK_BYTES:
-            self._fresh = []
-            return fresh
+        unsealed = self._unsealed
+        if len(unsealed) <= commands.MAX_BLOCK_COUNT and sum(map(len, unsealed)) <= commands.MAX_BLOCK_BYTES:
+            self._unsealed = []
+            return unsealed
+
         count = size = 0
-        for command in fresh[: commands.MAX_BLOCK_COUNT]:
+        for command in unsealed[: commands.MAX_BLOCK_COUNT]:
             size += len(command)
             if size > commands.MAX_BLOCK_BYTES and count:
                 break
             count += 1
-        self._fresh = fresh[count:]
-        return fresh[:count]
+        self._unsealed = unsealed[count:]
+        return unsealed[:count]
 
     def longest_wait(self, now: float) -> float:
         """Return the seconds for which the oldest unapplied block has waited; 0 if all blocks are applied."""
@@ -139,7 +142,7 @@ class CommandQueue:
     def skip(self, last_seq: int) -> None:
         """Drop all commands up to the number `last_seq`. They were applied as part of a snapshot, so their outcomes
         are unknown."""
-        assert last_seq < self._next, "only commands that were sent can be applied"
+        assert last_seq < self._next_number, "only commands that were sent can be applied"
         while self.applied < last_seq:
             self.take_applied()
         self.trim()
@@ -154,5 +157,5 @@ class CommandQueue:
         assert self.outstanding_bytes >= 0, "the size of a block is subtracted once"
         assert bool(sealed) == bool(self.outstanding_bytes), "only unapplied blocks count as outstanding"
         self.is_full = self.outstanding_bytes > self._max_bytes
-        self.is_congested = self.is_full or self._has_rest
+        self.is_congested = self.is_full or self._has_leftover
         return True

@@ -35,7 +35,7 @@ class ReadIndexWaiters:
     """Requests that wait for a read index, and then until that index is applied."""
 
     def __init__(self) -> None:
-        self._fresh: list[Waiter] = []
+        self._new_waiters: list[Waiter] = []
         """Waiters for which the next `ask` requests an index."""
         self._asked: deque[tuple[int, list[Waiter]]] = deque()
         """Waiters without an index, with the number of the first round that was asked for them; the oldest first."""
@@ -53,17 +53,18 @@ class ReadIndexWaiters:
 
     def add(self, waiter: Waiter) -> None:
         """Call `waiter` when this server has applied everything that is committed now."""
-        self._fresh.append(waiter)
+        self._new_waiters.append(waiter)
         self.count += 1
 
     def ask(self, raft: Raft, now: float) -> None:
         """Send one ReadIndex request if there are new waiters, or if the newest request was not answered within
         `RETRY_AFTER`."""
-        if self._fresh:
-            self._asked.append((self._next_request, self._fresh))
-            self._fresh = []
+        if self._new_waiters:
+            self._asked.append((self._next_request, self._new_waiters))
+            self._new_waiters = []
         elif now < self.next_deadline():
             return
+
         raft.read_index(self._next_request, now)
         self._next_request += 1
         self._asked_at = now
@@ -76,7 +77,9 @@ class ReadIndexWaiters:
     def repeat_uncommitted(self, commit_index: Index) -> None:
         """Ask again for the waiters whose index is not committed. Call this when the leader changes: the new leader may
         lack these entries, so the log might not reach their index for a long time."""
-        self._fresh += [waiter for index, waiters in self._confirmed if index > commit_index for waiter in waiters]
+        self._new_waiters += [
+            waiter for index, waiters in self._confirmed if index > commit_index for waiter in waiters
+        ]
         self._confirmed = [entry for entry in self._confirmed if entry[0] <= commit_index]
 
     def release(self, applied: int, budget: Budget) -> None:
@@ -86,6 +89,7 @@ class ReadIndexWaiters:
                 if index <= applied:
                     self._due += [(index, waiter) for waiter in waiters]
             self._confirmed = [entry for entry in self._confirmed if entry[0] > applied]
+
         due = self._due
         if not due:
             return

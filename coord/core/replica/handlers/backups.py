@@ -42,11 +42,11 @@ class BackupRequests:
 
     def _read_snapshot(self, request: Request, reply: Reply) -> None:
         """Reply with bytes of a snapshot file when the disk has read them."""
-        asked = ReadSnapshotRequest.decode(request.frame, BODY)
+        record = ReadSnapshotRequest.decode(request.frame, BODY)
 
         def on_read(chunk: ChunkRead) -> None:
             reply.succeed(ReadSnapshotResponse(chunk.id, chunk.size, chunk.offset, chunk.data).encode())
 
-        offset = max(0, asked.offset)
-        length = max(1, min(asked.length, PIECE_BYTES))
-        self._context.snapshots.read(asked.zxid, asked.file_id, offset, length, on_read, self._context.clock.now)
+        offset = max(0, record.offset)
+        length = max(1, min(record.length, PIECE_BYTES))
+        self._context.snapshots.read(record.zxid, record.file_id, offset, length, on_read, self._context.clock.now)

@@ -44,6 +44,7 @@ class FreshnessRequests(Subsystem):
         self.handlers: Mapping[int, Handler] = {OpCode.FRESHNESS: self._check}
 
     def _check(self, request: Request, reply: Reply) -> None:
+        """Reply with the age of this server's state, after a quorum round if the requested consistency needs one."""
         asked = FreshnessRequest.decode(request.frame, BODY)
         encode = partial(self._encode_reply, asked.max_age_ms)
         must_wait = asked.check == ConsistencyCheck.LINEARIZABLE
@@ -51,6 +52,7 @@ class FreshnessRequests(Subsystem):
             leader = check_leader(self._raft, self._machine)
             # A follower may have acknowledged a write that the leader has not applied yet (`coord.core.raft.follower`).
             must_wait = request.caller.has_session and leader.sent_durable_index > self._machine.applied_index
+
         if not must_wait:
             reply.answer(encode)
         elif request.caller.has_session:
@@ -61,7 +63,7 @@ class FreshnessRequests(Subsystem):
     def _encode_reply(self, max_age_ms: int, xid: int, zxid: int) -> bytes:
         """Return the age of the present state, or an error if it exceeds `max_age_ms`. A negative value means no
         limit."""
-        age_ms = self._age_ms()
+        age_ms = self._measure_age_ms()
         member = self._raft.member
 
         if max_age_ms < 0 or (age_ms != UNKNOWN_AGE and age_ms <= max_age_ms):
@@ -70,7 +72,7 @@ class FreshnessRequests(Subsystem):
         text = f"the state of server {member} is {age}, and the request allows {max_age_ms} ms"
         return reply_encoding.error(xid, zxid, Code.STALE_STATE, text)
 
-    def _age_ms(self) -> int:
+    def _measure_age_ms(self) -> int:
         """Return the time since this server had all committed writes, as far as a leader has told it."""
         now = self._clock.now
         self.tick(now)

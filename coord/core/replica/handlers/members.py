@@ -54,12 +54,12 @@ class MemberRequests(Subsystem):
             else:
                 reply.succeed()
 
-        asked = ChangeMembersRequest.decode(request.frame, BODY)
+        record = ChangeMembersRequest.decode(request.frame, BODY)
         joining = [
-            Joining(MemberId(server.member), server.address or "", server.is_learner) for server in asked.joining
+            Joining(MemberId(server.member), server.address or "", server.is_learner) for server in record.joining
         ]
         change = MembersChange(
-            tuple(joining), tuple(map(MemberId, asked.leaving)), asked.version, needs_hand_over=asked.needs_hand_over
+            tuple(joining), tuple(map(MemberId, record.leaving)), record.version, needs_hand_over=record.needs_hand_over
         )
         reply.propose(_encode_command(change, request.caller), on_outcome)
 
@@ -68,6 +68,7 @@ class MemberRequests(Subsystem):
         raft = self._raft
         target = TransferLeadershipRequest.decode(request.frame, BODY).member  # 0 leaves the choice to the leader
         leader = check_leader(raft, self._machine)
+
         others = [voter for voter in raft.configuration.voters if voter != raft.member]
         if target == raft.member:
             raise RequestRefused(Code.CHANGE_REFUSED, f"member {target} is already the leader")
@@ -78,6 +79,7 @@ class MemberRequests(Subsystem):
             raise RequestRefused(
                 Code.CHANGE_REFUSED, f"member {target} is not a voter and cannot lead; the other voters are: {listed}"
             )
+
         successor = MemberId(target) or leader.best_successor(raft)
         announced = None if successor is None else self._machine.members.announced.get(successor)
         if announced is not None and announced.avoids_leadership and not raft.config.avoids_leadership:
@@ -87,6 +89,7 @@ class MemberRequests(Subsystem):
                 f"member {successor} avoids the leadership, and leads only when no other member can;"
                 f" {remedy}, or restart member {successor} without the setting `avoid_leadership`",
             )
+
         raft.transfer_leadership(raft.now, successor)
         reply.succeed()
 

@@ -28,9 +28,9 @@ def parse_change(request: ReconfigRequest) -> MembersChange:
     The rules are those of ZooKeeper's `PrepRequestProcessor`: a complete list overrides the other two lists, servers
     leave before servers join, and the last line of a server counts. A change may be empty.
     """
-    whole = request.new_members or ""
-    if whole:
-        joining_text = whole
+    complete_list = request.new_members or ""
+    if complete_list:
+        joining_text = complete_list
         leaving_text = ""
     else:
         joining_text = request.joining or ""
@@ -39,7 +39,9 @@ def parse_change(request: ReconfigRequest) -> MembersChange:
     joining = {server.member: server for server in map(_parse_joining, _split_items(joining_text))}
     numbers = dict.fromkeys(map(_parse_leaving, _split_items(leaving_text)))
     leaving = [MemberId(number) for number in numbers if 0 < number <= MAX_MEMBER_ID and number not in joining]
-    return MembersChange(tuple(joining.values()), tuple(leaving), request.config_id, bool(whole), is_reconfig=True)
+    return MembersChange(
+        tuple(joining.values()), tuple(leaving), request.config_id, bool(complete_list), is_reconfig=True
+    )
 
 
 def _split_items(text: str) -> list[str]:
@@ -53,6 +55,7 @@ def _split_items(text: str) -> list[str]:
 
 
 def _parse_joining(text: str) -> Joining:
+    """Parse one `server.ID=…` line. Raises `RequestRefused` if it is invalid."""
     found = _SERVER.fullmatch(text)
     if found is None or any(int(found[port] or 0) > MAX_PORT for port in ("peer", "election", "client")):
         raise _refusal(f"{text[:100]!r} is not server.ID=HOST:PORT:PORT[:participant|observer][;[HOST:]PORT]")
@@ -60,6 +63,7 @@ def _parse_joining(text: str) -> Joining:
         raise _refusal(f"{text[:100]!r}: give the server an id from 1 to {MAX_MEMBER_ID}")
     if int(found["peer"]) == int(found["election"]):  # ZooKeeper's parser, which Curator uses, would refuse the znode
         raise _refusal(f"{text[:100]!r}: give the server two different ports")
+
     return Joining(
         MemberId(int(found["member"])),
         f"{found['host']}:{found['peer']}",

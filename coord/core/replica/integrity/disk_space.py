@@ -59,7 +59,7 @@ class DiskSpace(Subsystem):
         self._snapshot_at = -inf
         """Earliest time of the next snapshot that makes room; infinity while such a snapshot is under way."""
         self._missing_snapshots = 0
-        self._state_bytes = 0
+        self._peak_state_bytes = 0
         """Largest size of the state since the last snapshots were planned. Further snapshots free space only after the
         state has shrunk by `MIN_FREED_BYTES` from this size."""
         self._reports: dict[MemberId, float] = {}
@@ -85,6 +85,7 @@ class DiskSpace(Subsystem):
             self._report_at = now + REPORT_INTERVAL
             if not raft.is_leader:
                 self._context.outbox.send(raft.leader, NoDiskSpace())
+
         if proposer is not None:
             self._limit_commands(proposer, now)
         if not self.has_room:
@@ -99,10 +100,13 @@ class DiskSpace(Subsystem):
         """Request a snapshot if it can free space."""
         machine = self._context.machine
         snapshots = self._context.snapshots
-        self._state_bytes = max(self._state_bytes, machine.state_bytes)  # the other members may still accept writes
-        if machine.state_bytes <= self._state_bytes - MIN_FREED_BYTES:
+        self._peak_state_bytes = max(
+            self._peak_state_bytes, machine.state_bytes
+        )  # the other members may still accept writes
+        if machine.state_bytes <= self._peak_state_bytes - MIN_FREED_BYTES:
             self._missing_snapshots = NEEDED_SNAPSHOTS
-            self._state_bytes = machine.state_bytes
+            self._peak_state_bytes = machine.state_bytes
+
         is_useful = self._missing_snapshots and machine.applied_index > snapshots.newest.index
         if is_useful and now >= self._snapshot_at and not snapshots.is_being_fetched(now):
             self._missing_snapshots -= 1
@@ -111,17 +115,19 @@ class DiskSpace(Subsystem):
 
     def _on_snapshot(self, log_id: LogId | None) -> None:
         if log_id is None:
-            self._missing_snapshots += 1
+            self._missing_snapshots += 1  # the snapshot failed, so it is repeated
         self._snapshot_at = self._context.clock.now + SNAPSHOT_INTERVAL
 
     def _on_disk_space_changed(self, change: DiskSpaceChanged) -> None:
         self.has_room = change.has_room
         self._missing_snapshots = NEEDED_SNAPSHOTS
-        self._state_bytes = self._context.machine.state_bytes
+        self._peak_state_bytes = self._context.machine.state_bytes
         self._report_at = inf if change.has_room else self._context.clock.now
         self._context.environment.on_event(change)
 
     def _on_no_room(self, sender: MemberId, message: NoDiskSpace) -> None:
+        """Record a `NoDiskSpace`. From the leader it means that most disks are full; otherwise, that the sender's
+        is."""
         if sender == self._raft.leader:
             self._warned_at = self._context.clock.now
         else:
@@ -130,7 +136,7 @@ class DiskSpace(Subsystem):
     def _limit_commands(self, proposer: Proposer, now: float) -> None:
         """As the leader, refuse the commands that need space while most disks are full, and warn the other members."""
         raft = self._raft
-        full = self._full_majority(now)
+        full = self._check_full_disks(now)
 
         if bool(full) is not proposer.is_disk_full:
             proposer.is_disk_full = bool(full)
@@ -141,9 +147,11 @@ class DiskSpace(Subsystem):
                 if member != raft.member:
                     self._context.outbox.send(member, NoDiskSpace())
 
-    def _full_majority(self, now: float) -> list[MemberId]:
-        """Return the members whose disks are full, if the remaining voters are not a majority; otherwise an empty
-        list."""
+    def _check_full_disks(self, now: float) -> list[MemberId]:
+        """Return the members whose disks are full, if the remaining voters are not a majority; otherwise an empty list.
+
+        Expired reports are dropped first.
+        """
         self._reports = {member: at for member, at in self._reports.items() if now - at < REPORT_LASTS}
         full = set(self._reports)
         if not self.has_room:

@@ -45,7 +45,7 @@ class StateComparison(Subsystem):
         """Whether the state is being copied. No entry batch may be applied meanwhile."""
         self._step_at = inf
         """Time of the next step of the copy or of the digest."""
-        self._digested = Index(0)
+        self._digested_index = Index(0)
         """Index of the last digest that this member has sent."""
         self._digests: dict[MemberId, bytes] = {}
         """Digests of the state at `_target` that this member has received as the leader."""
@@ -93,21 +93,25 @@ class StateComparison(Subsystem):
                 self._context.outbox.send(member, request)
 
     def _on_request(self, sender: MemberId, request: CompareState) -> None:
+        """Plan a comparison, unless its index is already applied or another digest is being computed."""
         if request.index > self._context.machine.applied_index and self._frozen is None:
             self._target = request.index
             self._is_waiting = True
             self._digests = {}
 
     def _take_step(self, frozen: FrozenState) -> None:
+        """Copy or hash the next part of the state. When the digest is complete, send it to the leader."""
         if self.is_freezing:
             frozen.copy_some()
             self.is_freezing = not frozen.is_whole
             return
+
         digest = frozen.digest_some(ROWS)
         if digest is None:
             return
+
         self._end()
-        self._digested = self._target
+        self._digested_index = self._target
         answer = StateDigested(self._target, digest)
         if self._raft.is_leader:
             self._on_digest(self._raft.member, answer)
@@ -127,7 +131,7 @@ class StateComparison(Subsystem):
             self._context.outbox.send(other, StateDiffers(answer.index))
 
     def _on_differs(self, sender: MemberId, message: StateDiffers) -> None:
-        if sender == self._raft.leader and message.index == self._digested:
+        if sender == self._raft.leader and message.index == self._digested_index:
             raise MemberDiverged(message.index)
 
     def _end(self) -> None:

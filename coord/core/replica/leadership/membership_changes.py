@@ -54,12 +54,12 @@ that change is committed."""
 class ChangeGuard(Protocol):
     """Protects data that only a leaving member may have. The leader asks it before the steps of a change."""
 
-    def why_impossible(
-        self, target: TargetMembers, present: Configuration, now: float, *, has_new_members: bool
+    def find_reason_to_give_up(
+        self, target: TargetMembers, current: Configuration, now: float, *, has_new_members: bool
     ) -> str:
         """Return the reason to give up a change that the operator has not forced, or "" to continue it."""
 
-    def may_complete(self, target: TargetMembers, present: Configuration, now: float) -> bool:
+    def may_complete(self, target: TargetMembers, current: Configuration, now: float) -> bool:
         """Return whether the leaving members may be removed now. All other conditions for that step are met."""
 
 
@@ -69,7 +69,7 @@ class _NewMember:
     def __init__(self, now: float, goal: int) -> None:
         self.since = now
         """Time at which the leader began to wait for this member."""
-        self.moved_at = now
+        self.progress_at = now
         """Time at which the member's `match_index` last increased."""
         self.match_index = 0
         self.goal = goal
@@ -82,7 +82,7 @@ class _NewMember:
     def tick(self, peer: Progress, committed: int, now: float, max_round_seconds: float) -> None:
         if peer.match_index > self.match_index:
             self.match_index = peer.match_index
-            self.moved_at = now
+            self.progress_at = now
         assert committed >= self.goal, "the commit index never decreases"
         if peer.match_index >= self.goal:
             self.is_ready = now - self.round_since <= max_round_seconds
@@ -98,12 +98,12 @@ class MembershipChanges:
     ) -> None:
         self._change_timeout = config.timing.member_change_timeout
         self._link_problem = environment.link_problem
-        self._pause = config.raft.heartbeat_interval
+        self._step_interval = config.raft.heartbeat_interval
         self._raft = raft
         self._machine = machine
         self._snapshots = snapshots
         # The first configuration of a new cluster waits for the announcements of the running members.
-        self._next_step_at = float("-inf") if raft.log.memberships[-1].index else raft.now + self._pause
+        self._next_step_at = float("-inf") if raft.log.memberships[-1].index else raft.now + self._step_interval
         self._new_members: dict[MemberId, _NewMember] = {}
         self._change_index = 0
         """Log index of the change that `_new_members` belong to."""
@@ -122,40 +122,45 @@ class MembershipChanges:
         raft = self._raft
         members = self._machine.members
         newest = raft.log.memberships[-1]
+
         # A new cluster writes its first configuration without the pause, so that its first clients find the
         # configuration complete.
         is_bootstrap_complete = not newest.index and members.announced.keys() >= set(newest.configuration.members)
         if now < self._next_step_at and not is_bootstrap_complete:
             return None
-        self._next_step_at = now + self._pause
+        self._next_step_at = now + self._step_interval
+
         if newest.index != members.membership.index or newest.configuration.is_joint or not raft.can_propose:
             return None  # the last step is not committed yet
         if not newest.configuration.has_vote(raft.member):
             return None  # this leader steps down with its next heartbeat
+
         target = members.target
         if target is not None:
             return self._advance(target, newest.configuration, now, guard)
-        present = newest.configuration
-        kept = replace(present, infos=_build_infos((), present, present.members, members))
-        if kept != present or (not newest.index and members.announced):
-            raft.change_members(kept, now)
+
+        # No change is requested. Record the addresses and directory ids that members have announced.
+        current = newest.configuration
+        updated = replace(current, infos=_build_infos((), current, current.members, members))
+        if updated != current or (not newest.index and members.announced):
+            raft.change_members(updated, now)
         else:
-            self._give_awaited_vote(present, now)
+            self._give_awaited_vote(current, now)
         return None
 
     def next_deadline(self, now: float) -> float:
         """Return `now` while the clients of a new cluster wait for its first configuration; otherwise infinity."""
         return inf if self._raft.log.memberships[-1].index else now
 
-    def _give_awaited_vote(self, present: Configuration, now: float) -> None:
+    def _give_awaited_vote(self, current: Configuration, now: float) -> None:
         """Make a learner a voter if a `reconfig` has asked for that, and the learner has caught up."""
-        awaiting = [info.member for info in present.infos if info.awaits_vote]
+        awaiting = [info.member for info in current.infos if info.awaits_vote]
         self._new_members = {member: state for member, state in self._new_members.items() if member in awaiting}
         for member in awaiting:
-            voters = tuple(sorted({*present.voters, member}))
-            if self._are_ready([member], now) and self.is_running(member) and self._has_quorum(voters):
-                learners = tuple(learner for learner in present.learners if learner != member)
-                infos = [replace(info, awaits_vote=False) if info.member == member else info for info in present.infos]
+            voters = tuple(sorted({*current.voters, member}))
+            if self._track_catch_up([member], now) and self.is_running(member) and self._has_quorum(voters):
+                learners = tuple(learner for learner in current.learners if learner != member)
+                infos = [replace(info, awaits_vote=False) if info.member == member else info for info in current.infos]
                 self._raft.change_members(Configuration(voters, learners=learners, infos=tuple(infos)), now)
                 return
 
@@ -187,83 +192,94 @@ class MembershipChanges:
     def _wait_for_quorum(self, voters: tuple[MemberId, ...], now: float) -> bytes | None:
         """Return the command that gives up the change if its voters have lacked a quorum for too long, or None."""
         self._without_quorum_since = min(self._without_quorum_since, now)
+
+        # Running members may only be lagging, so they get more time than members that are down.
         may_catch_up = is_majority(voters, set(filter(self.is_running, voters)))
         timeout = self._change_timeout if may_catch_up else self._raft.config.election_timeout
         if now - self._without_quorum_since < timeout:
             return None
+
         problems = " and ".join(filter(None, map(self._find_problem, voters)))
         return self._give_up(
             f"the voters {', '.join(map(str, voters))} would have no quorum, because {problems}:"
             " first start, repair or remove the failed members; see `coord status`"
         )
 
-    def _advance(self, target: TargetMembers, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
+    def _advance(self, target: TargetMembers, current: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the next step towards the requested members. Return the command that gives up the change, or None."""
-        assert not present.is_joint, "a step begins only after the previous step is committed"
+        assert not current.is_joint, "a step begins only after the previous step is committed"
         assert target.index >= self._change_index, "changes are made one after another"
         if target == self._given_up:
             return None  # the command that reverts the change is not applied yet
+
+        # A new change starts with fresh timers and counters.
         if target.index != self._change_index:
             self._change_index = target.index
             self._change_since = now
             self._new_members = {}
             self._without_quorum_since = inf
             self._leadership_transfers = 0
+
         if target.needs_hand_over:
-            reason = guard.why_impossible(target, present, now, has_new_members=bool(self._new_members))
+            reason = guard.find_reason_to_give_up(target, current, now, has_new_members=bool(self._new_members))
             if reason:
                 return self._give_up(reason)
 
         members = self._machine.members
-        new_members = target.new_members(present)
+        new_members = target.new_members(current)
         if new_members:
-            # Nothing else changes yet, so that giving up has no other effect.
-            learners = tuple(sorted({*present.learners, *new_members}))
+            # Step 1: add them as learners. Nothing else changes yet, so that giving up has no other effect.
+            learners = tuple(sorted({*current.learners, *new_members}))
             new_infos = [info for info in target.infos if info.member in new_members]
-            infos = _build_infos(new_infos, present, (*present.voters, *learners), members)
-            prepared = Configuration(present.voters, learners=learners, infos=infos)
-            if prepared != present:
-                self._raft.change_members(prepared, now)
+            infos = _build_infos(new_infos, current, (*current.voters, *learners), members)
+            with_learners = Configuration(current.voters, learners=learners, infos=infos)
+            if with_learners != current:
+                self._raft.change_members(with_learners, now)
                 return None
-            if not self._are_ready(new_members, now):
-                absent = self._absent(target, new_members, now)
-                if not absent:
-                    return self._give_up_on_new_members(now)
-                target = target.without_votes_for(absent)
-        return self._complete(target, present, now, guard)
 
-    def _absent(self, target: TargetMembers, new_members: list[MemberId], now: float) -> list[MemberId]:
+            # Step 2: wait until they have caught up.
+            if not self._track_catch_up(new_members, now):
+                absent = self._check_absent(target, new_members, now)
+                if not absent:
+                    return self._give_up_if_stuck(now)
+                target = target.without_votes_for(absent)
+
+        # Step 3: change the voters.
+        return self._complete(target, current, now, guard)
+
+    def _check_absent(self, target: TargetMembers, new_members: list[MemberId], now: float) -> list[MemberId]:
         """Return the new members that have not started, if a `reconfig` may complete without them now."""
         # Each running member answers within an election timeout.
         if not target.is_reconfig or now - self._change_since < self._raft.config.election_timeout:
             return []
         running = list(filter(self.is_running, new_members))
-        if not self._are_ready(running, now) or not self._has_quorum(target.voters):
+        if not self._track_catch_up(running, now) or not self._has_quorum(target.voters):
             return []
         return [member for member in new_members if member not in running]
 
-    def _complete(self, target: TargetMembers, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
+    def _complete(self, target: TargetMembers, current: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the last step of a change. Return the command that gives up the change, or None."""
         raft = self._raft
         members = self._machine.members
-        infos = _build_infos(target.infos, present, (*target.voters, *target.learners), members)
+        infos = _build_infos(target.infos, current, (*target.voters, *target.learners), members)
         final = Configuration(target.voters, learners=target.learners, infos=infos)
-        if final == present and not target.is_reconfig:
+        if final == current and not target.is_reconfig:
             return None  # the change is marked as done when the configuration is applied
-        if final.voters != present.voters and not self._has_quorum(final.voters):
+
+        if final.voters != current.voters and not self._has_quorum(final.voters):
             return self._wait_for_quorum(final.voters, now)
         self._without_quorum_since = inf
-        if not guard.may_complete(target, present, now):
+        if not guard.may_complete(target, current, now):
             return None
-        if (
-            raft.member in target.voters
-            or self._leadership_transfers >= LEADERSHIP_TRANSFER_ATTEMPTS
-            or not self._transfer_leadership(target, now)
-        ):
-            raft.change_members(final, now)
+
+        loses_vote = raft.member not in target.voters
+        has_attempts_left = self._leadership_transfers < LEADERSHIP_TRANSFER_ATTEMPTS
+        if loses_vote and has_attempts_left and self._transfer_leadership(target, now):
+            return None  # the next leader completes the change
+        raft.change_members(final, now)
         return None
 
-    def _are_ready(self, new_members: list[MemberId], now: float) -> bool:
+    def _track_catch_up(self, new_members: list[MemberId], now: float) -> bool:
         """Update the progress of the new members. Return whether all of them have caught up and support the cluster's
         feature level."""
         role = self._raft.role
@@ -274,25 +290,23 @@ class MembershipChanges:
             if new_member is None:
                 new_member = self._new_members[member] = _NewMember(now, committed)
             new_member.tick(role.progress[member], committed, now, self._raft.config.election_timeout)
+
         levels = self._machine.feature_levels
         return all(
             self._new_members[member].is_ready and levels.announced.get(member, 0) >= levels.active
             for member in new_members
         )
 
-    def _give_up_on_new_members(self, now: float) -> bytes | None:
-        """Return the command that gives up the change if a new member is stalled, too slow or of too old a release;
-        otherwise None."""
+    def _give_up_if_stuck(self, now: float) -> bytes | None:
+        """Return the command that gives up the change if a new member is stalled, is too slow, or runs an incompatible
+        release; otherwise None."""
         for member, new_member in self._new_members.items():
             fetched_at = self._snapshots.fetched_at.get(member, float("-inf"))
             incompatibility = self._machine.feature_levels.incompatibility(member)
-            is_stalled = now - max(new_member.moved_at, fetched_at) >= self._change_timeout
-            if (
-                incompatibility
-                or is_stalled
-                or now - new_member.since >= CATCH_UP_TIMEOUT_FACTOR * self._change_timeout
-            ):
-                return self._give_up(incompatibility or self._reason(member, new_member, now))
+            is_stalled = now - max(new_member.progress_at, fetched_at) >= self._change_timeout
+            is_too_slow = now - new_member.since >= CATCH_UP_TIMEOUT_FACTOR * self._change_timeout
+            if incompatibility or is_stalled or is_too_slow:
+                return self._give_up(incompatibility or self._explain_not_ready(member, new_member, now))
         return None
 
     def _give_up(self, reason: str) -> bytes:
@@ -301,7 +315,7 @@ class MembershipChanges:
         assert target is not None, "only a change in progress is given up"
         return commands.encode(bodies.GiveUpChange(target.index, reason))
 
-    def _reason(self, member: MemberId, new_member: _NewMember, now: float) -> str:
+    def _explain_not_ready(self, member: MemberId, new_member: _NewMember, now: float) -> str:
         """Return a message for the operator that says why a new member did not become ready."""
         role = self._raft.role
         assert isinstance(role, Leader)
@@ -309,6 +323,7 @@ class MembershipChanges:
         info = self._raft.configuration.info_of(member)
         waited = f"within {now - new_member.since:.0f} s"
         address = info.address if info is not None and info.address else "an unknown address"
+
         if problem := self._link_problem(member):
             return f"no link to member {member} at {address} {waited}: {problem}"
         if not peer.acked_round:
@@ -329,6 +344,7 @@ class MembershipChanges:
         staying = [peer for peer in staying if self._raft.configuration.has_vote(peer.member)]
         if not staying:
             return False
+
         assert self._raft.member not in target.voters, "a leader that stays completes the change itself"
         self._leadership_transfers += 1
         best = max(staying, key=Progress.rank_as_successor)
@@ -337,14 +353,14 @@ class MembershipChanges:
 
 
 def _build_infos(
-    requested_infos: Iterable[MemberInfo], present: Configuration, members: Iterable[MemberId], known: Members
+    requested_infos: Iterable[MemberInfo], current: Configuration, members: Iterable[MemberId], known: Members
 ) -> tuple[MemberInfo, ...]:
     """Return the `MemberInfo` of each of `members`. The address is the requested address, or else the present address,
     or else the announced address. The directory id is the id that the member announced."""
     requested = {info.member: info for info in requested_infos}
     infos = []
     for member in sorted(set(members)):
-        info = present.info_of(member) or MemberInfo(member, "")
+        info = current.info_of(member) or MemberInfo(member, "")
         changed = requested.get(member, info)
         announced = known.announced.get(member, NOTHING_ANNOUNCED)
         address = changed.address or info.address or announced.peer

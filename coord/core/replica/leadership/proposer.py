@@ -65,11 +65,13 @@ class Proposer:
         """Latest time at which the held blocks are proposed; infinity if none are held."""
         self.is_disk_full = False
         """Whether to refuse commands that need space (`coord.core.replica.integrity.disk_space`)."""
-        self._last_taken = {member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()}
+        self._last_accepted = {
+            member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()
+        }
         """Incarnation and sequence number of the last accepted command, by member."""
         self._is_lease_due = False
         """Whether a lease has expired by the lease clock, so that an entry must be proposed even without commands."""
-        self._clock_in_flight = machine.clock_ms
+        self._proposed_clock_ms = machine.clock_ms
         """Lease clock of the newest proposal, in milliseconds. A lease that expires before that time needs no further
         entry."""
 
@@ -103,25 +105,27 @@ class Proposer:
         if indexes.queues.directories or indexes.expirable:
             record_ms = self._machine.clock_ms + MAX_UNRECORDED_MS
             ends_ms = record_ms if ends_ms is None else min(ends_ms, record_ms)
-        if ends_ms is None or self._machine.clock_ms <= ends_ms < self._clock_in_flight:
+        if ends_ms is None or self._machine.clock_ms <= ends_ms < self._proposed_clock_ms:
             return inf  # nothing can expire, or an entry that is already proposed will end it
         return now + max(0.0, (ends_ms + 1) / 1000 - self._clock)
 
     def forget_removed_members(self, members: Collection[int]) -> None:
         """Forget all members that are not in `members`. If a removed member returns with an empty directory, its
         sequence numbers start at 1 again."""
-        self._last_taken = {member: last for member, last in self._last_taken.items() if member in members}
+        self._last_accepted = {member: last for member, last in self._last_accepted.items() if member in members}
 
     def accept(self, block: bytes) -> None:
         """Accept a block if it continues the sequence of its member. Drop repeated blocks and blocks after a gap."""
         member, incarnation, first, encoded = commands.split_block(block)
         count = len(encoded)
-        known_incarnation, last = self._last_taken.get(member, (0, 0))
+        known_incarnation, last = self._last_accepted.get(member, (0, 0))
         if incarnation > known_incarnation:
+            # A restarted member numbers its commands from 1 again.
             last = 0
         if incarnation < known_incarnation or first != last + 1:
             return
-        self._last_taken[member] = (incarnation, first + count - 1)
+
+        self._last_accepted[member] = (incarnation, first + count - 1)
         if self.is_disk_full:
             block = commands.without_growth(block)
         self._blocks.append((block, count))
@@ -136,14 +140,17 @@ class Proposer:
             return
         if not is_due and self._hold_blocks(now):
             return
+
         self._proposed_at = now
         self._held_until = inf
         self._has_waited_for_disk = False
         self._is_lease_due = False
-        self._clock_in_flight = self.clock_ms
+        self._proposed_clock_ms = self.clock_ms
+
+        # Pack the blocks into batches. A batch without commands still takes one log index.
         batch: list[bytes] = []
         size = count = 0
-        for block, commands_in_it in self._blocks:
+        for block, command_count in self._blocks:
             if batch and size + len(block) > MAX_PROPOSAL_BYTES:
                 self._propose_batch(batch, count, now)
                 batch = []
@@ -151,13 +158,13 @@ class Proposer:
                 count = 0
             batch.append(block)
             size += len(block)
-            count += commands_in_it
+            count += command_count
         assert count >= len(batch), "an entry batch has an index for each command"
         self._propose_batch(batch, max(count, 1), now)
         self._blocks = []
 
     def _propose_batch(self, blocks: list[bytes], count: int, now: float) -> None:
-        data = commands.batch_data(self._clock_in_flight, self._time.now_ms, blocks, is_jump=self._time.has_jumped)
+        data = commands.batch_data(self._proposed_clock_ms, self._time.now_ms, blocks, is_jump=self._time.has_jumped)
         self._raft.propose(data, count, now)
         self._time.has_jumped = False
 
@@ -166,9 +173,11 @@ class Proposer:
         if self._raft.log.unsaved:
             return False  # this turn writes to the disk anyway
         if self._is_writing():
+            # The disk is busy with the previous batch, so the blocks would wait anyway.
             self._expects_group = self._has_waited_for_disk = True
             self._held_until = self._proposed_at + MAX_HOLD
         elif self._expects_group and len(self._blocks) == 1 and not self._has_waited_for_disk:
+            # Writes have overlapped recently, so a second block may be about to arrive.
             self._held_until = min(self._held_until, now + GROUP_WAIT)
             self._expects_group = now < self._held_until  # after a wait in vain, the next single block does not wait
         else:

@@ -44,6 +44,7 @@ class Successors(Subsystem):
             self._mark_preferred(raft.role, now)
         if not raft.config.avoids_leadership:
             return
+
         successor = self._ready_successor()
         if successor is None:
             # A successor must stay ready for an election timeout. It may be the previous leader, which is stopping.
@@ -59,6 +60,7 @@ class Successors(Subsystem):
             self._due_index = self._next_due_index
             self._next_due_index = self._raft.commit_index
             self._next_due_at = now + max_delay
+
         for member, peer in leader.progress.items():
             announced = self._machine.members.announced.get(member)
             peer.is_preferred = (

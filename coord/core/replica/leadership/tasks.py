@@ -38,7 +38,7 @@ class LeaderTasks(Subsystem):
             return
         if self._term is None or self._term.proposer is not proposer:
             self._term = _TermTasks(self._context, proposer, now)
-        for command in self._term.commands_due(now, self._guard):
+        for command in self._term.run_due_tasks(now, self._guard):
             self._context.command_queue.add(command)
 
     def next_deadline(self) -> float:
@@ -60,7 +60,7 @@ class _TermTasks:
         self._state_limit = StateLimit(machine, config.limits.max_state_bytes)
         self._expiry = ZnodeExpiry(machine, now, config.timing.prune)
 
-    def commands_due(self, now: float, guard: ChangeGuard) -> list[bytes]:
+    def run_due_tasks(self, now: float, guard: ChangeGuard) -> list[bytes]:
         self.proposer.check_leases(now)
         found = (
             self._changes.tick(now, guard),
@@ -95,20 +95,24 @@ class ZnodeExpiry:
         return self._check_at if self._unchecked or self._machine.indexes.expirable else inf
 
     def tick(self, now: float, clock_ms: int) -> bytes | None:
-        """Return the command that deletes the znodes that have expired, or None if no znode has expired.
+        """Check the next `MAX_CHECKED_ZNODES` znodes if a search is due, and return the command that deletes the
+        expired ones. Return None if no search is due, or if none of these znodes has expired.
+
         `clock_ms` is the lease clock in milliseconds.
         """
         if now < self._check_at:
             return None
+
         # The search rotates the table instead of copying it: a copy of a million paths would take too long for one
         # turn.
         expirable = self._machine.indexes.expirable
-        rest = min(self._unchecked or len(expirable), len(expirable))
-        paths = list(islice(expirable, min(rest, MAX_CHECKED_ZNODES)))
+        remaining = min(self._unchecked or len(expirable), len(expirable))
+        paths = list(islice(expirable, min(remaining, MAX_CHECKED_ZNODES)))
         for path in paths:
             expirable.move_to_end(path)
-        self._unchecked = rest - len(paths)
+        self._unchecked = remaining - len(paths)
         self._check_at = now + (TURN_INTERVAL if self._unchecked else self._interval)
+
         znodes = self._machine.znodes
         expired = [path for path in paths if znodes[path].is_expired(clock_ms)]
         return commands.encode(bodies.Prune(tuple(expired))) if expired else None
@@ -155,7 +159,7 @@ class Upgrades:
         """Time by which the running members have answered this leader. From then on, a member that has never run no
         longer keeps the feature level down. The first configuration of a new cluster waits equally long, and the first
         clients wait for that configuration."""
-        self._asked: tuple[int, tuple[MemberId, ...], int] | None = None
+        self._last_proposal: tuple[int, tuple[MemberId, ...], int] | None = None
         """The feature level that was proposed last, the members that supported it, and the index of the applied
         configuration. The command may have no effect after a change of the configuration, so it is then repeated."""
 
@@ -165,16 +169,18 @@ class Upgrades:
         levels = self._machine.feature_levels
         if levels.active >= levels.known:
             return None
+
         configuration = self._raft.configuration
         have_run = self._machine.members.announced
         members = configuration.members
         if now >= self._answers_due_at:
             members = tuple(member for member in members if member in have_run or self._is_running(member))
+
         level = levels.highest_for(members)
-        asked = level, members, self._machine.members.membership.index
+        proposal = level, members, self._machine.members.membership.index
         if level <= levels.active or not may_activate(members, have_run, configuration):
-            self._asked = None
-        elif asked != self._asked:
-            self._asked = asked
+            self._last_proposal = None
+        elif proposal != self._last_proposal:
+            self._last_proposal = proposal
             return commands.encode(bodies.RaiseFeatureLevel(level, members))
         return None

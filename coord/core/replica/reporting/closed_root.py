@@ -20,17 +20,21 @@ class ClosedRootCheck(Subsystem):
         self._acls: list[Acl] = []
         """The ACLs of the root and of the system znodes at the latest check. Empty until the member has caught up,
         because an ACL that a later entry replaces needs no warning."""
-        self._open: tuple[str, ...] = ()
+        self._open_paths: tuple[str, ...] = ()
 
     def tick(self, now: float) -> None:
         machine = self._context.machine
         acls = [machine.znodes[path].acl for path in CLOSED_ROOT]
-        if acls == self._acls or not (self._acls or self._has_caught_up()):
+        if acls == self._acls:
             return
+        is_first_check = not self._acls
+        if is_first_check and not self._has_caught_up():
+            return
+
         self._acls = acls
         paths = tuple(path for path, acl in zip(CLOSED_ROOT, acls, strict=True) if open_entry(acl))
-        if paths != self._open:
-            self._open = paths
+        if paths != self._open_paths:
+            self._open_paths = paths
             self._context.environment.on_event(RootOpen(paths))
 
     def _has_caught_up(self) -> bool:

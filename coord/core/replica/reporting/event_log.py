@@ -38,7 +38,7 @@ class EventLog:
         self._count = 0
         """Number of events so far, which is the id of the newest event."""
         self._events: deque[ServerEvent] = deque(maxlen=KEPT)
-        self._led_by: tuple[Term, MemberId] | None = None
+        self._term_and_leader: tuple[Term, MemberId] | None = None
         """Term and member id of the last leader that was reported."""
         self._cause = ""
         """Cause of the next election."""
@@ -57,7 +57,7 @@ class EventLog:
         """Record that the link to a member has broken. `at_ms` is the wall clock."""
         if member not in self._gone:
             self._unlinked_at.setdefault(member, at_ms)
-        if self._led_by is not None and member == self._led_by[1]:
+        if self._term_and_leader is not None and member == self._term_and_leader[1]:
             self._cause = f"the connection to member {member} broke"
 
     def peer_up(self, member: MemberId, at_ms: int) -> None:
@@ -79,8 +79,8 @@ class EventLog:
     def on_raft_event(self, event: RaftEvent, at_ms: int) -> None:
         """Record an event of Raft if it concerns operators, or remember it as the cause of the next election."""
         match event:
-            case ElectionStarted(_, pre, silence):
-                self._on_election_started(pre, silence)
+            case ElectionStarted(_, is_pre_vote, silence):
+                self._on_election_started(is_pre_vote, silence)
             case BecameLeader(term):
                 self._on_leader(term, self._member, at_ms)
             case BecameFollower(term, leader):
@@ -105,23 +105,24 @@ class EventLog:
             case _:
                 pass  # the other events appear only in the server's log
 
-    def _on_election_started(self, pre: bool, silence: float | None) -> None:
-        leader = self._led_by[1] if self._led_by is not None else None
-        if pre:
+    def _on_election_started(self, is_pre_vote: bool, silence: float | None) -> None:
+        """Remember why an election has started, for the event that reports its winner."""
+        leader = self._term_and_leader[1] if self._term_and_leader is not None else None
+        if is_pre_vote:
             if leader is None:
                 self._cause = "no leader was known"
             elif silence is not None:
                 self._cause = f"member {leader} was silent for {silence:.2f} s"
         elif not self._is_in_pre_vote and leader is not None:
             self._cause = f"member {leader} handed over"
-        self._is_in_pre_vote = pre
+        self._is_in_pre_vote = is_pre_vote
 
     def _on_leader(self, term: Term, leader: MemberId, at_ms: int) -> None:
         """Record a new leader. This is also called when this member finds the same leader again; that is not an
         election."""
         self._is_in_pre_vote = False
-        if self._led_by != (term, leader):
-            self._led_by = (term, leader)
+        if self._term_and_leader != (term, leader):
+            self._term_and_leader = (term, leader)
             self._add(at_ms, EventKind.ELECTION, f"member {leader} leads term {term}", self._cause)
         self._cause = ""
 

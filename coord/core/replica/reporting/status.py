@@ -80,11 +80,12 @@ class StatusCollector:
         cluster = machine.cluster
         sessions, leases, lease_znodes = machine.leases.count()
         received, sent = connections.count_traffic()
-        subtrees = self._subtrees(viewer)
+        subtrees = self._list_subtrees(viewer)
         policies = machine.indexes.policies
         more_subtrees = 0 if policies is None else len(policies.reads) - len(subtrees)
         locks = machine.indexes.lock_statistics.total
         context.reporter.event_log.add_absences(context.clock.wall_ms)
+
         status = ServerStatus(
             member=raft.member,
             role=determine_role(raft),
@@ -118,7 +119,7 @@ class StatusCollector:
                 waits_for=tuple(levels.behind(raft.configuration.members)) if raft.is_leader else (),
             ),
             cluster_id=f"{cluster.id:016x}" if cluster is not None else None,
-            members={member: self._member(member) for member in raft.configuration.members},
+            members={member: self._describe_member(member) for member in raft.configuration.members},
             outgoing_voters=raft.configuration.outgoing,
             has_lost_data=bool(raft.integrity),
             is_handing_over=raft.is_leader and not raft.can_propose,
@@ -128,7 +129,7 @@ class StatusCollector:
             events=context.reporter.event_log.events(),
             operator_socket=context.config.operator_socket,
             subtrees=subtrees,
-            queues=self._queues(viewer),
+            queues=self._list_queues(viewer),
             has_more_queues=len(machine.indexes.queues.directories) > MAX_ITEM_DIRECTORIES,
             more_subtrees=more_subtrees,
             election_timeout_ms=context.config.timing.election * 1000,
@@ -137,7 +138,7 @@ class StatusCollector:
         )
         return self._subsystems.report(status)
 
-    def _subtrees(self, viewer: Viewer) -> tuple[SubtreeStatus, ...]:
+    def _list_subtrees(self, viewer: Viewer) -> tuple[SubtreeStatus, ...]:
         """Return the first subtrees with a policy, as far as `viewer` may see them."""
         policies = self._context.machine.indexes.policies
         if policies is None:
@@ -148,8 +149,8 @@ class StatusCollector:
             if not viewer.is_spent and viewer.sees(path) and viewer.sees_data(policy_path(path))
         )
 
-    def _queues(self, viewer: Viewer) -> tuple[str, ...]:
-        """Return the queues in one part of the directories of items, as far as `viewer` may see them."""
+    def _list_queues(self, viewer: Viewer) -> tuple[str, ...]:
+        """Return the queues that `viewer` may see, from one slice of at most `MAX_ITEM_DIRECTORIES` directories."""
         directories = self._context.machine.indexes.queues.directories
         parts = ceil(len(directories) / MAX_ITEM_DIRECTORIES) or 1
         # The microsecond chooses the part, so that a client sees all parts, whatever its interval is.
@@ -159,7 +160,8 @@ class StatusCollector:
         )
         return tuple(sorted({parent_of(path) for path in paths if not viewer.is_spent and viewer.sees(path)}))
 
-    def _member(self, member: MemberId) -> MemberStatus:
+    def _describe_member(self, member: MemberId) -> MemberStatus:
+        """Return a member's status. Only the leader can add its replication progress."""
         context = self._context
         raft = context.raft
         configuration = raft.configuration
@@ -177,6 +179,7 @@ class StatusCollector:
             is_linked=context.environment.is_linked(member),
             link_problem=context.environment.link_problem(member),
         )
+
         if not isinstance(raft.role, Leader):
             return status
         if member == raft.member:

@@ -55,7 +55,7 @@ class SnapshotInstaller:
         """Log position of the snapshot that is being received; BEGINNING between two transfers."""
         self.source = MemberId(0)
         """Member that sends the snapshot. Valid only while `is_under_way`."""
-        self._id = 0
+        self._file_id = 0
         """Id of the snapshot file; 0 if not known yet."""
         self.size = 0
         """Size of the snapshot file in bytes; 0 if not known yet."""
@@ -63,15 +63,15 @@ class SnapshotInstaller:
         """Bytes of the file that this member's disk has."""
         self._arrived = 0
         """Contiguous bytes that have arrived, from the beginning of the file."""
-        self._asked = 0
+        self._requested = 0
         """Offset in the file up to which chunks were requested."""
         self._pace = Pace(CHUNKS_UNDER_WAY * self._chunk_bytes)
-        self._asked_from = 0
+        self._requested_from = 0
         """Offset in the file at which the latest request begins."""
         self._is_fetching = False
-        self._moved_at = 0.0
+        self._progress_at = 0.0
         """Time at which the transfer last made progress."""
-        self._asked_at = 0.0
+        self._requested_at = 0.0
         """Time of the latest request."""
         self._paused_until = float("-inf")
         """No offer is accepted before this time, because a snapshot was refused."""
@@ -91,38 +91,45 @@ class SnapshotInstaller:
         if self.is_under_way:
             if self.log_id.index <= self._raft.commit_index:
                 self._reset()  # the log caught up without the snapshot
-            elif self._loader is not None or now < self._moved_at + 2 * self._resend_timeout:
+            elif self._loader is not None or now < self._progress_at + 2 * self._resend_timeout:
                 return
         if offer is None or now < self._paused_until:
             return
+
         self._reset()
         self._pace = Pace(CHUNKS_UNDER_WAY * self._chunk_bytes)
         self.source, self.log_id = offer
         self.is_under_way = True
-        self._moved_at = now
+        self._progress_at = now
         self.work.append(BeginReceive(self.log_id))
 
     def take_fetches(self, now: float) -> list[FetchSnapshot]:
         """Return the requests to send to `source`."""
         if not self._is_fetching:
             return []
-        if now >= max(self._asked_at, self._moved_at) + self._resend_timeout:
-            self._asked = self._arrived  # requests or answers were lost
-            self._asked_at = now
-        assert self.written <= self._arrived <= self._asked, "a byte is written only after it has arrived"
+
+        if now >= max(self._requested_at, self._progress_at) + self._resend_timeout:
+            self._requested = self._arrived  # requests or answers were lost
+            self._requested_at = now
+        assert self.written <= self._arrived <= self._requested, "a byte is written only after it has arrived"
+
         # The size of the file is not known before the first chunk.
         end = self.size or self._arrived + self._chunk_bytes
         limit = min(self.written + CHUNKS_UNDER_WAY * self._chunk_bytes, end)
-        if self._asked > self._arrived or self._asked >= limit:
+
+        # Wait until the previous request is answered, and until the disk has caught up.
+        if self._requested > self._arrived or self._requested >= limit:
             return []
-        self._asked_from = self._asked
-        self._asked_at = now
+
+        # Request as many bytes as the pace allows, in chunks.
+        self._requested_from = self._requested
+        self._requested_at = now
         fetches = []
-        limit = min(limit, self._asked + self._pace.ask(now))
-        while self._asked < limit:
-            length = min(self._chunk_bytes, limit - self._asked)
-            fetches.append(FetchSnapshot(self.log_id, self._id, self._asked, length))
-            self._asked += length
+        limit = min(limit, self._requested + self._pace.ask(now))
+        while self._requested < limit:
+            length = min(self._chunk_bytes, limit - self._requested)
+            fetches.append(FetchSnapshot(self.log_id, self._file_id, self._requested, length))
+            self._requested += length
         return fetches
 
     def take_work(self) -> list[DiskRequest]:
@@ -131,7 +138,7 @@ class SnapshotInstaller:
         return work
 
     def next_deadline(self) -> float:
-        return max(self._asked_at, self._moved_at) + self._resend_timeout if self._is_fetching else float("inf")
+        return max(self._requested_at, self._progress_at) + self._resend_timeout if self._is_fetching else float("inf")
 
     def take_state(self) -> ReplicatedState | None:
         """Return the state at `log_id` once it is loaded; this ends the installation. Called once per turn while
@@ -153,19 +160,21 @@ class SnapshotInstaller:
             self._paused_until = now + REFUSAL_PAUSE
             self._reset()
             return
+
         if received.is_whole:
             self._is_fetching = False
-            self._moved_at = now
+            self._progress_at = now
             self._loader = Loader(self._feature_level)
             self.work.append(ReadPieces(self.log_id, 0))
         elif received.is_start:
+            # Resume after the bytes that the disk already has.
             self._is_fetching = True
-            self._moved_at = now
-            self._id = received.id
-            self.written = self._arrived = self._asked = received.offset
-        elif self._is_fetching and received.id == self._id and self.written < received.offset <= self._arrived:
+            self._progress_at = now
+            self._file_id = received.id
+            self.written = self._arrived = self._requested = received.offset
+        elif self._is_fetching and received.id == self._file_id and self.written < received.offset <= self._arrived:
             # An answer beyond `_arrived` is for an earlier transfer of the same file.
-            self._moved_at = now
+            self._progress_at = now
             self.written = received.offset
 
     def on_chunk(self, sender: MemberId, chunk: SnapshotChunk, now: float) -> None:
@@ -176,19 +185,22 @@ class SnapshotInstaller:
         if not chunk.size:
             self._reset()  # the source has deleted the file; there will be another offer
             return
-        if chunk.id != self._id:
+
+        # Another file for the same log position has other bytes, so the transfer starts at offset 0.
+        if chunk.id != self._file_id:
             if chunk.offset:
                 return
-            self._id = chunk.id
+            self._file_id = chunk.id
             self.written = self._arrived = 0
-            self._asked = len(chunk.data)
+            self._requested = len(chunk.data)
         if chunk.offset != self._arrived:
             return
+
         self.size = chunk.size
         self._arrived += len(chunk.data)
-        self._asked = max(self._asked, self._arrived)
-        if self._arrived >= min(self._asked, self.size):
-            self._pace.on_answer(self._arrived - self._asked_from, now)
+        self._requested = max(self._requested, self._arrived)
+        if self._arrived >= min(self._requested, self.size):
+            self._pace.on_answer(self._arrived - self._requested_from, now)
         self.work.append(WriteReceived(self.log_id, chunk.id, chunk.size, chunk.offset, chunk.data))
 
     def on_pieces(self, read: PiecesRead) -> None:
@@ -208,4 +220,4 @@ class SnapshotInstaller:
         self.is_under_way = False
         self._is_fetching = self.is_read = False
         self._loader = None
-        self._id = self.size = self.written = self._arrived = self._asked = 0
+        self._file_id = self.size = self.written = self._arrived = self._requested = 0

@@ -13,7 +13,7 @@ PROBE_BYTES: Final = 4096
 """Length of a probe, and of the shortest request: 33 ms at 1 Mbit/s."""
 
 PROBE_EVERY: Final = 16
-"""Number of requests of which one is a probe."""
+"""One in this many requests is a probe."""
 
 MAX_DELAY: Final = 0.05
 """Seconds for which an answer may occupy the link: one heartbeat interval."""
@@ -24,13 +24,13 @@ class Pace:
 
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes
-        self._min_bytes = self._bytes = min(PROBE_BYTES, max_bytes)
+        self._min_bytes = self._request_bytes = min(PROBE_BYTES, max_bytes)
         self._answers = 0
         """Number of answers since the start of the transfer, or since its last timeout. It decides which requests are
         probes."""
         self._asked_at: float | None = None
         """Time of the request that is under way, or None."""
-        self._base = 0.0
+        self._idle_seconds = 0.0
         """Seconds that an answer takes on an idle link: the shortest time since the latest probe. Without this value, a
         long round trip would look like a full link, and the requests would stay short."""
 
@@ -38,20 +38,25 @@ class Pace:
         """Return the length of the next request. If the previous request has no answer, it may still occupy the link.
         The transfer then begins again with a probe, so a repetition costs little."""
         if self._asked_at is not None:
-            self._bytes = self._min_bytes
+            self._request_bytes = self._min_bytes
             self._answers = 0
         self._asked_at = now
-        return self._bytes if self._answers % PROBE_EVERY else self._min_bytes
+        is_probe = self._answers % PROBE_EVERY == 0
+        return self._min_bytes if is_probe else self._request_bytes
 
     def on_answer(self, length: int, now: float) -> None:
-        """Record that the whole answer has arrived, with `length` bytes."""
+        """Record that the whole answer has arrived, with `length` bytes, and adapt the length of the next request."""
         if self._asked_at is None:
             return
         seconds = now - self._asked_at
         self._asked_at = None
-        self._base = min(self._base, seconds) if self._answers % PROBE_EVERY else seconds
+        was_probe = self._answers % PROBE_EVERY == 0
+        self._idle_seconds = seconds if was_probe else min(self._idle_seconds, seconds)
         self._answers += 1
-        if seconds - self._base > MAX_DELAY:
-            self._bytes = max(self._bytes // 2, self._min_bytes)
-        elif seconds - self._base < MAX_DELAY / 2:
-            self._bytes = min(max(self._bytes, 2 * length), 2 * self._bytes, self._max_bytes)
+
+        # Halve the request length if the answer occupied the link for too long, and up to double it if it was quick.
+        link_seconds = seconds - self._idle_seconds
+        if link_seconds > MAX_DELAY:
+            self._request_bytes = max(self._request_bytes // 2, self._min_bytes)
+        elif link_seconds < MAX_DELAY / 2:
+            self._request_bytes = min(max(self._request_bytes, 2 * length), 2 * self._request_bytes, self._max_bytes)

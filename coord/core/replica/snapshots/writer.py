@@ -126,14 +126,14 @@ class SnapshotWriter:
         self.is_idle = False
         """Whether `take_work` has nothing to do until the log grows further, or until a request arrives."""
 
-    def applied(self, size: int) -> None:
+    def count_applied(self, size: int) -> None:
         """Count an applied entry batch of `size` bytes."""
         assert not self.is_freezing, "the state does not change while it is copied"
         self._log_bytes += size
         if self._log_bytes >= self._config.snapshots.log_bytes:
             self.is_idle = False
 
-    def stored(self, values: dict[bytes, bytes]) -> None:
+    def count_stored(self, values: dict[bytes, bytes]) -> None:
         """Count local values (`Persist.values`) towards the next snapshot. They fill the log's files as entries do, and
         these files can be deleted only after a snapshot."""
         if size := sum(len(key) + len(value) for key, value in values.items() if key != COMMITTED):
@@ -207,6 +207,7 @@ class SnapshotWriter:
             self._write_next_piece(self._frozen)
         if self._compact_until:
             self._compact_some()
+
         is_busy = self._frozen is not None or self._is_ending or self._waiting or self._compact_until
         self.is_idle = not is_busy and self._log_bytes < self._config.snapshots.log_bytes
         work = self._work
@@ -226,16 +227,19 @@ class SnapshotWriter:
             return False
         if self._waiting:
             return True
-        due = max(self._config.snapshots.log_bytes, self.size)
-        if self._log_bytes < due or self._machine.applied_index == self.newest.index:
+
+        # Wait until the log is as large as the last snapshot, so that snapshots cost no more than the log.
+        threshold_bytes = max(self._config.snapshots.log_bytes, self.size)
+        if self._log_bytes < threshold_bytes or self._machine.applied_index == self.newest.index:
             return False
-        return not self.is_being_fetched(now) or self._log_bytes >= MAX_LOG_GROWTH_FACTOR * due
+        return not self.is_being_fetched(now) or self._log_bytes >= MAX_LOG_GROWTH_FACTOR * threshold_bytes
 
     def is_being_fetched(self, now: float) -> bool:
         """Return whether a member or a client is reading a snapshot file."""
         return now < max(self.fetched_at.values(), default=-inf) + TRANSFER_TIMEOUT
 
     def _begin(self, now: float) -> None:
+        """Start a snapshot at the applied index: flush the history, begin to copy the state, and tell the disk."""
         assert not self._pieces_under_way, "only one snapshot is written at a time"
         machine = self._machine
         index = Index(machine.applied_index)
@@ -243,6 +247,7 @@ class SnapshotWriter:
         machine.history.flush(index, machine.time_ms)
         self._frozen = FrozenState(machine)
         self._continue_freezing(self._frozen)
+
         self._current = _Current(log_id, now, self._log_bytes, tuple(self._waiting))
         self._waiting = []
         cluster = machine.cluster
@@ -276,6 +281,7 @@ class SnapshotWriter:
                 break
             surplus -= batch.size
             index = batch.last
+
         assert index <= max(self._compact_until, log.start.index), "only entries of a snapshot are removed"
         if index > log.start.index:
             self._raft.compact(index)
@@ -289,13 +295,15 @@ class SnapshotWriter:
             self._pieces_under_way -= 1
 
     def on_saved(self, saved: SnapshotSaved, now: float) -> None:
+        """Finish a snapshot that is now durable, and call its waiters."""
         if saved.log_id != self._current.log_id or not self._is_ending:
             return  # this snapshot was abandoned, because another member's snapshot was installed meanwhile
         assert self._frozen is None, "a snapshot is saved only after its last piece was encoded"
         assert self._log_bytes >= self._current.log_bytes, "bytes of the log are counted once"
+
         self._is_ending = False
         self._log_bytes -= self._current.log_bytes
-        self._become_newest(saved)
+        self._adopt_saved(saved)
         self.durations.add(now - self._current.begun_at)
         self._on_event(SnapshotTaken(saved.log_id.index, saved.size))
         for waiter in self._take_waiters():
@@ -329,7 +337,7 @@ class SnapshotWriter:
         self._pieces_under_way = 0
         self._waiting += self._take_waiters()
 
-    def installed(self, log_id: LogId) -> None:
+    def on_installed(self, log_id: LogId) -> None:
         """Handle the installation of another member's snapshot. The snapshot being written is dropped."""
         assert log_id.index > self.newest.index, "only a newer snapshot is installed"
         self._drop()
@@ -340,7 +348,8 @@ class SnapshotWriter:
         self.newest = log_id
         self._current = _Current(log_id)
 
-    def _become_newest(self, saved: SnapshotSaved) -> None:
+    def _adopt_saved(self, saved: SnapshotSaved) -> None:
+        """Make a saved snapshot the newest one, and start trimming the log in memory and on disk."""
         assert saved.keeps_from.index <= saved.log_id.index, "the log after the newest snapshot is kept"
         assert saved.log_id.index <= self._machine.applied_index, "a snapshot contains only what is applied"
         assert saved.log_id.index >= self.newest.index, "snapshots are saved in the order of the log"
