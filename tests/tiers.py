@@ -45,7 +45,7 @@ SELECTIONS: Final[dict[str, set[Tier]]] = {
 WITHOUT_IO: Final = ("tests/core/", "tests/protocol/", "coord/core/", "client/coord_protocol/")
 """Directories of the quick tier: the tests of the packages without I/O, and the doctests of these packages."""
 
-LONGEST: Final = ("tests/compatibility/suites/", "tests/e2e/", "tests/docs/", "tests/sim/", "tests/cli/")
+SLOWEST_DIRECTORIES: Final = ("tests/compatibility/suites/", "tests/e2e/", "tests/docs/", "tests/sim/", "tests/cli/")
 """Directories with the slowest tests. They run first, because otherwise one of several processes would still run them
 alone at the end."""
 
@@ -131,7 +131,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for test in items:
         (selected if tier_of(test) in tiers or test.path in named else others).append(test)
     config.hook.pytest_deselected(items=others)
-    items[:] = sorted(selected, key=lambda test: not test.nodeid.startswith(LONGEST))
+    items[:] = sorted(selected, key=lambda test: not test.nodeid.startswith(SLOWEST_DIRECTORIES))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config) -> None:

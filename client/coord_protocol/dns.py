@@ -46,7 +46,7 @@ POLL: Final = 0.005  # seconds between two checks whether a thread has finished
 MAX_NAMES: Final = 1024  # far more than the servers that a process uses; the least recently used name is forgotten
 
 
-class Answer(NamedTuple):
+class LookupResult(NamedTuple):
     """What is currently known about a host."""
 
     ips: tuple[str, ...]
@@ -61,7 +61,7 @@ class Name:
 
     def __init__(self, host: str) -> None:
         self._host = host
-        self.answer = Answer((), f"cannot resolve {host}: the name server has not answered yet")
+        self.answer = LookupResult((), f"cannot resolve {host}: the name server has not answered yet")
         self.is_new = True
         """Whether the first lookup has not finished yet."""
         self._began_at = -inf
@@ -71,7 +71,7 @@ class Name:
 
         with suppress(ValueError):
             ip_address(host)  # an IP address needs no lookup
-            self.answer = Answer((host,))
+            self.answer = LookupResult((host,))
             self.is_new = False
             self._ended_at = inf
 
@@ -83,7 +83,7 @@ class Name:
             self._ended_at = inf
             in_daemon_thread(self._run_lookup)
 
-    async def resolve(self, sleep: Callable[[float], Awaitable[object]], max_wait: float = 0.0) -> Answer:
+    async def resolve(self, sleep: Callable[[float], Awaitable[object]], max_wait: float = 0.0) -> LookupResult:
         """Return the addresses, after waiting briefly for a running lookup. `sleep` is the event loop's function.
 
         If no address is known, waits until `max_wait` seconds after the start of the lookup.
@@ -115,11 +115,11 @@ class Name:
                 self._nonexistent_since = min(self._nonexistent_since, time.monotonic())
             is_grace_period_over = time.monotonic() > self._nonexistent_since + GRACE_PERIOD
             ips = () if is_grace_period_over else self.answer.ips
-            self.answer = Answer(ips, f"cannot resolve {self._host}: {describe(error)}")
+            self.answer = LookupResult(ips, f"cannot resolve {self._host}: {describe(error)}")
         else:
             unique_ips = {_format_ip(socket_address) for *_, socket_address in found}
             ipv4_first = sorted(unique_ips, key=lambda ip: (":" in ip, ip))
-            self.answer = Answer(tuple(ipv4_first))
+            self.answer = LookupResult(tuple(ipv4_first))
             self._nonexistent_since = inf
         finally:
             ended_at = time.monotonic()  # read first, so that no other thread runs between the two assignments

@@ -704,7 +704,7 @@ class LogProof(Record):
 
     `zxid`, `tree_size`, `root`: see `LogHead`. `consistency`: proof that the current log extends the older
     log; empty if the older log is longer. `leaf`: number of the entry batch that contains the write, or -1 if
-    the log does not have it. `first_zxid`, `last_zxid`, `term`, `digest`: see `Batch`. `inclusion`: proof that the
+    the log does not have it. `first_zxid`, `last_zxid`, `term`, `digest`: see `BatchLeaf`. `inclusion`: proof that the
     log contains this batch.
     """
 

@@ -8,7 +8,7 @@ from ssl import SSLContext
 from typing import Final
 
 from coord.admin.four_letter_words import open_socket
-from coord_client._session.connection import Connection, Hello, Phase
+from coord_client._session.connection import Connection, ConnectionPhase, Hello
 from coord_client._session.request import Request, RequestState
 from coord_protocol.address import Address
 from coord_protocol.requests import OpCode
@@ -25,7 +25,7 @@ class BlockingSession:
         self._socket = open_socket(address, timeout, tls)
         try:
             self._socket.sendall(self._connection.take_bytes())
-            while self._connection.phase is Phase.HANDSHAKE:
+            while self._connection.phase is ConnectionPhase.HANDSHAKE:
                 self._receive()
         except BaseException:
             self._socket.close()
@@ -52,5 +52,5 @@ class BlockingSession:
         self._connection.receive(data, time.monotonic())
         if not data:
             self._connection.close("it closed the connection")
-        if self._connection.phase is Phase.CLOSED:
+        if self._connection.phase is ConnectionPhase.CLOSED:
             raise ConnectionError(self._connection.closed_because)

@@ -10,7 +10,7 @@ The client trusts no server: it verifies the proofs itself.
 from __future__ import annotations
 
 from coord.admin.requests import call_extension
-from coord.core.proofs import HASH_BYTES, Batch, LogHead, is_extension, is_included
+from coord.core.proofs import HASH_BYTES, BatchLeaf, LogHead, is_extension, is_included
 from coord_client import Client
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import ClusterReset, ProtocolError
@@ -60,7 +60,7 @@ def _check_extension(old: LogHead, head: LogHead, path: list[bytes]) -> None:
 def _check_write(zxid: int, head: LogHead, proof: LogProof) -> None:
     if proof.leaf < 0:
         raise ClusterReset(f"the log has no write of zxid {zxid}: it ends at zxid {head.zxid}")
-    batch = Batch(proof.first_zxid, proof.last_zxid, proof.term, proof.digest or b"")
+    batch = BatchLeaf(proof.first_zxid, proof.last_zxid, proof.term, proof.digest or b"")
     inclusion_path = _split_hashes(proof.inclusion)
     has_valid_digest = len(batch.digest) == HASH_BYTES
     is_proven = has_valid_digest and is_included(proof.leaf, batch, head.size, head.hash, inclusion_path)

@@ -13,7 +13,7 @@ from coord_client import Client, Delete
 from coord_client._operations.transaction import Extension, commit
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client.recipes.queue._claims import SETTLE_BATCH_SIZE, build_settlement
-from coord_client.recipes.queue._retries import Verdict
+from coord_client.recipes.queue._retries import SettleDecision
 from coord_protocol.errors import NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import join, split
 from coord_protocol.queues import (
@@ -217,4 +217,4 @@ async def settle_items(client: Client, items: Sequence[FoundItem], how: Settleme
 
 
 def _build_operations(item: FoundItem, how: Settlement) -> list[Delete | Extension]:
-    return [*map(Delete, item.claims), build_settlement(item.path, Verdict(how))]
+    return [*map(Delete, item.claims), build_settlement(item.path, SettleDecision(how))]

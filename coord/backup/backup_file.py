@@ -43,7 +43,7 @@ class Backup:
         return iter(())
 
 
-class Draft:
+class UnfinishedBackup:
     """An unfinished backup: a hidden file in the directory of the future backup. All methods block, and can raise
     `BackupError` and OSError."""
 

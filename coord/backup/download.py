@@ -10,7 +10,7 @@ from collections.abc import Callable
 import trio
 
 from coord.admin.requests import call_extension
-from coord.backup.backup_file import Backup, Draft
+from coord.backup.backup_file import Backup, UnfinishedBackup
 from coord_client import Client
 from coord_protocol.errors import ConnectionLost
 from coord_protocol.extensions import ReadSnapshotRequest, ReadSnapshotResponse, SnapshotRequest, SnapshotResponse
@@ -23,7 +23,7 @@ Report = Callable[[int, int], None]
 """A function that gets the number of bytes read so far, and the size of the snapshot."""
 
 
-async def back_up(client: Client, draft: Draft, report: Report) -> Backup:
+async def back_up(client: Client, draft: UnfinishedBackup, report: Report) -> Backup:
     """Save a state with all writes that were committed before this call. `client` must be an operator.
 
     Raises `BackupError`, `StorageError`, `CoordError`, OSError.
@@ -38,7 +38,7 @@ async def back_up(client: Client, draft: Draft, report: Report) -> Backup:
     )
 
 
-async def _download(client: Client, draft: Draft, report: Report) -> bool:
+async def _download(client: Client, draft: UnfinishedBackup, report: Report) -> bool:
     """Let the server write a snapshot, and copy that snapshot. Return False if the server has deleted the snapshot
     meanwhile, or if the session has moved to a server without it."""
     session = client.session

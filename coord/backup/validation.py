@@ -1,7 +1,7 @@
 """Remove from a saved state what a server would not have accepted in a request.
 
 A server checks each request, and then relies on its state. But ZooKeeper has other rules, and a backup with valid
-checksums may be forged. So every state passes `validate` before a new cluster starts from it. The rules are the
+checksums may be forged, so every state passes `validate` before a new cluster starts from it. The rules are the
 server's own functions. A state that this release has built passes unchanged.
 
     an invalid path                    the znode is dropped, with its descendants

@@ -37,8 +37,8 @@ MAX_WAITING_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=20_000)]]
 """250 requests of the maximum length."""
 
 # A snapshot begins when this many bytes of the log were applied since the previous snapshot. If the previous snapshot
-# is larger than that, its size is the limit. So the log on disk has at most twice that size, plus a segment of 64 MiB
-# at each end, plus the entries that are written while a snapshot is being saved.
+# is larger than that, its size is the limit. The log on disk therefore has at most twice that size, plus a segment of
+# 64 MiB at each end, plus the entries that are written while a snapshot is being saved.
 SNAPSHOT_LOG_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 64 * 1024 * 1024
 
 # Bytes of the log before the newest snapshot that stay in memory. A follower that lags by no more than this receives

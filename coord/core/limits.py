@@ -3,8 +3,8 @@
     MAX_PAGE_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 1000
 
 The simulator gives such constants small random values, so that a few requests reach the code that otherwise runs only
-under overload. So read a limit each time that you need it, and do not compute other constants from it unless they are
-limits too. The annotation has no effect on a real server.
+under overload. For that reason, read a limit each time that you need it, and do not compute other constants from it
+unless they are limits too. The annotation has no effect on a real server.
 """
 
 from dataclasses import dataclass

@@ -20,7 +20,7 @@ _LEAF: Final = Struct(">QQQ32s")
 _PARTS: Final = 3
 
 
-class Batch(NamedTuple):
+class BatchLeaf(NamedTuple):
     """An entry batch of the log, as a leaf of the Merkle tree."""
 
     first: int
@@ -73,7 +73,7 @@ class LogHead(NamedTuple):
 
 
 def leaf_hash(first: int, last: int, term: int, digest: bytes) -> bytes:
-    """Return the hash of a leaf. The arguments are the fields of a `Batch`."""
+    """Return the hash of a leaf. The arguments are the fields of a `BatchLeaf`."""
     return hashlib.sha256(b"\0" + _LEAF.pack(first, last, term, digest)).digest()
 
 
@@ -82,7 +82,7 @@ def node_hash(left: bytes, right: bytes) -> bytes:
     return hashlib.sha256(b"\1" + left + right).digest()
 
 
-def is_included(leaf: int, batch: Batch, size: int, root: bytes, path: Sequence[bytes]) -> bool:
+def is_included(leaf: int, batch: BatchLeaf, size: int, root: bytes, path: Sequence[bytes]) -> bool:
     """Return whether `path` proves that the tree with this size and root has the batch as leaf number `leaf`, counted
     from 0 (RFC 9162, 2.1.3.2)."""
     if not 0 <= leaf < size:

@@ -4,7 +4,7 @@ On the wire it is a JSON document. Each record is an object, and the names of it
 
     {"member": 1, "role": "leader", …, "snapshot": {"index": 4120, "bytes": 81920}, "members": {"1": {…}, "2": {…}}, …}
 
-Servers and clients of different releases work together. So unknown keys are ignored, and an unknown word is read as
+Servers and clients of different releases work together, so unknown keys are ignored, and an unknown word is read as
 `UNKNOWN`. A missing key is an error unless its field has a default: a new field needs a default.
 
 The numbers of sessions, leases and znodes describe the cluster. All other values describe the server that answers.

@@ -1,8 +1,8 @@
 """The server's monotonic clock. It includes the time for which the machine was suspended.
 
-So a leader whose machine was suspended sees at once that its followers have been silent, and steps down. With Python's
-`time.monotonic`, a member would believe that no time has passed, and would answer reads of a chain subtree under an
-expired read lease (`coord.core.features.chain`). For a process that was only paused, both clocks are right.
+A leader whose machine was suspended therefore sees at once that its followers have been silent, and steps down. With
+Python's `time.monotonic`, a member would believe that no time has passed, and would answer reads of a chain subtree
+under an expired read lease (`coord.core.features.chain`). For a process that was only paused, both clocks are right.
 """
 
 import time

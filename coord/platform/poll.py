@@ -102,7 +102,7 @@ class PortablePoller:
     """A poller based on poll(2). Each call takes time in proportion to the number of descriptors."""
 
     def __init__(self) -> None:
-        self._wanted: dict[int, int] = {}
+        self._registered_events: dict[int, int] = {}
         """Events by descriptor, without the inner pollers."""
         self._inner: dict[int, PortablePoller] = {}
         self._interruption = Wakeup()
@@ -113,7 +113,7 @@ class PortablePoller:
         if isinstance(what, PortablePoller):
             self._inner[what.fileno()] = what
         else:
-            self._wanted[what.fileno()] = events
+            self._registered_events[what.fileno()] = events
         self._interrupt()
 
     modify = register
@@ -122,12 +122,12 @@ class PortablePoller:
         if isinstance(what, PortablePoller):
             del self._inner[what.fileno()]
         else:
-            del self._wanted[what.fileno()]
+            del self._registered_events[what.fileno()]
         self._interrupt()
 
     def poll(self, seconds: float, /) -> list[tuple[int, int]]:
         ready = dict(self._build_poll_object().poll(seconds * 1000))
-        own = [(file, events) for file, events in ready.items() if file in self._wanted]
+        own = [(file, events) for file, events in ready.items() if file in self._registered_events]
         return own + [(file, READ) for file, inner in self._inner.items() if inner._has_any(ready)]
 
     async def wait(self) -> None:
@@ -166,12 +166,12 @@ class PortablePoller:
             yield from inner._self_and_inner_pollers()
 
     def _has_any(self, files: dict[int, int]) -> bool:
-        return any(file in poller._wanted for poller in self._self_and_inner_pollers() for file in files)
+        return any(file in poller._registered_events for poller in self._self_and_inner_pollers() for file in files)
 
     def _build_poll_object(self) -> "select.poll":
         descriptors = select.poll()
         for poller in self._self_and_inner_pollers():
-            for file, events in poller._wanted.items():
+            for file, events in poller._registered_events.items():
                 descriptors.register(file, events)
         return descriptors
 

@@ -32,10 +32,10 @@ from coord.server.monitoring.statistics import (
     Baseline,
     ClientStatistics,
     ConnectionStatistics,
-    Health,
     LeaderStatistics,
     Mode,
     Resources,
+    ServerHealth,
     SessionStatistics,
     Statistics,
     Totals,
@@ -120,7 +120,7 @@ class StatisticsCollector:
                 max_file_descriptors=max_file_descriptors(),
             ),
             totals=self._collect_totals(),
-            health=Health(
+            health=ServerHealth(
                 why_not_ready=why_not_ready(replica),
                 is_audit_failing=self._audit is not None and self._audit.is_failing,
                 znodes_near_overflow=len(machine.indexes.near_overflow),

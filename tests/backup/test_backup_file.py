@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.backup.backup_file import Backup, Draft
+from coord.backup.backup_file import Backup, UnfinishedBackup
 from coord.backup.bootstrap import load
 from coord.backup.errors import BackupError, BackupExists
 from coord.server.storage.errors import DamagedFile, NewerFormat
@@ -53,7 +53,7 @@ def read(path: Path) -> None:
 
 @pytest.mark.usefixtures("each_file_system")
 def test_backup_contains_the_last_download(old_cluster: OldCluster, content: bytes, path: Path) -> None:
-    with closing(Draft(path)) as draft:
+    with closing(UnfinishedBackup(path)) as draft:
         draft.write(0, bytes(2 * len(content)))
         draft.write(0, content[:100])
         draft.write(100, content[100:])
@@ -94,13 +94,13 @@ def test_newer_format_is_not_reported_as_damage(content: bytes, path: Path) -> N
 
 def test_killed_backup_leaves_only_a_private_hidden_file(content: bytes, path: Path) -> None:
     """A process that is killed does not close its draft. A later backup can still have the same name."""
-    with closing(Draft(path)) as killed:
+    with closing(UnfinishedBackup(path)) as killed:
         killed.write(0, content)
 
         (left,) = path.parent.iterdir()
         assert left.name.startswith(".")
         assert left.stat().st_mode & 0o777 == 0o600
-        with closing(Draft(path)) as later:
+        with closing(UnfinishedBackup(path)) as later:
             later.write(0, content)
             later.finish()
 
@@ -114,7 +114,7 @@ def test_interrupted_backup_leaves_nothing(
 
     monkeypatch.delattr("fcntl.F_FULLFSYNC", raising=False)
     monkeypatch.setattr(os, call, interrupt, raising=False)
-    with closing(Draft(path)) as draft:
+    with closing(UnfinishedBackup(path)) as draft:
         draft.write(0, content)
         with pytest.raises(KeyboardInterrupt):
             draft.finish()
@@ -126,7 +126,7 @@ def test_full_disk_leaves_nothing_and_names_the_backup(content: bytes, path: Pat
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (len(content) // 2, limits[1]))
     try:
-        with pytest.raises(BackupError, match=f"{path} was not written"), closing(Draft(path)) as draft:  # noqa: PT012
+        with pytest.raises(BackupError, match=f"{path} was not written"), closing(UnfinishedBackup(path)) as draft:  # noqa: PT012
             draft.write(0, content)
             draft.finish()
     finally:
@@ -136,7 +136,7 @@ def test_full_disk_leaves_nothing_and_names_the_backup(content: bytes, path: Pat
 
 
 def test_damaged_download_leaves_nothing(content: bytes, path: Path) -> None:
-    with closing(Draft(path)) as draft:
+    with closing(UnfinishedBackup(path)) as draft:
         draft.write(0, content[:-1])
         with pytest.raises(BackupError, match="arrived damaged"):
             draft.finish()
@@ -149,12 +149,12 @@ def test_directory_and_broken_link_are_not_replaced(path: Path) -> None:
 
     for taken in (path, path.parent):
         with pytest.raises(BackupExists):
-            Draft(taken)
+            UnfinishedBackup(taken)
 
 
 @pytest.mark.usefixtures("each_file_system")
 def test_file_that_appears_during_the_backup_is_not_replaced(content: bytes, path: Path) -> None:
-    with closing(Draft(path)) as draft:
+    with closing(UnfinishedBackup(path)) as draft:
         draft.write(0, content)
         path.write_text("another backup")
         with pytest.raises(BackupExists):

@@ -44,7 +44,7 @@ class Work:
     p50_ms: float
     p99_ms: float
     cpu_us: float
-    """Processor time of the process per operation, in µs."""
+    """CPU time of the process per operation, in µs."""
 
 
 class Stopwatch:

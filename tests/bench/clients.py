@@ -91,10 +91,10 @@ def compare(*, rounds: int, duration: float, heap: str) -> Results:
                     results.add(f"{what} rate", who, made.per_second)
                     results.add(f"{what} p99", who, made.p99_ms)
                     results.add(f"{what} cpu", who, made.cpu_us)
-        for turn in range(rounds + 1):  # the first turn is the JVM's warm-up
+        for round_number in range(rounds + 1):  # the first round is the JVM's warm-up
             for who in COLUMNS:
                 made = measure(who, HAND_OFF, zookeeper if who == KAZOO else coord, duration)
-                if turn:
+                if round_number:
                     results.add(HAND_OFF, who, made.p50_ms)
     for _ in range(rounds):
         for who, module in MODULES.items():

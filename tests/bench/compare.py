@@ -27,7 +27,7 @@ from tests.bench.places import PLACES, Delays, Place
 from tests.bench.recorded.report import Figure, Report, Row, markdown, write
 
 JVM_WARMUPS = {"loopback": 60.0, "zones": 20.0, "regions": 12.0}
-"""Seconds of load before ZooKeeper is measured. A write takes 280 µs of its processor time after 4 s, and 180 µs after
+"""Seconds of load before ZooKeeper is measured. A write takes 280 µs of its CPU time after 4 s, and 180 µs after
 60 s. The longer the waits of a place are, the less that difference matters."""
 
 WARMUP = 1.0  # seconds, for servers without a JIT compiler
@@ -92,7 +92,7 @@ def _places(_context: click.Context, _option: click.Parameter, text: str) -> lis
 @click.option("--places", default=",".join(PLACES), callback=_places, help="Places to imitate, separated by commas.")
 @click.option(
     "--suite", type=click.Choice(list(SUITES)), default="consensus",
-    help="consensus: writes, sync and locks. resources: reads, processor time, failover, start and memory.",
+    help="consensus: writes, sync and locks. resources: reads, CPU time, failover, start and memory.",
 )  # fmt: skip
 @click.option(
     "--only", type=click.Choice([*CONSENSUS, *RESOURCES]), multiple=True,

@@ -180,11 +180,11 @@ class Ensemble:
         return [process.pid for process in self._processes.values()]
 
     def cpu_seconds(self) -> float:
-        """Processor time of all running servers since their start."""
+        """CPU time of all running servers since their start."""
         return sum(cpu_of(pid) for pid in self.pids)
 
     def delay_cpu_seconds(self) -> float:
-        """Processor time of the programs that add the delays of the place."""
+        """CPU time of the programs that add the delays of the place."""
         disks = [child for pid in self.pids for child in children_of(pid)] if self.place.added.fsync_ms else []
         return sum(cpu_of(pid) for pid in [*self._relay.pids, *disks])
 

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from coord.admin.four_letter_words import open_socket
 from coord.cli.bench.load import SESSION_TIMEOUT_MS, LoadError
 from coord.cli.bench.workloads import create_request
-from coord_client._session.connection import Connection, Hello, Notified, Phase
+from coord_client._session.connection import Connection, ConnectionPhase, Hello, Notified
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
@@ -38,7 +38,7 @@ from coord_protocol.requests import (
 from tests.bench.ensembles import Ensemble
 
 CONTENDERS: Final = 10
-TIMEOUT: Final = 20.0  # seconds for one answer or one turn in the queue
+TIMEOUT: Final = 20.0  # seconds for one answer or one lock grant
 PING_AFTER: Final = 0.5
 """Seconds of silence after which a contender sends a ping. Now and then, ZooKeeper 3.8 holds a committed write back
 until the next request arrives."""
@@ -75,7 +75,7 @@ class ZnodeContender:
         self._connection = Connection(Hello(SESSION_TIMEOUT_MS / 1000), time.monotonic())
         self._socket = open_socket(address, PING_AFTER, None)
         self._socket.sendall(self._connection.take_bytes())
-        self._receive_until(lambda: self._connection.phase is Phase.OPEN)
+        self._receive_until(lambda: self._connection.phase is ConnectionPhase.OPEN)
         self._ask(OpCode.CREATE, create_request(path, b""), Code.NODE_EXISTS)
 
     def acquire(self) -> None:
@@ -114,7 +114,7 @@ class ZnodeContender:
             try:
                 data = self._socket.recv(1 << 16)
             except TimeoutError:
-                if self._connection.phase is Phase.OPEN:
+                if self._connection.phase is ConnectionPhase.OPEN:
                     self._socket.sendall(frame(REQUEST_HEADER.pack(PING_XID, OpCode.PING)))
                 continue
             if not data:

@@ -1,4 +1,4 @@
-"""What the benchmarks need of the machine: installed software, and processor times from Linux's /proc."""
+"""What the benchmarks need of the machine: installed software, and CPU times from Linux's /proc."""
 
 import os
 import shutil
@@ -26,18 +26,18 @@ def environment_with_bytecode() -> dict[str, str]:
     """Our environment, with Python's bytecode cache enabled.
 
     Without the cache each process would compile all its imports, which takes twice as long as to start (0.30 s of
-    processor time for `coord serve`, 0.14 s with cached bytecode). Installers compile in advance.
+    CPU time for `coord serve`, 0.14 s with cached bytecode). Installers compile in advance.
     """
     return {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
 
 
 def exact_cpu_of(pid: int) -> float:
-    """Processor time of the running threads of a process, in seconds. `cpu_of` counts in steps of 10 ms."""
+    """CPU time of the running threads of a process, in seconds. `cpu_of` counts in steps of 10 ms."""
     return sum(int(file.read_text().split()[0]) for file in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
 
 def busy_seconds() -> float:
-    """Processor time used on the whole machine, in seconds."""
+    """CPU time used on the whole machine, in seconds."""
     fields = Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:]
     user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, fields[:8])
     return (user + nice + system + irq + softirq + steal) / CLOCK_TICKS

@@ -34,7 +34,7 @@ class Speed:
     per_second: float
     p50_ms: float
     cpu_ms: float
-    """Processor time of all servers per 1000 operations."""
+    """CPU time of all servers per 1000 operations."""
     foreign: float
     """Share of the machine that other processes used during the load."""
 
@@ -47,8 +47,8 @@ def prepare(ensemble: Ensemble) -> None:
 
     All loads share these znodes: between regions, creating and deleting them would take longer than a load.
     """
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     ensemble.await_all()
     if ensemble.kind.speaks_zookeeper:
         with znode_fixture(ensemble.addresses) as fixture:

@@ -5,7 +5,7 @@
 The files of three ZooKeepers are generated. Each new member prepares from all three, as the guide says. Then the
 logs grow, and the clock starts. The time for stopping ZooKeeper and for copying its files is not included.
 
-All members share this machine. With a core for each member, the pause is one member's processor time plus an election.
+All members share this machine. With a core for each member, the pause is one member's CPU time plus an election.
 """
 
 import os
@@ -107,7 +107,7 @@ def start_imports(layout: Layout, sources: Sequence[Path], stopped: Path) -> lis
 
 
 def children_cpu() -> float:
-    """Processor time of the child processes that have ended."""
+    """CPU time of the child processes that have ended."""
     return os.times().children_user + os.times().children_system
 
 
@@ -134,13 +134,13 @@ def main(znodes: int, members: int) -> None:
         importing, import_cpu = time.monotonic() - begin, children_cpu() - cpu_before
         starting = cluster.start()
         start_cpu = cluster.cpu_seconds()
-    click.echo(f"{znodes:,} znodes, {members} members on {os.cpu_count()} cores; processor time is for each member")
+    click.echo(f"{znodes:,} znodes, {members} members on {os.cpu_count()} cores; CPU time is for each member")
     for step, seconds, cpu in (
         ("rest of the import", importing, import_cpu),
         ("start and election", starting, start_cpu),
         ("pause", importing + starting, import_cpu + start_cpu),
     ):
-        click.echo(f"{step:<20}{seconds:5.2f} s   processor time {cpu / members:5.2f} s")
+        click.echo(f"{step:<20}{seconds:5.2f} s   CPU time {cpu / members:5.2f} s")
     click.echo(f"goal: a pause of {GOAL_SECONDS:g} s for 100,000 znodes")
 
 

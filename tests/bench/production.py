@@ -69,7 +69,7 @@ def write_rates(kinds: dict[str, Coord], duration: float, *, is_reversed: bool) 
             for name, ensemble in ensembles.items():
                 made = speed(ensemble, scenario, duration)
                 rates[name, load] = made.per_second
-                tell(f"{name}, {load}: {made.per_second:,.0f} writes/s, {made.cpu_ms:.0f} µs of processor time each")
+                tell(f"{name}, {load}: {made.per_second:,.0f} writes/s, {made.cpu_ms:.0f} µs of CPU time each")
     return rates
 
 

@@ -87,26 +87,26 @@ def _hold_locks(client: Any, locks: int) -> None:
 
 def _time_writes(client: Any, duration: float) -> float:
     """Write for `duration` seconds. Return the duration of the longest write in ms."""
-    longest = 0.0
+    max_seconds = 0.0
     end = time.perf_counter() + duration
     while (started := time.perf_counter()) < end:
         client.set(ROOT, b"")
-        longest = max(longest, time.perf_counter() - started)
-    return longest * 1000
+        max_seconds = max(max_seconds, time.perf_counter() - started)
+    return max_seconds * 1000
 
 
 def _time_scrapes(url: str, locks: int, duration: float) -> float:
     """Scrape for `duration` seconds. Return the duration of the longest scrape in ms."""
-    longest = 0.0
+    max_seconds = 0.0
     end = time.perf_counter() + duration
     while (started := time.perf_counter()) < end:
         with urlopen(url, timeout=SCRAPE_TIMEOUT) as response:
             text = response.read().decode()
-        longest = max(longest, time.perf_counter() - started)
+        max_seconds = max(max_seconds, time.perf_counter() - started)
         if f'coord_locks_held{{subtree="/"}} {locks}\n' not in text:
             raise LoadError(f"the metrics do not show {locks} held locks")
         time.sleep(SCRAPE_PAUSE)
-    return longest * 1000
+    return max_seconds * 1000
 
 
 if __name__ == "__main__":

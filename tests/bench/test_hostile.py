@@ -4,7 +4,7 @@ import pytest
 
 from tests.bench.hostile import ATTACKS, run
 
-MAX_MS = 100.0  # ms of processor time; 20 are usual here. An election begins after a second without heartbeats
+MAX_MS = 100.0  # ms of CPU time; 20 are usual here. An election begins after a second without heartbeats
 
 
 @pytest.mark.ci

@@ -30,7 +30,7 @@ class Turns:
 
     wall: Sequence[float]
     cpu: Sequence[float]
-    """Processor time of the event loop's thread during each turn: the duration without interference. The rest of `wall`
+    """CPU time of the event loop's thread during each turn: the duration without interference. The rest of `wall`
     is due to other processes, other threads of the server, and the disk."""
 
     @classmethod

@@ -1,7 +1,7 @@
 """`python -m tests.bench.versions REVISION`: compare the speed of this version of coord with an older one.
 
 Three servers of each version run the same load at the same time, so that other activity on the machine affects both.
-The processor time of the servers per operation is compared: unlike the number of operations per second, it does not
+The CPU time of the servers per operation is compared: unlike the number of operations per second, it does not
 depend on how the system divides the processors between the two. A ratio above 1 means that this version is faster.
 
 Each round starts new servers. The same version differs by up to 10 % from one start to the next, because the addresses
@@ -45,7 +45,7 @@ LOADS = {
     "sync + get": Scenario("sync+get", 64, 1),
 }
 CALLERS = [f"{client} {what}" for client in ("trio", "asyncio", "threads") for what in ("get", "set", "hand-off")]
-"""Loads of `tests.bench.callers`. For these, the processor time of the client library is compared."""
+"""Loads of `tests.bench.callers`. For these, the CPU time of the client library is compared."""
 
 
 class Checkout(Coord):
@@ -75,7 +75,7 @@ def main(*, revision: str, rounds: int, duration: float, loads: Sequence[str], c
             ratios = [compare(pool, old, loads, duration, ours_first=number % 2 == 0) for number in range(rounds)]
     except LoadError as error:
         raise click.ClickException(str(error)) from None
-    click.echo(f"| load | processor time per operation, {revision} / this version |")
+    click.echo(f"| load | CPU time per operation, {revision} / this version |")
     click.echo("|---|---|")
     for name, measured in zip(loads, zip(*ratios, strict=True), strict=True):
         error_of_mean = statistics.stdev(measured) / math.sqrt(rounds)
@@ -96,7 +96,7 @@ def checkout(revision: str) -> Iterator[Path]:
 
 
 def compare(pool: Pool, old: Path, loads: Sequence[str], duration: float, *, ours_first: bool) -> list[float]:
-    """Start both versions, and return the ratio for each load: the old version's processor time per operation, divided
+    """Start both versions, and return the ratio for each load: the old version's CPU time per operation, divided
     by this version's."""
     ratios = []
     with Ensemble(Checkout(REPOSITORY)) as ours, Ensemble(Checkout(old)) as theirs:
@@ -106,7 +106,7 @@ def compare(pool: Pool, old: Path, loads: Sequence[str], duration: float, *, our
             ensemble.await_all()
         for name in loads:
             jobs = [(leader_first(ensemble), ensemble.kind, ensemble.pids, name, duration) for ensemble in ensembles]
-            first, second = pool.starmap(processor_time, jobs, chunksize=1)
+            first, second = pool.starmap(measure_cpu_time, jobs, chunksize=1)
             new_time, old_time = (first, second) if ours_first else (second, first)
             ratios.append(old_time / new_time)
             tell(f"{name}: {new_time * 1e6:.1f} µs per operation, {old_time * 1e6:.1f} µs in the old version")
@@ -118,10 +118,10 @@ def leader_first(ensemble: Ensemble) -> list[Address]:
     return sorted(ensemble.addresses, key=ensemble.kind.is_leading, reverse=True)
 
 
-def processor_time(
+def measure_cpu_time(
     addresses: Sequence[Address], version: Checkout, pids: Sequence[int], load: str, duration: float
 ) -> float:
-    """Run a load. Returns the processor time per answered operation in seconds: of the servers `pids`, or of the
+    """Run a load. Returns the CPU time per answered operation in seconds: of the servers `pids`, or of the
     client."""
     if load in CALLERS:
         command = [*version.run_module, "tests.bench.callers", *load.split(), str(addresses[0]), str(duration)]

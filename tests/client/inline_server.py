@@ -6,7 +6,7 @@ So it works on trio and on asyncio, in real and in virtual time.
     server.on_request = …        decides for each request whether it is served, lost, delayed, or gets a `Reply`
     server.is_reachable = False  no client can connect
     server.cut_all()             breaks all connections
-    server.is_silent = True      delays all traffic, as a partition does; `cut_off` names single clients; `heal` ends it
+    server.is_silent = True      delays all traffic like a partition; `partitioned` names single clients; `heal` ends it
     server.expire(session)       ends a session or lease, and deletes its znodes
 
 The server's clock stands still, so that nothing expires and no delay ends, except within `expiring_in_time`.
@@ -120,8 +120,8 @@ class Link:
     async def receive(self, max_bytes: int = 65536) -> bytes:
         """Receive, as the client."""
         await anyio.lowlevel.checkpoint()
-        while not self._to_client or self._server.is_cut_off(self):
-            if not self.is_open and not self._server.is_cut_off(self):
+        while not self._to_client or self._server.is_partitioned(self):
+            if not self.is_open and not self._server.is_partitioned(self):
                 raise anyio.EndOfStream
             self._changed = anyio.Event()
             await self._changed.wait()
@@ -180,7 +180,7 @@ class InlineServer:
         self.on_request: Callable[[OpCode, Record | None], Action | Reply] = lambda opcode, record: Action.SERVE
         self.is_reachable = True
         self.is_silent = False
-        self.cut_off: set[str] = set()
+        self.partitioned: set[str] = set()
         """Labels of clients behind a partition."""
         self.unresumable: set[int] = set()
         """Sessions whose passwords are changed on the way. Their clients learn of an expiry, but the znodes stay."""
@@ -329,7 +329,7 @@ class InlineServer:
         return link
 
     def dialler(self, label: str) -> Callable[[Address], Awaitable[Link]]:
-        """Return a `dial` for one client: while its label is in `cut_off`, it is behind a partition."""
+        """Return a `dial` for one client: while its label is in `partitioned`, it is behind a partition."""
 
         async def dial(address: Address) -> Link:
             link = await self.dial(address)
@@ -338,14 +338,14 @@ class InlineServer:
 
         return dial
 
-    def is_cut_off(self, link: Link) -> bool:
+    def is_partitioned(self, link: Link) -> bool:
         """Whether a partition currently blocks this connection."""
-        return self.is_silent or link.label in self.cut_off
+        return self.is_silent or link.label in self.partitioned
 
     def heal(self) -> None:
         """End all partitions. Delayed data arrives now, as TCP retransmits unacknowledged data."""
         self.is_silent = False
-        self.cut_off.clear()
+        self.partitioned.clear()
         for link in self.links:
             delayed = bytes(link.delayed)
             link.delayed.clear()
@@ -361,7 +361,7 @@ class InlineServer:
     def on_bytes(self, link: Link, data: bytes) -> None:
         """Pass bytes from a client to the server, one frame at a time."""
         self.sends += 1
-        if self.is_cut_off(link):
+        if self.is_partitioned(link):
             link.delayed += data
             return
         self._follow_clock()

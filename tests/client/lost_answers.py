@@ -13,7 +13,7 @@ from tests.client.backends import backend_of, on_both_backends
 from tests.client.inline_server import Action, InlineServer
 
 WRITES: Final = NUMBERED_WRITES
-MOST_WRITES: Final = 60  # per scenario
+MAX_WRITES: Final = 60  # per scenario
 CUTS: Final = (Action.CUT_BEFORE, Action.CUT_AFTER)
 
 
@@ -45,7 +45,7 @@ def at_every_write(story: Callable[[InlineServer], Awaitable[None]]) -> Callable
 
     @pytest.mark.parametrize("action", CUTS)
     def run(action: Action) -> None:
-        for position in range(MOST_WRITES):
+        for position in range(MAX_WRITES):
             server = InlineServer()
             server.on_request = fault = AtWrite(action, position)
 
@@ -63,7 +63,7 @@ def at_every_write(story: Callable[[InlineServer], Awaitable[None]]) -> Callable
     return run
 
 
-def cut_off_at_next_append(server: InlineServer, action: Action) -> anyio.Event:
+def partition_at_next_append(server: InlineServer, action: Action) -> anyio.Event:
     """Treat the next transaction with `action`, and put the client "away" behind a partition at that moment."""
     happened = anyio.Event()
 
@@ -71,7 +71,7 @@ def cut_off_at_next_append(server: InlineServer, action: Action) -> anyio.Event:
         if opcode != OpCode.MULTI or happened.is_set():
             return Action.SERVE
         happened.set()
-        server.cut_off.add("away")
+        server.partitioned.add("away")
         return action
 
     server.on_request = on_request

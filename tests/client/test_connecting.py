@@ -24,7 +24,7 @@ from tests.client.opening import calm, client_of
 @on_both_backends
 async def test_each_address_of_a_name_is_tried_within_connect_timeout() -> None:
     server = InlineServer()
-    server.cut_off = {"10.0.0.1", "10.0.0.2", "name"}
+    server.partitioned = {"10.0.0.1", "10.0.0.2", "name"}
 
     def resolve(*_: object, **__: object) -> list[Any]:
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (f"10.0.0.{last}", 1)) for last in (1, 2, 3)]

@@ -27,7 +27,7 @@ async def trouble(server: InlineServer, rng: random.Random, requests: Sequence[O
         await anyio.sleep(rng.random() * 4)
         match rng.randrange(4):
             case 0:
-                server.cut_off.add(rng.choice("abcd"))
+                server.partitioned.add(rng.choice("abcd"))
             case 1:
                 server.heal()
             case 2:

@@ -73,13 +73,13 @@ class Stage:
             self.pass_time(TIME_STEP)
 
     def isolate(self, member: MemberId) -> None:
-        """Cut a member off from all others, and wait until it knows that it has no quorum."""
+        """Partition a member from all others, and wait until it knows that it has no quorum."""
         self.pass_time()
-        self.world.cut_off.add(member)
+        self.world.partitioned.add(member)
         self.pass_time(3.0)
 
     def heal(self) -> None:
-        self.world.cut_off.clear()
+        self.world.partitioned.clear()
         self.pass_time(2.0)
 
     def clear_policy(self) -> None:

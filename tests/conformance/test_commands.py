@@ -33,7 +33,7 @@ class Remains:
     backup: Path
     audit_log: Path
     survivor: Path
-    """Data directory of a member that was cut off at the end. It has acknowledged a third write where it could."""
+    """Data directory of a member that was partitioned at the end. It has acknowledged a third write where it could."""
     acknowledged: dict[Kind, int]
     """Number of the last acknowledged write."""
 

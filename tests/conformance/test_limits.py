@@ -50,15 +50,15 @@ def test_length_and_characters_of_a_path_are_limited(stage: Stage) -> None:
 
 @pytest.mark.slow
 def test_depth_of_a_path_is_limited(stage: Stage) -> None:
-    session, room = stage.session(), MAX_DEPTH - stage.root.count("/")
+    session, free_levels = stage.session(), MAX_DEPTH - stage.root.count("/")
 
-    for depth in range(1, room + 1):
+    for depth in range(1, free_levels + 1):
         session.client.request(OpCode.CREATE, session.creation(stage.root + "/a" * depth))
-    stage.until(lambda: len(session.client.frames) == room)
+    stage.until(lambda: len(session.client.frames) == free_levels)
     stage.pass_time()
 
-    assert [session.client.take()[2] for _ in range(room)] == [Code.OK] * room
-    assert session.create(stage.root + "/a" * (room + 1)) == Code.BAD_ARGUMENTS
+    assert [session.client.take()[2] for _ in range(free_levels)] == [Code.OK] * free_levels
+    assert session.create(stage.root + "/a" * (free_levels + 1)) == Code.BAD_ARGUMENTS
 
 
 @pytest.mark.ci

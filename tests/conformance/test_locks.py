@@ -1,4 +1,4 @@
-"""A server tells whose turn it is in each kind of subtree that has sequential znodes."""
+"""A server grants locks in each kind of subtree that has sequential znodes."""
 
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
@@ -10,7 +10,7 @@ from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
 
 
-def test_waiting_contender_gets_its_turn_at_another_member(kind: Kind, stage: Stage) -> None:
+def test_waiting_contender_gets_its_grant_at_another_member(kind: Kind, stage: Stage) -> None:
     holder, waiting = stage.session(1), stage.session(2)
     prefixes = [f"{stage.root}/{name}__lock__" for name in "ab"]
     holder.create(prefixes[0], mode=CreateMode.EPHEMERAL_SEQUENTIAL)

@@ -54,7 +54,7 @@ def test_writes_at_the_leader_survive_its_replacement(stage: Stage, kind: Kind) 
 
     assert change(stage, [JoiningMember(NEW, address_of(NEW), False)], [stage.leader]) == Code.OK
     stage.until(write_and_look)
-    stage.world.cut_off.add(stage.leader)
+    stage.world.partitioned.add(stage.leader)
     stage.pass_time(2.0)
 
     replies = [writer.client.take() for writer in writers for _ in list(writer.client.frames)]
@@ -66,7 +66,7 @@ def test_writes_at_the_leader_survive_its_replacement(stage: Stage, kind: Kind) 
 def test_stopped_member_can_be_removed(stage: Stage, kind: Kind) -> None:
     stage.session().create(stage.znode)
     stage.pass_time()
-    stage.world.cut_off.add(stage.follower)
+    stage.world.partitioned.add(stage.follower)
 
     if Exemption.STOPPED_MEMBER.covers(kind):
         assert change(stage, [], [stage.follower]) == Code.OK
@@ -86,7 +86,7 @@ def test_write_at_a_new_member_survives_an_addition_that_is_given_up(stage: Stag
     stage.until(lambda: has_members(stage, {1, 2, 3, NEW, NEW + 1}))
 
     code = stage.session(NEW).create(stage.znode)
-    stage.world.cut_off.add(MemberId(NEW))
+    stage.world.partitioned.add(MemberId(NEW))
     stage.until(lambda: has_members(stage, {1, 2, 3}))
 
     assert code == (Code.CONNECTION_LOSS if Exemption.NEW_MEMBER.covers(kind) else Code.OK)

@@ -165,7 +165,7 @@ def test_majority_serves_without_the_leader(stage: Stage, kind: Kind) -> None:
     client = stage.session()
     client.create(stage.znode)
 
-    stage.world.cut_off.add(stage.leader)
+    stage.world.partitioned.add(stage.leader)
 
     assert client.write(stage.znode, 2) == Code.OK
     assert client.read(stage.znode) == kind.shown(2)
@@ -173,9 +173,9 @@ def test_majority_serves_without_the_leader(stage: Stage, kind: Kind) -> None:
     assert stage.content() == {stage.znode: kind.shown(2)}
 
 
-def test_write_does_not_wait_for_a_follower_that_is_cut_off(stage: Stage, kind: Kind) -> None:
+def test_write_does_not_wait_for_a_follower_that_is_partitioned(stage: Stage, kind: Kind) -> None:
     client = stage.session()
-    stage.world.cut_off.add(stage.other_follower)
+    stage.world.partitioned.add(stage.other_follower)
     began = stage.world.now
 
     assert client.create(stage.znode) == Code.OK

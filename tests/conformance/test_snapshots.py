@@ -14,7 +14,7 @@ def test_writes_cause_snapshots_and_a_lagging_member_installs_one(kind: Kind) ->
     client, paths = stage.session(stage.leader), [f"{kind.root}/{number:0200}" for number in range(20)]
     assert client.create(stage.znode) == Code.OK
     stage.pass_time()
-    stage.world.cut_off.add(stage.follower)
+    stage.world.partitioned.add(stage.follower)
 
     for path in paths:
         assert client.create(path) == Code.OK

@@ -47,11 +47,11 @@ def read(client: Client, path: str = "/m") -> bytes | None:
     return client.call(OpCode.GET_DATA, GetDataRequest(path, False), GetDataResponse).data
 
 
-def cut_off(world: World) -> tuple[Client, Client]:
+def partition_member(world: World) -> tuple[Client, Client]:
     """Separate a follower. Return clients of it and of another member. The first one expects no real session."""
     alone = next(member for member in (1, 2, 3) if not world.replicas[MemberId(member)].raft.is_leader)
     other = joined(world, next(member for member in (1, 2, 3) if member != alone))
-    world.cut_off.add(MemberId(alone))
+    world.partitioned.add(MemberId(alone))
     world.pass_time(3.0)
     client = world.client(alone)
     assert client.connect(read_only=True).read_only
@@ -59,7 +59,7 @@ def cut_off(world: World) -> tuple[Client, Client]:
 
 
 def reconnected(world: World) -> None:
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.separated.clear()
     world.pass_time(1.5)
 

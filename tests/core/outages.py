@@ -1,4 +1,4 @@
-"""Fill a `World` with znodes, and cut off one of its members from the quorum."""
+"""Fill a `World` with znodes, and partition one of its members from the quorum."""
 
 from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
 from coord.core.raft.types import MemberId
@@ -18,16 +18,16 @@ def write(world: World, path: str, data: bytes = b"", flags: int = 0, member: in
 
 
 def leaderless(world: World, has_led: bool = False) -> MemberId:
-    """Cut off a member, and wait until it knows no leader. Return its id."""
+    """Partition a member, and wait until it knows no leader. Return its id."""
     member = next(member for member, replica in world.replicas.items() if replica.raft.is_leader is has_led)
-    world.cut_off.add(member)
+    world.partitioned.add(member)
     world.pass_time(SILENCE)
     assert not world.replicas[member].is_serving
     return member
 
 
 def alone(world: World, has_led: bool = False) -> MemberId:
-    """Cut off a member until it is in read-only mode. Return its id."""
+    """Partition a member until it is in read-only mode. Return its id."""
     member = leaderless(world, has_led)
     assert not world.replicas[member].frontend.read_only.is_on
     world.pass_time(OUTAGE_ELECTION_TIMEOUTS * ELECTION)

@@ -48,7 +48,7 @@ class Client:
         self.is_stopped = False
         """Whether the replica has stopped reading from it."""
         self.frames: list[bytes] = []
-        self.most = 0
+        self.max_bytes_per_turn = 0
         """Maximum number of bytes received in one turn."""
         self._splitter = FrameSplitter()
         world.clients[member, self.id] = self
@@ -66,7 +66,7 @@ class Client:
         self.give(Received(self.id, data))
 
     def hear(self, data: bytes) -> None:
-        self.most = max(self.most, len(data))
+        self.max_bytes_per_turn = max(self.max_bytes_per_turn, len(data))
         self.frames += self._splitter.feed(data)
 
     def leave(self) -> None:
@@ -143,7 +143,7 @@ class World:
         publishing: Container[int] = (),
         sasl_users: Mapping[str, str] = MappingProxyType({}),
         levels: Mapping[int, int] = MappingProxyType({}),
-        cut_off: Iterable[int] = (),
+        partitioned: Iterable[int] = (),
         avoiding: Iterable[int] = (),
         stopwatch: Callable[[], float] = lambda: 0.0,
         mounts: Mapping[str, NewBackend] = MappingProxyType({}),
@@ -167,7 +167,7 @@ class World:
         self.events: list[Event] = []
         self.unwritten_audit_bytes = 0
         """Bytes that wait for the disk of each member's audit log."""
-        self.cut_off = set(map(MemberId, cut_off))
+        self.partitioned = set(map(MemberId, partitioned))
         """Members that reach no other one."""
         self.unheard: set[MemberId] = set()
         """Members that receive messages, but whose own are lost."""
@@ -268,7 +268,7 @@ class World:
     def run_until_led(self) -> None:
         for _ in range(400):
             self.pass_time(0.01)
-            clusters = [one.machine.cluster for member, one in self.replicas.items() if member not in self.cut_off]
+            clusters = [one.machine.cluster for member, one in self.replicas.items() if member not in self.partitioned]
             if all(cluster is not None and cluster.secret for cluster in clusters):
                 return
         raise AssertionError("no leader within 4 s")
@@ -340,6 +340,8 @@ class World:
             client.is_closed = True
 
     def _deliver(self, sender: MemberId, to: MemberId, messages: list[PeerMessage]) -> None:
-        is_cut = sender in self.cut_off or to in self.cut_off or (sender in self.separated) != (to in self.separated)
+        is_cut = (
+            sender in self.partitioned or to in self.partitioned or (sender in self.separated) != (to in self.separated)
+        )
         if to in self.replicas and not is_cut and sender not in self.unheard:
             self.give(to, FromPeer(sender, messages))

@@ -36,7 +36,7 @@ PAGE = "coord/docs/guides/from-zookeeper.md"
 
 MACHINES = (1, 2, 3)
 KINDS = ("kazoo", "kazoo", "curator")
-HOLDER_SECONDS = 8.0  # session timeout of the lock holder that is cut off
+HOLDER_SECONDS = 8.0  # session timeout of the lock holder that is partitioned
 
 PROGRAMS = {
     "ssh": 'cd "$MACHINES/$1" && shift && exec sh -c "$*"',
@@ -146,13 +146,13 @@ def test_applications_keep_sessions_writes_and_locks(network: str, tmp_path: Pat
         assert "ZooKeeper still runs (its election port" in too_early.stderr
         applications.wait_for_progress()
         holder = stack.enter_context(client_of(servers, timeout=HOLDER_SECONDS))
-        assert holder.Lock("/cut-off").acquire(blocking=False)
+        assert holder.Lock("/partitioned").acquire(blocking=False)
         holder.set_hosts("127.0.0.1:1")  # the holder keeps its connection to ZooKeeper, and never finds coord
 
         run("Switch")
         switched_at = time.monotonic()  # the new members have been started, and have no leader yet
         wait_until(lambda: waiter.connected)
-        assert waiter.Lock("/cut-off").acquire(timeout=JVM_TIMEOUT)
+        assert waiter.Lock("/partitioned").acquire(timeout=JVM_TIMEOUT)
         passed_at = time.monotonic()
         run("Check")
         applications.wait_for_progress()

@@ -11,11 +11,11 @@ from tests.waiting import until
 
 
 class Load:
-    """Clients that write znodes, and clients that take turns in a lock, for the duration of the scope."""
+    """Clients that write znodes, and clients that compete for a lock, for the duration of the scope."""
 
     def __init__(self) -> None:
         self.acknowledged: list[str] = []
-        self.turns = 0
+        self.grants = 0
         self.inside: list[str] = []
         self.has_intruded = False
 
@@ -23,14 +23,14 @@ class Load:
         for number in count():
             self.acknowledged.append(await client.create(f"/w-{number:06}"))
 
-    async def take_turns(self, client: Client, name: str) -> None:
+    async def lock_repeatedly(self, client: Client, name: str) -> None:
         while True:
-            async with client.lock("/turns", name=name):
+            async with client.lock("/load-lock", name=name):
                 assert not self.inside, f"{name} came in where {self.inside} was"
                 self.inside.append(name)
                 await trio.sleep(0.01)
                 self.inside.remove(name)
-                self.turns += 1
+                self.grants += 1
 
     async def intrude(self, client: Client) -> None:
         """Wait for a lock that another client holds all the time."""
@@ -39,8 +39,8 @@ class Load:
 
     async def progress(self) -> None:
         """Wait until both kinds of clients have made progress."""
-        writes, turns = len(self.acknowledged), self.turns
-        await until(lambda: len(self.acknowledged) > writes + 20 and self.turns > turns + 4)
+        writes, grants = len(self.acknowledged), self.grants
+        await until(lambda: len(self.acknowledged) > writes + 20 and self.grants > grants + 4)
 
 
 @asynccontextmanager
@@ -55,8 +55,8 @@ async def loaded(servers: str) -> AsyncIterator[tuple[Load, Client]]:
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(load.write, writer)
-        nursery.start_soon(load.take_turns, one, "one")
-        nursery.start_soon(load.take_turns, other, "other")
+        nursery.start_soon(load.lock_repeatedly, one, "one")
+        nursery.start_soon(load.lock_repeatedly, other, "other")
         async with holder.lease(10.0, name="kept") as lease, holder.lock("/held"):
             nursery.start_soon(load.intrude, writer)
             await lease.create("/owned")

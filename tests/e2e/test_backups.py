@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from coord.admin.operators import as_operator
-from coord.backup.backup_file import Backup, Draft
+from coord.backup.backup_file import Backup, UnfinishedBackup
 from coord.backup.download import Report, back_up
 from coord.core.raft.types import MemberId
 from coord.core.state.znodes.acl import digest_of
@@ -99,7 +99,7 @@ async def test_restored_cluster_has_backup_state_and_higher_numbers(tmp_path: Pa
 
 async def save(client: Client, path: Path, report: Report = lambda offset, size: None) -> Backup:
     """Take a backup in this process, as the command does."""
-    with closing(Draft(path)) as draft:
+    with closing(UnfinishedBackup(path)) as draft:
         return await as_operator(client, lambda operator: back_up(operator, draft, report))
 
 

@@ -53,8 +53,8 @@ async def test_policy_is_kept_while_a_server_may_have_writes(tmp_path: Path) -> 
         alone = next(member for member in cluster.members if member != leader)
         async with connect(cluster.address(leader)) as client:
             cluster.network.isolate(alone)
-            async with connect(cluster.address(alone), read_only=True, connect_timeout=20) as cut_off:
-                assert await cut_off.crdt.counter("/visits").add(5) == 5
+            async with connect(cluster.address(alone), read_only=True, connect_timeout=20) as partitioned:
+                assert await partitioned.crdt.counter("/visits").add(5) == 5
 
             refused = await coord(shell, "policy", "clear", "/visits")
             assert refused.code == ExitCode.NO

@@ -23,8 +23,8 @@ async def test_full_state_shows_in_metrics_and_log_and_lets_clients_release_lock
     async with running(tmp_path, 1, options) as cluster, connect(cluster.servers) as client:
         await scrape_until(port, f"coord_state_limit_bytes {LIMIT}")
         async with client.lock("/lock"):
-            room = LIMIT - int(samples(await scrape_until(port, "ephemerals_count 1"))["coord_state_bytes"])
-            await client.create("/data", bytes(room - 700))
+            free_bytes = LIMIT - int(samples(await scrape_until(port, "ephemerals_count 1"))["coord_state_bytes"])
+            await client.create("/data", bytes(free_bytes - 700))
 
             with pytest.raises(QuotaExceeded):
                 await client.create("/more")

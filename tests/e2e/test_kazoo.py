@@ -48,7 +48,7 @@ def kill_leaders(cluster: Cluster, between: Callable[[int], None]) -> None:
 def test_kazoo_lock_has_one_holder_through_leader_kills(coord_cluster: Cluster) -> None:
     holders: list[str] = []
     at_once: list[int] = []
-    turns = {"a": 0, "b": 0, "c": 0}
+    grants = {"a": 0, "b": 0, "c": 0}
     over = threading.Event()
 
     def contend(name: str) -> None:
@@ -59,17 +59,17 @@ def test_kazoo_lock_has_one_holder_through_leader_kills(coord_cluster: Cluster) 
                     with lock:
                         holders.append(name)
                         at_once.append(len(holders))
-                        turns[name] += 1
+                        grants[name] += 1
                         over.wait(0.02)
                         holders.remove(name)
                 except KazooException:
                     continue
 
     def until_each_had(more: int) -> None:
-        before = dict(turns)
-        wait_until(lambda: all(turns[name] >= before[name] + more for name in turns))
+        before = dict(grants)
+        wait_until(lambda: all(grants[name] >= before[name] + more for name in grants))
 
-    with beside(over, *(partial(contend, name) for name in turns)):
+    with beside(over, *(partial(contend, name) for name in grants)):
         until_each_had(2)
         kill_leaders(coord_cluster, lambda kill: until_each_had(2))
     assert max(at_once) == 1

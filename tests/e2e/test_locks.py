@@ -26,7 +26,7 @@ from tests.waiting import until
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
 KILLS = 3
-TURNS = 3  # of each contender, after each kill
+GRANTS = 3  # of each contender, after each kill
 STAY = 0.01  # seconds for which a contender holds the lock
 PATH = "/lock"
 
@@ -39,7 +39,7 @@ class Witness:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._inside: list[tuple[str, Kind]] = []
-        self.turns: Counter[str] = Counter()
+        self.grants: Counter[str] = Counter()
         self.breaches: list[str] = []
         self.shared = 0
         """How often a shared holder entered while others were inside."""
@@ -57,7 +57,7 @@ class Witness:
             self._last_token = max(self._last_token, token)
             self.shared += bool(self._inside)
             self._inside.append((name, kind))
-            self.turns[name] += 1
+            self.grants[name] += 1
         try:
             yield
         finally:
@@ -125,13 +125,13 @@ class Contest:
 
     async def through_kills(self, *names: str) -> None:
         """Check that all contenders get the lock before, between and after the kills."""
-        turns = self.witness.turns
+        grants = self.witness.grants
         for kill in range(KILLS + 1):
             if kill:
                 leader = await self.cluster.leader()
                 await self.cluster.kill(leader)
-            goals = {name: turns[name] + TURNS for name in names}
-            await until(lambda goals=goals: all(turns[name] >= goal for name, goal in goals.items()))  # type: ignore[misc]
+            goals = {name: grants[name] + GRANTS for name in names}
+            await until(lambda goals=goals: all(grants[name] >= goal for name, goal in goals.items()))  # type: ignore[misc]
             if kill:
                 await self.cluster.start(leader)
         assert self.witness.breaches == []

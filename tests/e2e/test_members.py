@@ -101,7 +101,7 @@ async def test_member_with_wrong_address_is_reached_at_its_address_in_the_settin
 @pytest.mark.ci
 async def test_removed_member_logs_it_and_refuses_clients(tmp_path: Path) -> None:
     """One member learns of its removal from the log, the other from the members when it comes back. Neither uses
-    processor time."""
+    CPU time."""
     async with bootstrapped(tmp_path) as (cluster, client):
         leader = await cluster.leader()
         one, other = (member for member in cluster.members if member != leader)

@@ -35,7 +35,7 @@ from tests.core.state.world import ANYONE, batch_of
 MEMBER: Final = MemberId(1)
 ROUNDS: Final = 40
 MAX_SECONDS: Final = 0.5
-"""Processor time allowed for one command, in seconds. Most take milliseconds; quadratic behaviour would take
+"""CPU time allowed for one command, in seconds. Most take milliseconds; quadratic behaviour would take
 minutes."""
 
 ONLY_IN_MULTI: Final = frozenset(get_args(commands.InMulti)) - frozenset(get_args(commands.InSession))

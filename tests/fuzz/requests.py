@@ -23,7 +23,7 @@ from tests.protocol.records import IN_MULTI, REQUESTS
 
 ROUNDS: Final = 40
 MAX_SECONDS: Final = 0.5
-"""Processor time allowed until the other client is answered, in seconds."""
+"""CPU time allowed until the other client is answered, in seconds."""
 
 SUPER_DIGEST: Final = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="  # digest of super:admin
 

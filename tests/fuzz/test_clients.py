@@ -88,7 +88,7 @@ def test_any_requests_in_open_session_are_harmless(size: int, talk: list[bytes],
 def test_server_buffers_limited_data_before_handshake_is_answered() -> None:
     """Without a quorum no handshake is answered, and the requests after it wait."""
     world = World(3)
-    world.cut_off = {world.leader.member}
+    world.partitioned = {world.leader.member}
     stranger = world.client(world.leader.member)
     stranger.greet()
     world.settle()

@@ -37,8 +37,10 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     if os.name != "nt":
         return None
-    wanted = [config.rootpath / name for name in ON_WINDOWS]
-    is_wanted = any(collection_path.is_relative_to(each) or each.is_relative_to(collection_path) for each in wanted)
+    supported_paths = [config.rootpath / name for name in ON_WINDOWS]
+    is_wanted = any(
+        collection_path.is_relative_to(each) or each.is_relative_to(collection_path) for each in supported_paths
+    )
     return None if is_wanted else True
 
 

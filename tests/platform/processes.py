@@ -33,7 +33,7 @@ def processes_with(variable: str, value: str) -> list[int]:
 
 
 def cpu_of(pid: int) -> float:
-    """Return the processor time of a process with all its threads, in seconds; 0 if it has ended."""
+    """Return the CPU time of a process with all its threads, in seconds; 0 if it has ended."""
     try:
         times = psutil.Process(pid).cpu_times()
     except psutil.NoSuchProcess:

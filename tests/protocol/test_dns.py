@@ -14,7 +14,7 @@ from coord.platform.sockets import open_listener
 from coord_client import OperationTimeout, connect
 from coord_protocol import dns
 from coord_protocol.address import Address
-from coord_protocol.dns import Answer, connect_blocking, look_up
+from coord_protocol.dns import LookupResult, connect_blocking, look_up
 
 DENIED = socket.gaierror(socket.EAI_NONAME, "no such name")
 DOWN = socket.gaierror(socket.EAI_AGAIN, "no name server")
@@ -37,7 +37,7 @@ class Resolver:
             raise outcome
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (ip, 0)) for ip in outcome]
 
-    def answer(self, outcome: list[str] | OSError) -> Answer:
+    def answer(self, outcome: list[str] | OSError) -> LookupResult:
         """End the running look-up, or a new one, with `outcome`. Return what the process knows afterwards."""
         time.sleep(2 * dns.PROMPT_ANSWER)
         name = look_up(self.host)
@@ -62,7 +62,7 @@ def test_impatient_callers_share_one_daemon_thread_and_its_late_answer(resolver:
         with pytest.raises(OSError, match="the name server has not answered yet"):
             look_up(resolver.host).resolve_blocking(max_wait=0)
 
-    assert resolver.answer(["::1", "10.0.0.1", "10.0.0.1"]) == Answer(("10.0.0.1", "::1"))
+    assert resolver.answer(["::1", "10.0.0.1", "10.0.0.1"]) == LookupResult(("10.0.0.1", "::1"))
     assert [thread.daemon for thread in resolver.threads] == [True]
 
 
@@ -71,14 +71,14 @@ def test_last_known_address_is_used_until_a_slow_look_up_has_a_new_one(resolver:
     time.sleep(2 * dns.PROMPT_ANSWER)
 
     assert look_up(resolver.host).resolve_blocking() == ("10.0.0.1",)
-    assert resolver.answer(["10.0.0.2"]) == Answer(("10.0.0.2",))
+    assert resolver.answer(["10.0.0.2"]) == LookupResult(("10.0.0.2",))
 
 
 def test_address_is_forgotten_only_if_its_name_is_denied_for_long(
     resolver: Resolver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     resolver.answer(["10.0.0.1"])
-    assert resolver.answer(DENIED) == Answer(("10.0.0.1",), f"cannot resolve {resolver.host}: no such name")
+    assert resolver.answer(DENIED) == LookupResult(("10.0.0.1",), f"cannot resolve {resolver.host}: no such name")
 
     monkeypatch.setattr(dns, "GRACE_PERIOD", -1.0)
     resolver.answer(["10.0.0.1"])

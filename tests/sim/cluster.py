@@ -62,7 +62,7 @@ class CheckedCluster:
         )
         self.environment = self.simulated.environment
         self.servers = self.simulated.servers
-        self.wanted_voters: tuple[MemberId, ...] = ()
+        self.target_voters: tuple[MemberId, ...] = ()
         """Voters after the operator's present request; empty without one."""
         self._last_member = MemberId(profile.members)
         for member, server in self.servers.items():
@@ -117,7 +117,7 @@ class CheckedCluster:
 
     def mark_unmerged(self, server: Server) -> None:
         """Mark that writes of this former member may be lost. The leader waits until a member has handed
-        them over, but not for a member that is down or cut off."""
+        them over, but not for a member that is down or partitioned."""
         process = server.process
         if process is None or process.parts.deltas.unmerged or _accepts_crdt_writes(process.parts):
             self.trace.mark("removed with unmerged writes")
@@ -159,7 +159,7 @@ class CheckedCluster:
         processes = [server.process for server in self.servers.values() if server.process is not None]
         configurations = [self.configuration, *[process.replica.raft.configuration for process in processes]]
         target = self.members.target.voters if self.members.target is not None else ()
-        majorities = [self.wanted_voters, target]
+        majorities = [self.target_voters, target]
         for configuration in configurations:
             majorities += [configuration.voters, configuration.outgoing]
         for voters in filter(None, majorities):

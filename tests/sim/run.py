@@ -516,8 +516,10 @@ class Simulation:
             await self._end_chain()
         self._switch_off_clients()
         await self._wait_for_commands()  # a lossy network can delay the last keep-alives, which then still count
-        longest = max((_longest_lease(server) for server in self.cluster.present()), default=0.0)
-        timeout = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
+        max_lease_seconds = max((_longest_lease(server) for server in self.cluster.present()), default=0.0)
+        timeout = (
+            max_lease_seconds / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
+        )
         if self.profile.avoid_leadership:
             timeout += HAND_OVER_TAKES * self.profile.election_timeout
         await self._wait(

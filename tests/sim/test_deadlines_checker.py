@@ -15,7 +15,7 @@ def test_leader_that_is_known_only_within_a_turn_ends_the_outage(has_heard_of_a_
     world = World(3)
     replica = next(one for one in world.replicas.values() if one is not world.leader)
     waits = Waits(replica)
-    world.cut_off.add(replica.member)
+    world.partitioned.add(replica.member)
     world.pass_time(1.1)
     waits.on_turn_end()
     world.pass_time(1.0)

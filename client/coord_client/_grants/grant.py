@@ -16,7 +16,7 @@ import anyio.lowlevel
 
 from coord_client._checks import Check
 from coord_client._grants.cancellation import OVERDUE_AFTER, AsyncioScope, IsInside
-from coord_client._grants.life_cycle import LifeCycle, Phase
+from coord_client._grants.life_cycle import GrantPhase, LifeCycle
 from coord_client._runtime.event_loop import current_clock, new_event, running_trio
 from coord_client._runtime.logs import log
 from coord_client._runtime.timeouts import wait_deadline
@@ -155,7 +155,7 @@ class Grant:
 
         In a graceful shutdown, the work has its recipe's `grace_period` to finish a step and save its state.
         """
-        return self._phase is not Phase.HELD
+        return self._phase is not GrantPhase.HELD
 
     def check(self) -> None:
         """Make sure that this client still holds the grant, for example before a step that must not run twice.
@@ -259,7 +259,7 @@ class Grant:
     # The phase.
 
     @property
-    def _phase(self) -> Phase:
+    def _phase(self) -> GrantPhase:
         return self._life.phase(self._now())
 
     @property
@@ -270,7 +270,7 @@ class Grant:
     @property
     def _loss_reason(self) -> str | None:
         """Reason why the grant was lost. Unlike the public `lost`, this stays None after a normal release."""
-        return self.lost if self._phase is Phase.LOST else None
+        return self.lost if self._phase is GrantPhase.LOST else None
 
     @property
     def _grace_ends_at(self) -> float:

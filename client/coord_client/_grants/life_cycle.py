@@ -27,7 +27,7 @@ _CLEANUP_IS_OVER: Final = (
 _HELD_TOO_LONG: Final = "it was held for longer than max_hold; call renew() after each step, or raise max_hold"
 
 
-class Phase(Enum):
+class GrantPhase(Enum):
     """Phase of a grant; see the module's docstring. RELEASED and LOST are final."""
 
     HELD = auto()
@@ -39,11 +39,11 @@ class Phase(Enum):
 class _End(NamedTuple):
     """How a grant has ended."""
 
-    phase: Phase
+    phase: GrantPhase
     reason: str
 
 
-_RELEASED: Final = _End(Phase.RELEASED, "it was released")
+_RELEASED: Final = _End(GrantPhase.RELEASED, "it was released")
 
 
 @dataclass(slots=True)
@@ -80,11 +80,11 @@ class LifeCycle:
         """Whether a graceful shutdown has cancelled the work. A loss cancels the work too, but does not set this."""
         return self.stop_cleanup_ends_at != inf
 
-    def phase(self, now: float) -> Phase:
+    def phase(self, now: float) -> GrantPhase:
         end = self._find_end(now)
         if end is not None:
             return end.phase
-        return Phase.HELD if self.grace_ends_at == inf else Phase.STOPPING
+        return GrantPhase.HELD if self.grace_ends_at == inf else GrantPhase.STOPPING
 
     def end_reason(self, now: float) -> str | None:
         """Return why the grant has ended; None while it is valid."""
@@ -124,7 +124,7 @@ class LifeCycle:
 
         After a pause of this process, the consequences of an expiry, such as a deleted znode, may be reported first.
         """
-        self._end = self._find_end(now) or _End(Phase.LOST, reason)
+        self._end = self._find_end(now) or _End(GrantPhase.LOST, reason)
 
     def record_due_loss(self, now: float) -> None:
         """Record a loss whose time has come."""
@@ -139,7 +139,7 @@ class LifeCycle:
         if now < lost_at:
             return None
         if lost_at == self.confirmed_until:
-            return _End(Phase.LOST, self.unconfirmed_reason)
+            return _End(GrantPhase.LOST, self.unconfirmed_reason)
         if lost_at == self.stop_cleanup_ends_at:
-            return _End(Phase.LOST, _CLEANUP_IS_OVER)
-        return _End(Phase.LOST, _HELD_TOO_LONG)
+            return _End(GrantPhase.LOST, _CLEANUP_IS_OVER)
+        return _End(GrantPhase.LOST, _HELD_TOO_LONG)

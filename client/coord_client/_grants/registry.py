@@ -24,7 +24,7 @@ import anyio
 
 from coord_client._grants.blocks import current_blocks
 from coord_client._grants.grant import Grant
-from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP, Phase
+from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP, GrantPhase
 from coord_client._grants.slow_stops import SlowStops, StartSoon
 from coord_client._runtime.event_loop import Event
 
@@ -166,7 +166,7 @@ class Grants:
         """Return whether code inside `blocks` may begin a job. During a stop, only another job may do that."""
         if any(grant._is_job and not grant._has_ended for grant in blocks):
             return True
-        return not self._is_stopping and not any(grant._phase is Phase.STOPPING for grant in blocks)
+        return not self._is_stopping and not any(grant._phase is GrantPhase.STOPPING for grant in blocks)
 
     def stop(self) -> None:
         """Begin the graceful shutdown of the client."""

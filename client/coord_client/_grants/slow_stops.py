@@ -7,7 +7,7 @@ from typing import Any, Final
 import anyio
 
 from coord_client._grants.grant import Grant
-from coord_client._grants.life_cycle import Phase
+from coord_client._grants.life_cycle import GrantPhase
 from coord_client._runtime.logs import log
 
 WARN_AFTER: Final = 2.0  # seconds from the start of a graceful shutdown
@@ -33,7 +33,7 @@ class SlowStops:
 
         def on_transition() -> None:
             nonlocal is_stopping
-            if not is_stopping and grant._phase is Phase.STOPPING:
+            if not is_stopping and grant._phase is GrantPhase.STOPPING:
                 is_stopping = True
                 self._schedule_warning(grant)
 

@@ -26,7 +26,7 @@ from coord_client._session.options import SessionOptions
 from coord_client._session.sasl import awaits_ticket
 from coord_client._session.transport import OnAnswer, Transport
 from coord_protocol.address import Address
-from coord_protocol.dns import POLL, Answer, Name, describe, look_up
+from coord_protocol.dns import POLL, LookupResult, Name, describe, look_up
 from coord_protocol.errors import ConnectionLost
 
 if TYPE_CHECKING:
@@ -314,11 +314,11 @@ class Connector:
         await anyio.sleep(pause)
         return address
 
-    async def resolve(self, address: Address) -> Answer:
+    async def resolve(self, address: Address) -> LookupResult:
         """Return the known IP addresses of a server, without waiting for a slow name server."""
         if self._options.dial is dial_tcp:
             return await look_up(address.host).resolve(anyio.sleep)
-        return Answer((address.host,))  # a custom `dial` gets the unresolved name
+        return LookupResult((address.host,))  # a custom `dial` gets the unresolved name
 
     async def _look_up_ips(self, address: Address) -> list[str]:
         """Return the IP addresses to try for a server, and record a failure of its look-up."""

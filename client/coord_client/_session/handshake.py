@@ -17,7 +17,7 @@ from typing import Final, Protocol
 import anyio
 
 from coord_client._runtime.logs import log
-from coord_client._session.connection import NO_SESSION, Connected, Expired, Hello, Phase
+from coord_client._session.connection import NO_SESSION, Connected, ConnectionPhase, Expired, Hello
 from coord_client._session.host_provider import HostProvider
 from coord_client._session.lifetime import SessionLifetime
 from coord_client._session.lineage import NO_CLUSTER, Lineage
@@ -136,7 +136,7 @@ class Handshake:
         if is_zookeeper_with_quorum and connection.last_zxid < self._owner.lineage.zxid:
             await self._compare_zookeeper_zxid(transport, is_resumed=is_resumed)
 
-        if connection.phase is not Phase.OPEN:
+        if connection.phase is not ConnectionPhase.OPEN:
             raise self.refusal or ConnectionLost(connection.closed_because)
 
     def _on_expired(self, transport: Transport, answer: Expired) -> None:

@@ -9,7 +9,7 @@ import anyio
 import anyio.lowlevel
 
 from coord_client._runtime.event_loop import current_clock, new_event
-from coord_client._session.connection import Connection, ConnectionEvent, Phase
+from coord_client._session.connection import Connection, ConnectionEvent, ConnectionPhase
 from coord_client._session.dialing import ByteStream, close_now
 from coord_client._session.request import Request, RequestState
 from coord_protocol.address import Address
@@ -87,7 +87,7 @@ class Transport:
         data = await self.stream.receive(RECEIVE_BYTES)
         await on_answer()
         self._on_events(self, self.connection.receive(data, anyio.current_time()))
-        await self._receive_during(Phase.HANDSHAKE)
+        await self._receive_during(ConnectionPhase.HANDSHAKE)
 
     async def ask(self, request: Request) -> None:
         """Send a request, and wait until it is answered or the connection is closed. Raises the stream's errors.
@@ -96,7 +96,7 @@ class Transport:
         """
         self.connection.submit(request)
         await self.stream.send(self.connection.take_bytes())
-        while self.connection.phase is Phase.OPEN and request.state is RequestState.WAITING:
+        while self.connection.phase is ConnectionPhase.OPEN and request.state is RequestState.WAITING:
             await self._receive()
 
     async def serve(self) -> None:
@@ -121,7 +121,7 @@ class Transport:
             if self._reads == reads_before:
                 return
 
-    async def _receive_during(self, phase: Phase) -> None:
+    async def _receive_during(self, phase: ConnectionPhase) -> None:
         while self.connection.phase is phase:
             await self._receive()
 
@@ -134,7 +134,7 @@ class Transport:
 
     async def _read(self) -> None:
         try:
-            await self._receive_during(Phase.OPEN)
+            await self._receive_during(ConnectionPhase.OPEN)
         except anyio.EndOfStream:
             self.connection.close("the server closed the connection")
         except _STREAM_ERRORS as error:
@@ -154,7 +154,7 @@ class Transport:
             await close_now(self.stream)  # the reader then fails too, and closes the connection
 
     async def _run_timer(self) -> None:
-        while self.connection.phase is Phase.OPEN:
+        while self.connection.phase is ConnectionPhase.OPEN:
             await anyio.sleep_until(self.connection.next_deadline())
             if self.connection.is_silent(anyio.current_time()):
                 await self.read_arrived()

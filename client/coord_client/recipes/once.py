@@ -14,11 +14,12 @@ it. A worker therefore also claims a period of `interval` seconds. Only the clus
 2. Runs do not overlap: the block holds a lock, and `run` is its `Held` (`coord_client.recipes.holding`).
 3. A call gets a run if the last period has ended and no other worker holds the lock.
 
-A period begins at the end of the previous period, but at most half an interval before its claim. So two claims are at
-least half an interval apart, and n + 1 claims span at least n - 1/2 intervals. Schedulers that call once per interval
-get exactly one run for each tick, if their delays and clock errors differ by less than half an interval. Periods that
-begin at each full minute could not promise this: the calls of one tick would arrive on both sides of the boundary. With
-`wait`, the first period, and the first after an outage, begins at its claim, so runs are a whole interval apart.
+A period begins at the end of the previous period, but at most half an interval before its claim. As a result, two
+claims are at least half an interval apart, and n + 1 claims span at least n - 1/2 intervals. Schedulers that call once
+per interval get exactly one run for each tick, if their delays and clock errors differ by less than half an interval.
+Periods that begin at each full minute could not promise this: the calls of one tick would arrive on both sides of the
+boundary. With `wait`, the first period, and the first after an outage, begins at its claim, so runs are a whole
+interval apart.
 
 Failures: a period is used up by its claim. If the job raises, or its worker dies or loses its session, the next run is
 in the next period. The lock of a dead worker stays until its session expires. Missed periods are skipped.

@@ -2,7 +2,7 @@
 
 Sessions keep their ids, timeouts and ephemeral znodes (`Leases.imported`).
 
-All members must derive the same cluster id, although each may have started from another of ZooKeeper's snapshots. So
+All members must derive the same cluster id, although each may have started from another of ZooKeeper's snapshots, so
 the id is derived from the state, and not from the files. A client could compute such a value too, so the state has no
 secret: the first leader generates it.
 """

@@ -1,8 +1,8 @@
 """ZooKeeper's tree, and the effect of its transactions.
 
 ZooKeeper's snapshots are fuzzy: the tree changes while a snapshot is written, so some znodes already have later changes
-and others do not. All these changes are in the logs as well, and are applied again. So it is not an error if a change
-is already present, and version numbers never decrease, as in ZooKeeper's `DataTree`.
+and others do not. All these changes are in the logs as well, and are applied again. It is therefore not an error if a
+change is already present, and version numbers never decrease, as in ZooKeeper's `DataTree`.
 
 One rule differs from ZooKeeper: a create replaces an existing znode, and a delete also removes everything below it. The
 znodes that the snapshot has at such a path are from later transactions, which the log applies again. ZooKeeper keeps

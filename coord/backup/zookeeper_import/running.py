@@ -1,6 +1,6 @@
 """Detect a ZooKeeper that still runs, and so could acknowledge writes after the import has read its files.
 
-ZooKeeper does not lock its directories, and a server opens its log only for its first write. So there are three signs,
+ZooKeeper does not lock its directories, and a server opens its log only for its first write, so there are three signs,
 each for servers that the other signs miss:
 
     an open log        any process of this kernel, even in another container, if the importing user owns the log

@@ -6,7 +6,7 @@ from typing import Any
 import click
 from rich.table import Table
 
-from coord.cli.bench.load import Access, LoadError, LoadResult
+from coord.cli.bench.load import ConnectionOptions, LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.workloads import parse_mix
 from coord.cli.common.cluster import ClusterOptions, connection_options
@@ -88,7 +88,7 @@ def bench(
     hosts = cluster.addresses
     tls = None if cluster.tls is None else cluster.tls.value
     credentials = [(scheme, secret.encode()) for scheme, secret in cluster.auth]
-    access = Access(tls, credentials, cluster.chroot)
+    access = ConnectionOptions(tls, credentials, cluster.chroot)
     try:
         measured = run_scenario(
             hosts, scenario, warmup=warmup, duration=duration, survives_loss=survives_loss, access=access

@@ -75,7 +75,7 @@ class LoadError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class ConnectionOptions:
     """Settings of all connections of a scenario."""
 
     tls: ssl.SSLContext | None = None
@@ -83,7 +83,7 @@ class Access:
     chroot: str = ""
 
 
-ANONYMOUS = Access()
+ANONYMOUS = ConnectionOptions()
 
 
 def _resolve(address: Address) -> Address:
@@ -186,7 +186,7 @@ class Load:
         sessions: int,
         outstanding: int,
         survives_loss: bool = False,
-        access: Access = ANONYMOUS,
+        access: ConnectionOptions = ANONYMOUS,
     ) -> None:
         """Resolve the host names, once for all connections. Raises `LoadError`."""
         self._addresses = addresses

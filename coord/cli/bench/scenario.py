@@ -13,8 +13,8 @@ from coord.admin.blocking_session import BlockingSession
 from coord.cli.bench.load import (
     ANONYMOUS,
     SESSION_TIMEOUT_MS,
-    Access,
     Action,
+    ConnectionOptions,
     Load,
     LoadError,
     LoadResult,
@@ -58,7 +58,7 @@ def run_scenario(
     survives_loss: bool = False,
     meter: Meter = nothing,
     actions: Sequence[Action] = (),
-    access: Access = ANONYMOUS,
+    access: ConnectionOptions = ANONYMOUS,
     wrap: Callable[[Workload], Workload] = lambda workload: workload,
 ) -> LoadResult:
     """Run a scenario, and return the measurements. Raises `LoadError`.
@@ -113,7 +113,7 @@ def _raise_file_limit(needed: int) -> None:
 class ZnodeFixture:
     """Creates and deletes many znodes over its own connection and session."""
 
-    def __init__(self, address: Address, timeout: float, access: Access) -> None:
+    def __init__(self, address: Address, timeout: float, access: ConnectionOptions) -> None:
         """Open a session. Raises OSError if that fails."""
         self._session = BlockingSession(address, timeout, access.tls, SESSION_TIMEOUT_MS / 1000)
         try:
@@ -143,7 +143,7 @@ class ZnodeFixture:
 
 @contextmanager
 def temporary_znodes(
-    addresses: Sequence[Address], access: Access, paths: Sequence[str], data: bytes
+    addresses: Sequence[Address], access: ConnectionOptions, paths: Sequence[str], data: bytes
 ) -> Iterator[list[str]]:
     """Create the znodes `paths`, parents first, and delete them at the end.
 
@@ -169,7 +169,9 @@ def temporary_znodes(
 
 
 @contextmanager
-def temporary_policy(addresses: Sequence[Address], access: Access, root: str, policy: Policy | None) -> Iterator[None]:
+def temporary_policy(
+    addresses: Sequence[Address], access: ConnectionOptions, root: str, policy: Policy | None
+) -> Iterator[None]:
     """Set the policy of the subtree `root`, if there is one, and remove it at the end."""
     if policy is None:
         yield
@@ -182,7 +184,7 @@ def temporary_policy(addresses: Sequence[Address], access: Access, root: str, po
 
 @contextmanager
 def znode_fixture(
-    addresses: Sequence[Address], timeout: float = REPLY_TIMEOUT, access: Access = ANONYMOUS
+    addresses: Sequence[Address], timeout: float = REPLY_TIMEOUT, access: ConnectionOptions = ANONYMOUS
 ) -> Iterator[ZnodeFixture]:
     """Connect to the first server that answers. Raises `LoadError` with all addresses if none does."""
     fixture = _connect_to_any(addresses, timeout, access)
@@ -194,7 +196,7 @@ def znode_fixture(
         fixture.close()
 
 
-def _connect_to_any(addresses: Sequence[Address], timeout: float, access: Access) -> ZnodeFixture:
+def _connect_to_any(addresses: Sequence[Address], timeout: float, access: ConnectionOptions) -> ZnodeFixture:
     failures = []
     for address in addresses:
         try:

@@ -64,7 +64,7 @@ class Duration(click.FloatRange):
         return super().convert(seconds, param, ctx)
 
 
-class Size(click.IntRange):
+class ByteSize(click.IntRange):
     """Bytes in a range. The user may write them with a unit, such as `2MB`."""
 
     name = "size"

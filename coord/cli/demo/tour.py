@@ -11,7 +11,7 @@ from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.tables import PlainTable
 from coord.cli.demo.watchdog import STEP_TIMEOUT
-from coord.cli.tour.measuring import FULL, QUICK, Plan, Result, Tour
+from coord.cli.tour.measuring import FULL, QUICK, ChoiceResult, Plan, Tour
 from coord.cli.tour.plot import plot
 from coord.cli.tour.recommendation import Rows, format_median_ms, join_figures, recommend
 from coord.cli.tour.textbook import replay
@@ -53,7 +53,7 @@ async def _run(directory: Path, plan: Plan) -> Rows:
         async for title, steps in replay(cluster):
             click.echo("\n    ".join([title, *steps]))
 
-        rows: dict[tuple[str, str], list[Result]] = defaultdict(list)
+        rows: dict[tuple[str, str], list[ChoiceResult]] = defaultdict(list)
         async for results in Tour(cluster, plan).run():
             for result in results:
                 rows[result.choice, result.situation].append(result)

@@ -16,9 +16,9 @@ from coord.cli.common.znode_paths import path_argument, znode_path
 from coord.cli.export_import.changes import Difference, find_changes, find_deletions, format_change
 from coord.cli.export_import.crdts import add_crdt_writes
 from coord.cli.export_import.document import Content, Document, format_document, parse_document
-from coord.cli.export_import.live import MAX_ATTEMPTS, Item, LivePlan, append_items, plan_live
-from coord.cli.export_import.reading import StoredZnode, read_moment, read_subtree
+from coord.cli.export_import.live import MAX_ATTEMPTS, ExportedItem, LivePlan, append_items, plan_live
 from coord.cli.export_import.sequences import build_exported_contents, find_sequences
+from coord.cli.export_import.stored_znodes import StoredZnode, read_moment, read_subtree
 from coord.cli.export_import.writing import check_changes, check_creation, write_changes
 from coord.core.state.znodes.znode import APPS_PATH
 from coord_client import OPEN_ACL_UNSAFE, Client
@@ -152,7 +152,7 @@ class _Comparison(NamedTuple):
 
     changes: list[Difference]
 
-    items: Sequence[Item]
+    items: Sequence[ExportedItem]
     """Queue items that --live appends after the changes."""
 
     extra_count: int
@@ -179,7 +179,7 @@ def _compare_and_write(
                 raise
 
 
-def _append(cluster: ClusterOptions, items: Sequence[Item]) -> None:
+def _append(cluster: ClusterOptions, items: Sequence[ExportedItem]) -> None:
     try:
         cluster.write(lambda client: append_items(client, items), is_list=True)
     except Failure as error:

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from coord.admin.recognition import RecipeKind, recognize_persistent
 from coord.cli.export_import.document import Content, tree_order
-from coord.cli.export_import.reading import StoredZnode
+from coord.cli.export_import.stored_znodes import StoredZnode
 from coord.cli.export_import.writing import build_creation, in_batches
 from coord_client import Client, Create, Delete, EventType
 from coord_protocol.errors import NodeExists, NoNode
@@ -21,7 +21,7 @@ MAX_ATTEMPTS: Final = 5
 """Attempts to write. An attempt fails if a program creates or deletes one of the znodes after the comparison."""
 
 
-class Item(NamedTuple):
+class ExportedItem(NamedTuple):
     """An item of a queue, as the file describes it."""
 
     path: str
@@ -37,13 +37,13 @@ class LivePlan(NamedTuple):
     desired: dict[str, Content]
     """Znodes that are imported as usual."""
 
-    items: Sequence[Item] = ()
+    items: Sequence[ExportedItem] = ()
 
 
 def plan_live(stored: Mapping[str, StoredZnode], desired: Mapping[str, Content]) -> LivePlan:
     """Split the file's znodes into queue items to append, and other znodes to import normally."""
     other_znodes: dict[str, Content] = {}
-    items: list[Item] = []
+    items: list[ExportedItem] = []
     for path in sorted(desired, key=tree_order):
         content = desired[path]
         recipe = recognize_persistent(path, EventType.CREATED, content.data or b"")
@@ -51,7 +51,7 @@ def plan_live(stored: Mapping[str, StoredZnode], desired: Mapping[str, Content])
         if items and is_within(path, items[-1].path):  # in tree order, descendants directly follow their item
             items[-1].descendants.append((path, content))
         elif is_queue_item and parent_of(path) in other_znodes:
-            items.append(Item(path, content, []))
+            items.append(ExportedItem(path, content, []))
             # Appended items get new numbers, so the directory keeps its current sequence number.
             directory = parent_of(path)
             other_znodes[directory] = other_znodes[directory]._replace(next_sequence=None)
@@ -62,7 +62,7 @@ def plan_live(stored: Mapping[str, StoredZnode], desired: Mapping[str, Content])
     return LivePlan(other_znodes, items)
 
 
-async def append_items(client: Client, items: Sequence[Item]) -> None:
+async def append_items(client: Client, items: Sequence[ExportedItem]) -> None:
     """Add the items to their queues, in their order. A consumer may take an item before it has its descendants."""
     for batch in in_batches(client, items, lambda item: build_creation(client, item.path, item.content).size):
         creates = [_build_numbering_create(item.path, item.content) for item in batch]
@@ -71,7 +71,7 @@ async def append_items(client: Client, items: Sequence[Item]) -> None:
             await _complete_item(client, item, str(created_path))
 
 
-async def _complete_item(client: Client, item: Item, created_path: str) -> None:
+async def _complete_item(client: Client, item: ExportedItem, created_path: str) -> None:
     """Finish an item that got its new name from the znode `created_path`: put it in place, and add its descendants."""
     _, new_name = split(created_path)
     new_path = join(parent_of(item.path), new_name)

@@ -13,7 +13,7 @@ from typing import Final
 
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.export_import.document import Content
-from coord.cli.export_import.reading import StoredZnode
+from coord.cli.export_import.stored_znodes import StoredZnode
 from coord_client import OPEN_ACL_UNSAFE, Stat
 from coord_protocol.paths import MAX_SEQUENCE, parent_of, parse_sequence
 

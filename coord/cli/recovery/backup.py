@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from coord.admin.operators import as_operator
-from coord.backup.backup_file import Backup, Draft
+from coord.backup.backup_file import Backup, UnfinishedBackup
 from coord.backup.download import back_up
 from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
@@ -43,7 +43,11 @@ def backup(cluster: ClusterOptions, *, file: Path, as_json: bool) -> None:
         raise click.UsageError("a backup cannot be written to stdout: name a file")
 
     tally = Tally()
-    with errors_as_exit_codes(*DATA_ERRORS), closing(Draft(file)) as draft, progress_bar("saving", tally.read):
+    with (
+        errors_as_exit_codes(*DATA_ERRORS),
+        closing(UnfinishedBackup(file)) as draft,
+        progress_bar("saving", tally.read),
+    ):
         crdt_roots = read_crdt_roots(cluster)
         saved = cluster.run(partial(_save, cluster, draft, tally))
 
@@ -56,7 +60,7 @@ def backup(cluster: ClusterOptions, *, file: Path, as_json: bool) -> None:
         click.echo(f"saved cluster {saved.cluster:016x} up to zxid {saved.end.index}, {saved.size:,} bytes")
 
 
-async def _save(cluster: ClusterOptions, draft: Draft, tally: Tally, client: Client) -> Backup:
+async def _save(cluster: ClusterOptions, draft: UnfinishedBackup, tally: Tally, client: Client) -> Backup:
     """Save a backup from the server of `client`. If that server cannot write a snapshot, try the other servers."""
     try:
         return await as_operator(client, lambda operator: back_up(operator, draft, tally.update))

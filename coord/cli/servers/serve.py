@@ -11,7 +11,7 @@ import click
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
-from coord.cli.common.parameters import Duration, Size
+from coord.cli.common.parameters import ByteSize, Duration
 from coord.core.config import Bytes, Seconds
 from coord.core.state.log.commands import CannotApply, UnreadableLog
 from coord.core.state.snapshots import DamagedState
@@ -35,7 +35,7 @@ log = logging.getLogger("coord.server")
 EXPECTED_ERRORS: Final = (ConfigError, CannotListen, StorageError, UnreadableLog, CannotApply, DamagedState)
 """Errors that end the server without a traceback, because their messages tell the operator what to do."""
 
-TYPES: Final[Mapping[Any, Any]] = {int: int, float: float, Seconds: Duration(min=0), Bytes: Size(min=0), bool: bool}
+TYPES: Final[Mapping[Any, Any]] = {int: int, float: float, Seconds: Duration(min=0), Bytes: ByteSize(min=0), bool: bool}
 """Type of a flag by the type of its setting. `resolve_settings` parses the other settings from text."""
 
 

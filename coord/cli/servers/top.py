@@ -25,7 +25,7 @@ from coord.cli.tui.data.trouble import DEFAULT_SLOW, TroubleRules, flag_trouble
 from coord.cli.tui.data.view import ClusterView, Topic
 from coord.cli.tui.listing import list_rows
 from coord.cli.tui.screen import render_report
-from coord.cli.tui.state import Page, Sort, UiState
+from coord.cli.tui.state import PageState, Sort, UiState
 from coord.cli.tui.terminal import Terminal
 
 SVG_TITLE: Final = "coord top"
@@ -90,7 +90,7 @@ def top(
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # a terminal without Unicode shows question marks
 
-    state = UiState(Page(filter_text=filter_text), sort=Sort(sort), zone=None)
+    state = UiState(PageState(filter_text=filter_text), sort=Sort(sort), zone=None)
     rules = TroubleRules(slow, elections)
     if as_json:
         view = _read_view(cluster, interval=0.0, rules=rules)  # the JSON has no rates, so there is no need to wait

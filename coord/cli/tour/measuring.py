@@ -71,7 +71,7 @@ class Requests:
 
 
 @dataclass(slots=True)
-class Result:
+class ChoiceResult:
     """Measurements of one client for one choice."""
 
     choice: str
@@ -103,7 +103,7 @@ class Tour:
         self._acknowledged = {choice: dict.fromkeys(map(choice.path, cluster.members), 0) for choice in CHOICES}
         """Number of acknowledged writes by choice and znode."""
 
-    async def run(self) -> AsyncIterator[list[Result]]:
+    async def run(self) -> AsyncIterator[list[ChoiceResult]]:
         """Yield the results of each state of the network."""
         network = self._cluster.network
         members = self._cluster.members
@@ -127,11 +127,11 @@ class Tour:
                 network.partition(*groups_of_one)
                 yield await self._measure(delay, {connected: "no leader"})
 
-    async def _measure(self, delay: float, situations: Mapping[int, str]) -> list[Result]:
+    async def _measure(self, delay: float, situations: Mapping[int, str]) -> list[ChoiceResult]:
         """Measure all choices, then heal the partition and wait until all members have all writes.
 
-        `situations` has the `Result.situation` of each member whose results are returned. The clients of the other
-        members also write and read.
+        `situations` has the `ChoiceResult.situation` of each member whose results are returned. The clients of the
+        other members also write and read.
         """
         async with AsyncExitStack() as stack:
             clients = {}
@@ -141,7 +141,7 @@ class Tour:
 
             results_by_choice = {}
             for choice in CHOICES:
-                by_member = {member: Result(choice.name, situations.get(member, ""), delay) for member in clients}
+                by_member = {member: ChoiceResult(choice.name, situations.get(member, ""), delay) for member in clients}
                 async with trio.open_nursery() as nursery:
                     for member, client in clients.items():
                         nursery.start_soon(self._load, choice, member, client, by_member[member])
@@ -153,7 +153,7 @@ class Tour:
                     nursery.start_soon(self._converge, choice, list(clients.values()), results)
         return [result for results in results_by_choice.values() for result in results]
 
-    async def _load(self, choice: Choice, member: int, client: Client, result: Result) -> None:
+    async def _load(self, choice: Choice, member: int, client: Client, result: ChoiceResult) -> None:
         """For the plan's duration, write to this member's znode, and read the znodes of all members round-robin."""
         acknowledged = self._acknowledged[choice]
         own_path = choice.path(member)
@@ -173,7 +173,7 @@ class Tour:
             if trio.current_time() > end:
                 break
 
-    async def _converge(self, choice: Choice, clients: Sequence[Client], results: Sequence[Result]) -> None:
+    async def _converge(self, choice: Choice, clients: Sequence[Client], results: Sequence[ChoiceResult]) -> None:
         """Wait until every client can read all acknowledged writes. Record the wait and the losses in `results`."""
         begin = trio.current_time()
         missing = dict(self._acknowledged[choice])

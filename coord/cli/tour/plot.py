@@ -5,7 +5,7 @@ from html import escape
 from math import log10
 from typing import Final
 
-from coord.cli.tour.measuring import Result
+from coord.cli.tour.measuring import ChoiceResult
 
 WIDTH: Final = 860
 LEFT: Final = 190  # pixels left of the scale
@@ -17,7 +17,7 @@ DECADES: Final = 4
 KINDS: Final = {"writes": "#c2410c", "reads": "#1d4ed8"}
 
 
-def plot(rows: Mapping[tuple[str, str], Sequence[Result]]) -> str:
+def plot(rows: Mapping[tuple[str, str], Sequence[ChoiceResult]]) -> str:
     """Return the plot as SVG. `rows` has the results by choice and situation, one for each delay."""
     height = TOP + LINE * len(rows) + 20
     first_row = next(iter(rows.values()))
@@ -77,7 +77,7 @@ def _draw_scale(height: int) -> Iterator[str]:
         yield label(x, TOP - 24, f"{seconds * 1000:g} ms", "#555", "middle")
 
 
-def _draw_rows(rows: Mapping[tuple[str, str], Sequence[Result]]) -> Iterator[str]:
+def _draw_rows(rows: Mapping[tuple[str, str], Sequence[ChoiceResult]]) -> Iterator[str]:
     previous_choice = None
     for number, ((choice, situation), results) in enumerate(rows.items()):
         y = TOP + LINE * number
@@ -89,7 +89,7 @@ def _draw_rows(rows: Mapping[tuple[str, str], Sequence[Result]]) -> Iterator[str
         yield from _draw_latencies(results, y)
 
 
-def _draw_latencies(results: Sequence[Result], y: int) -> Iterator[str]:
+def _draw_latencies(results: Sequence[ChoiceResult], y: int) -> Iterator[str]:
     """Draw a dot for each median latency, and name the kinds of requests that have none because they all failed."""
     failed_kinds = []
     for kind, colour in KINDS.items():

@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from coord.cli.tour.measuring import Requests, Result
+from coord.cli.tour.measuring import ChoiceResult, Requests
 
-Rows = Mapping[tuple[str, str], Sequence[Result]]
+Rows = Mapping[tuple[str, str], Sequence[ChoiceResult]]
 """Results by choice and situation, one for each delay."""
 
 

@@ -29,11 +29,11 @@ from coord.cli.tui.data.page_readers import read_entries, read_names, read_timel
 from coord.cli.tui.data.pollers import ClusterPoller, open_poller
 from coord.cli.tui.data.samples import Samples
 from coord.cli.tui.data.trouble import TroubleRules, flag_trouble
-from coord.cli.tui.data.view import ClusterView, Directory, PageData, Timeline, Versions
+from coord.cli.tui.data.view import ClusterView, Directory, HolderTimeline, PageData, ZnodeVersions
 from coord.cli.tui.listing import find_opened_row, follow_selection, list_names, locate_selection
 from coord.cli.tui.revocation import explain_missing_rights, revoke
 from coord.cli.tui.screen import render_screen
-from coord.cli.tui.state import Confirmation, Page, PageKind, UiState
+from coord.cli.tui.state import Confirmation, PageKind, PageState, UiState
 from coord.cli.tui.terminal import Terminal
 from coord.platform import existing_signals
 from coord_client import Client
@@ -166,7 +166,7 @@ class App:
                     await trio.sleep(math.inf)
                 await trio.sleep(max(self._interval, _compute_query_pause(started_at)))
 
-    async def _try_reading_page(self, page: Page) -> str:
+    async def _try_reading_page(self, page: PageState) -> str:
         """Read the data of a page. Return why that has failed, or ""."""
         if not self._cluster.clients:
             return "no server can be read"
@@ -183,16 +183,16 @@ class App:
             return str(error) or "no answer"
         return ""
 
-    async def _read_timeline(self, client: Client, page: Page) -> None:
+    async def _read_timeline(self, client: Client, page: PageState) -> None:
         row = find_opened_row(self._view, page)
         kind = page.recipe_kind if row is None else row.kind
         known = self._view.page.timeline
         if known.path != page.subject:
-            known = Timeline(page.subject)
+            known = HolderTimeline(page.subject)
         timeline = await read_timeline(client, known, kind or RecipeKind.LOCK)
         self._show_page_data(replace(self._view.page, timeline=timeline))
 
-    async def _read_directory(self, client: Client, page: Page) -> None:
+    async def _read_directory(self, client: Client, page: PageState) -> None:
         """Read the names, then the children around the selection, and then the preview. Show each part at once."""
         known = self._view.page.directory
         if known.path != page.subject:
@@ -216,7 +216,7 @@ class App:
     async def _read_versions(self, client: Client, path: str) -> None:
         known = self._view.page.versions
         if known.path != path:
-            known = Versions(path)
+            known = ZnodeVersions(path)
         versions = await read_versions(client, known)
         self._show_page_data(replace(self._view.page, versions=versions))
 

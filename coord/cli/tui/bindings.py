@@ -14,7 +14,7 @@ from coord.cli.tui.listing import (
     list_row_ids,
     locate_selection,
 )
-from coord.cli.tui.state import CONFIRMING_WORD, MAIN_PAGES, Confirmation, Page, PageKind, Selection, UiState
+from coord.cli.tui.state import CONFIRMING_WORD, MAIN_PAGES, Confirmation, PageKind, PageState, RowSelection, UiState
 from coord_protocol.paths import join
 
 PAGE_ROWS: Final = 10  # for the keys Page Up and Page Down
@@ -75,7 +75,7 @@ def _edit_filter(state: UiState, key: str) -> UiState:
     elif len(key) == 1:
         text += key
     if text != state.page.filter_text:
-        state = replace(state, page=replace(state.page, filter_text=text, selection=Selection()))
+        state = replace(state, page=replace(state.page, filter_text=text, selection=RowSelection()))
     return replace(state, is_typing=key not in ("enter", "esc"))
 
 
@@ -112,8 +112,8 @@ def _move(rows: int, view: ClusterView, state: UiState) -> UiState:
     position = locate_selection(row_ids, state.page.selection) + rows
     position = min(max(position, 0), len(row_ids) - 1)
     if position == 0 and state.page.kind is PageKind.EVENTS:
-        return _select(state, Selection())  # stay on the newest event
-    return _select(state, Selection(row_ids[position], position))
+        return _select(state, RowSelection())  # stay on the newest event
+    return _select(state, RowSelection(row_ids[position], position))
 
 
 def _select_next_loss(view: ClusterView, state: UiState) -> UiState:
@@ -123,10 +123,10 @@ def _select_next_loss(view: ClusterView, state: UiState) -> UiState:
     selected = find_selected_id(view, state)
     index = losses.index(selected) + 1 if selected in losses else 0
     next_loss = losses[index % len(losses)]
-    return _select(state, Selection(next_loss, list_row_ids(view, state).index(next_loss)))
+    return _select(state, RowSelection(next_loss, list_row_ids(view, state).index(next_loss)))
 
 
-def _select(state: UiState, selection: Selection) -> UiState:
+def _select(state: UiState, selection: RowSelection) -> UiState:
     return replace(state, page=replace(state.page, selection=selection))
 
 
@@ -135,8 +135,8 @@ def _select(state: UiState, selection: Selection) -> UiState:
 
 def _switch_page(kind: PageKind, _: ClusterView, state: UiState) -> UiState:
     """Show a main page. From there, Escape leads to the list of holders."""
-    page = Page(kind, "/" if kind is PageKind.TREE else "")
-    previous = () if kind is PageKind.HOLDERS else (Page(),)
+    page = PageState(kind, "/" if kind is PageKind.TREE else "")
+    previous = () if kind is PageKind.HOLDERS else (PageState(),)
     return replace(state, page=page, previous=previous)
 
 
@@ -155,10 +155,10 @@ def _clear_filter_or_go_back(view: ClusterView, state: UiState) -> UiState:
 def _toggle_help(view: ClusterView, state: UiState) -> UiState:
     if state.page.kind is PageKind.HELP:
         return _go_back(view, state)
-    return replace(state, page=Page(PageKind.HELP), previous=(*state.previous, state.page))
+    return replace(state, page=PageState(PageKind.HELP), previous=(*state.previous, state.page))
 
 
-def _open(view: ClusterView, state: UiState, page: Page) -> UiState:
+def _open(view: ClusterView, state: UiState, page: PageState) -> UiState:
     """Show a page for the selected row. Escape returns to that row, even if it is no longer the first."""
     selection = replace(state.page.selection, row_id=find_selected_id(view, state))
     return replace(state, page=page, previous=(*state.previous, replace(state.page, selection=selection)))
@@ -174,8 +174,8 @@ def _open_row(view: ClusterView, state: UiState) -> UiState:
     if row is None:
         return state
     if row.quota:
-        return _open(view, state, Page(PageKind.TREE, row.path))
-    return _open(view, state, Page(PageKind.DETAILS, row.subject, row.kind))
+        return _open(view, state, PageState(PageKind.TREE, row.path))
+    return _open(view, state, PageState(PageKind.DETAILS, row.subject, row.kind))
 
 
 def _open_event(view: ClusterView, state: UiState) -> UiState:
@@ -183,14 +183,14 @@ def _open_event(view: ClusterView, state: UiState) -> UiState:
     event = next((event for event in list_events(view, state) if event.id == selected), None)
     if event is None or not event.path:
         return state
-    return _open(view, state, Page(PageKind.DETAILS, event.path))
+    return _open(view, state, PageState(PageKind.DETAILS, event.path))
 
 
 def _open_child_as(kind: PageKind, view: ClusterView, state: UiState) -> UiState:
     name = find_selected_id(view, state)
     if name is None:
         return state
-    return _open(view, state, Page(kind, join(state.page.subject, name)))
+    return _open(view, state, PageState(kind, join(state.page.subject, name)))
 
 
 def _open_child(view: ClusterView, state: UiState) -> UiState:

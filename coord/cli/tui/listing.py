@@ -8,7 +8,7 @@ from typing import Any, Final, assert_never
 from coord.admin import RecipeKind
 from coord.cli.tui.data.rows import Row
 from coord.cli.tui.data.view import ClusterEvent, ClusterView, Directory, Topic, identify_tenure
-from coord.cli.tui.state import Page, PageKind, Selection, Sort, UiState
+from coord.cli.tui.state import PageKind, PageState, RowSelection, Sort, UiState
 
 MAX_LISTED_HAND_OVERS: Final = 5  # in the list of events, unless the user asks for more
 
@@ -80,14 +80,14 @@ def list_events(view: ClusterView, state: UiState) -> list[ClusterEvent]:
     return events
 
 
-def list_names(directory: Directory, page: Page) -> list[str]:
+def list_names(directory: Directory, page: PageState) -> list[str]:
     """Return the names of the children on a page of the tree; nothing before the directory is read."""
     if directory.path != page.subject:
         return []
     return [name for name in directory.names if page.filter_text in name]
 
 
-def find_opened_row(view: ClusterView, page: Page) -> Row | None:
+def find_opened_row(view: ClusterView, page: PageState) -> Row | None:
     """Return the row whose details a page shows; None for other pages, and if nothing is held there now."""
     if page.kind is not PageKind.DETAILS:
         return None
@@ -121,10 +121,10 @@ def list_row_ids(view: ClusterView, state: UiState) -> list[str]:
             assert_never(page.kind)
 
 
-def locate_selection(row_ids: Sequence[str], selection: Selection) -> int:
+def locate_selection(row_ids: Sequence[str], selection: RowSelection) -> int:
     """Return the position of the selected row, or of the row that has taken its place; 0 without rows.
 
-    >>> locate_selection(["a", "c", "d"], Selection("d", 3)), locate_selection(["a", "c", "d"], Selection("b", 1))
+    >>> locate_selection(["a", "c", "d"], RowSelection("d", 3)), locate_selection(["a", "c", "d"], RowSelection("b", 1))
     (2, 1)
     """
     if selection.row_id in row_ids:
@@ -146,4 +146,4 @@ def follow_selection(view: ClusterView, state: UiState) -> UiState:
     if not row_ids:
         return state  # the page's data may not be read yet
     position = locate_selection(row_ids, state.page.selection)
-    return replace(state, page=replace(state.page, selection=Selection(row_ids[position], position)))
+    return replace(state, page=replace(state.page, selection=RowSelection(row_ids[position], position)))

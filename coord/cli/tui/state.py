@@ -34,7 +34,7 @@ MAIN_PAGES: Final = {"1": PageKind.HOLDERS, "2": PageKind.EVENTS, "3": PageKind.
 
 
 @dataclass(frozen=True, slots=True)
-class Selection:
+class RowSelection:
     """The selected row of a page. The selection follows its row, and keeps its position when that row disappears."""
 
     row_id: str | None = None
@@ -45,7 +45,7 @@ class Selection:
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class PageState:
     """One page, with its selection and its filter."""
 
     kind: PageKind = PageKind.HOLDERS
@@ -56,7 +56,7 @@ class Page:
     recipe_kind: RecipeKind | None = None
     """Kind of the recipe whose details are shown, because two recipes can share a path; None for any kind."""
 
-    selection: Selection = Selection()
+    selection: RowSelection = RowSelection()
 
     filter_text: str = ""
     """Text that a row must contain to be listed."""
@@ -99,9 +99,9 @@ class Confirmation:
 class UiState:
     """The state of the user interface."""
 
-    page: Page = Page()
+    page: PageState = PageState()
 
-    previous: tuple[Page, ...] = ()
+    previous: tuple[PageState, ...] = ()
     """The pages to which Escape returns, the most recent last."""
 
     sort: Sort = Sort.TROUBLE

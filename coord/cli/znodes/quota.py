@@ -13,7 +13,7 @@ import click
 from coord.admin.quotas import QuotaListing, read_quotas
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.parameters import Size
+from coord.cli.common.parameters import ByteSize
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
 from coord.cli.common.znode_paths import path_argument
@@ -24,7 +24,7 @@ from coord_protocol.errors import ExtensionUnavailable, NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import parent_of
 
 LIMIT: Final = click.IntRange(0, MAX_LIMIT)
-SIZE: Final = Size(0, LIMIT.max)
+SIZE: Final = ByteSize(0, LIMIT.max)
 COLUMNS: Final = (
     "path",
     "percent",

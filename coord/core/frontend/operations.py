@@ -1,7 +1,7 @@
 """The table of request types: everything that the server knows about an opcode, apart from its handler.
 
 The dispatcher, the router, the read-only mode and the audit log all derive their behaviour from this
-table. So a new request type needs a row here, and a handler.
+table, so a new request type needs a row here, and a handler.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,6 +1,6 @@
 """Decide which paths and names a client may see in replies that list them: lists of leases, the status, `dump`.
 
-A client sees a path if it could find the path with getChildren, starting at the root. So it needs READ on every
+A client sees a path if it could find the path with getChildren, starting at the root, so it needs READ on every
 ancestor. READ on the parent is not enough: ACLs are not inherited, and a path contains the names of all its ancestors.
 
 Sessions and leases count as children of the root: their names, addresses and metadata need READ on the root. Operators

@@ -31,8 +31,8 @@ What the driver does with a `Ready`
 -----------------------------------
 1. **messages** can be sent at once, in any order relative to the other steps, and may get lost. Raft itself holds back
    every message that would promise something that is not durable yet: votes, vote requests, acknowledgements of
-   Appends. So the leader's Appends travel while it writes to its own disk (Ongaro's thesis, section 10.2.1), and the
-   leader counts itself only after `persisted`.
+   Appends. The leader's Appends therefore travel while it writes to its own disk (Ongaro's thesis, section 10.2.1), and
+   the leader counts itself only after `persisted`.
 2. **persist** is written to the disk in the order of the tokens: first the hard state, then the truncation or the
    restart, then the entry batches, then the integrity. A crash may leave any prefix of what is not confirmed yet. When
    the write is durable, pass the token to `persisted`; one call may confirm several tokens. A write that fails must

@@ -157,8 +157,8 @@ class Candidate:
         """Do nothing: a vote that the peer granted still counts."""
 
     def on_peer_up(self, raft: "Raft", member: MemberId, now: float) -> None:
-        """Repeat the request, which the peer may have missed. So a starting cluster elects a leader when the last
-        member is up. A member that avoids the leadership lets the peer try first."""
+        """Repeat the request, which the peer may have missed. This way, a starting cluster elects a leader when the
+        last member is up. A member that avoids the leadership lets the peer try first."""
         has_vote = raft.configuration.has_vote(member)
         if has_vote and self.pre and raft.config.avoids_leadership:
             raft.become_follower(raft.term, None, now)

@@ -4,13 +4,14 @@ sections 5.2 and 5.3).
 A follower commits by itself
 ----------------------------
 With two or three voters, the leader and one follower are a majority. The follower knows its own disk, and the leader
-tells it how far the leader's disk is (`Append.durable_index`). So the follower commits an entry of the leader's term as
-soon as both disks have it, one round trip before the leader could say so. This is safe for these reasons:
+tells it how far the leader's disk is (`Append.durable_index`). The follower therefore commits an entry of the leader's
+term as soon as both disks have it, one round trip before the leader could say so. This is safe for these reasons:
 
 1. Raft's proof needs the fact that an entry is on a majority of the disks in the entry's own term, and not that the
    leader knows this fact (Raft paper, section 5.4.3). Both members have the entry before they enter a later term, and
-   every later leader needs the vote of one of them. So every later leader has the entry, even if it was elected before
-   the Append arrived. Entries of older terms are committed only with an entry of this term (section 5.4.2).
+   every later leader needs the vote of one of them. It follows that every later leader has the entry, even if it was
+   elected before the Append arrived. Entries of older terms are committed only with an entry of this term (section
+   5.4.2).
 2. The leader writes in parallel, so an Append does not prove that its entries are on the leader's disk. Only
    `durable_index` does.
 3. The leader sends `durable_index` only if this follower's acknowledgement would let the leader itself commit. It sends
@@ -21,7 +22,7 @@ soon as both disks have it, one round trip before the leader could say so. This 
 4. If one of the two members loses the entry, its vote does not count for a majority until it has the whole log of a
    confirmed leader (`recovery`). That log contains the entry, whether or not the leader knows of the commit. A follower
    may learn of its own loss of data before the leader does, and then ignores `durable_index`.
-5. A follower can acknowledge a write to its client before the leader knows that the write is committed. So the index of
+5. A follower can acknowledge a write to its client before the leader knows that the write is committed, so the index of
    a linearizable read covers every `durable_index` that the leader has sent (`reads`).
 """
 

@@ -6,8 +6,8 @@ Each term has its own Leader object; its state is lost when the leadership ends.
 Messages are decided once, at the end of a turn. Each peer gets the entries that it lacks in one Append, or in several
 if they exceed max_append_bytes and the window allows it; the remaining entries follow when acknowledgements open the
 window. A peer that lacks nothing gets an empty Append if a round has started (heartbeat, reads), or if the peer could
-commit more entries with it: the commit index has moved, or the leader's disk has (`follower`). So a peer usually gets
-one message per turn, and often the same object as the other peers.
+commit more entries with it: the commit index has moved, or the leader's disk has (`follower`). A peer therefore usually
+gets one message per turn, and often the same object as the other peers.
 
 A peer that needs entries that our log no longer contains gets a snapshot offer in place of the empty Append that starts
 a round. Such a peer follows this leader, counts for the quorum and confirms rounds like any other peer.

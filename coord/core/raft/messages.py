@@ -18,7 +18,7 @@ A follower answers an Append promptly even if its disk is slow, because AppendRe
 confirms that the member followed the leader when the Append arrived; it says nothing about the log and is reported at
 once. `match_index` is the last entry that is both equal to the leader's entry *and on the follower's disk*; its current
 value is reported at once, and the new value when the disk has confirmed the write. A follower answers when either value
-has increased, at most once per turn. So an Append that needs an answer carries a new round (heartbeats, probes, reads).
+has increased, at most once per turn, so an Append that needs an answer carries a new round (heartbeats, probes, reads).
 An empty Append that only lets the follower commit carries a round that was answered already, and is not answered.
 
 An OfferSnapshot replaces the Append for a peer that needs entries which the leader has removed from its log; it carries

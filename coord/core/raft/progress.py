@@ -129,7 +129,7 @@ class Progress:
     def needs_update(self, commit_index: Index, durable_index: Index) -> bool:
         """Return whether an empty Append with these indexes could let the peer commit more entries.
 
-        The peer commits by itself only as far as its own disk is. So a peer with a slow disk needs the commit index.
+        The peer commits by itself only as far as its own disk is, so a peer with a slow disk needs the commit index.
         """
         committed = max(self.sent_commit, min(self.sent_durable, self.match_index))
         return not self.is_probing and (commit_index > committed or durable_index > max(committed, self.sent_durable))

@@ -1,7 +1,7 @@
 """Majorities. Any two majorities of the same voters share a member, which Raft's safety depends on (Raft paper,
 sections 5.2 and 5.4.3).
 
-The shared member protects earlier decisions only if it has not lost its data. So a decision needs
+The shared member protects earlier decisions only if it has not lost its data. For that reason, a decision needs
 
     either  a majority that is intact
     or      all voters, if those that have lost data are not a majority: then each earlier majority includes a voter

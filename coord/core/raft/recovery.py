@@ -19,7 +19,7 @@ The leader declares the member intact when these conditions hold:
    it lost data have expired by then, because a candidate counts a vote only in the attempt that asked. (Michael et
    al., Recovering Shared Objects Without Stable Storage, DISC 2017, show that a forgotten vote may otherwise be counted
    much later.)
-2. After that, a quorum has confirmed that this leader still leads. So the member cannot have acknowledged entries of a
+2. After that, a quorum has confirmed that this leader still leads, so the member cannot have acknowledged entries of a
    later leader.
 3. The member has all entries on its disk that the leader had at that time. These include all committed entries that the
    member has lost.

@@ -138,7 +138,7 @@ class Raft:
         self._events: list[RaftEvent] = []
 
         if self.term < self.snapshot.term:
-            # A leader's snapshot was durable before its term was stored. So this member cannot have voted in that term.
+            # A leader's snapshot was durable before its term was stored, so this member cannot have voted in that term.
             self._set_hard_state(self.snapshot.term, None)
         assert self.term >= self.log.last_term, "the log is of a later term than the hard state"
 

@@ -39,7 +39,7 @@ NO_ROUND = Round(0)  # rounds begin at 1
 class WireStruct(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):
     """Base class of the messages between members, and of their parts.
 
-    A value is sent as an array of its tag, if it has one, and its fields. So the tag and the order of the fields belong
+    A value is sent as an array of its tag, if it has one, and its fields, so the tag and the order of the fields belong
     to the protocol. The annotation of each field states its limits, which only the decoder checks.
     """
 

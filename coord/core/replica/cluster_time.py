@@ -1,8 +1,8 @@
 """The cluster's time, which entry batches carry. It is the source of ctime, mtime and the times of the history.
 
 The cluster's time normally equals the leader's wall clock. But a wall clock can be wrong, and queries by time need
-times that do not decrease. So the time continues by the monotonic clock, also across elections, and follows the wall
-clock only by these rules:
+times that do not decrease. The time therefore continues by the monotonic clock, also across elections, and follows the
+wall clock only by these rules:
 
     the wall clock is                       the cluster's time
     ahead by at most MAX_SKEW               advances to it at once
@@ -14,7 +14,7 @@ A jump is marked in the log, and queries by time report a gap before the last ju
 future would spoil all later times. A median of the members' clocks would not help a single server, nor members that
 share a wrong time server.
 
-After all members were down, only the wall clock can tell how much time has passed. So a leader that has seen no recent
+After all members were down, only the wall clock can tell how much time has passed, so a leader that has seen no recent
 entry believes its wall clock, unless that clock is behind the log.
 """
 

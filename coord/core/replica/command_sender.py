@@ -3,7 +3,7 @@
 If this member is the leader, it gives the commands to its own `Proposer`, together with the commands that the other
 members forward. `coord.core.frontend.turn.command_queue` explains why a command that is sent twice is applied once.
 
-Commands that are not applied in time may still be on a slow link, where repetitions would pile up. So the member first
+Commands that are not applied in time may still be on a slow link, where repetitions would pile up, so the member first
 asks for a read index. This *probe* travels behind the commands, which are sent again only after its answer.
 """
 

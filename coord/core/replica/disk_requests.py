@@ -1,6 +1,6 @@
 """Requests of a replica to its disk, apart from writes to the log, and the answers.
 
-Most requests concern snapshots, which are separate files. So the requests are not ordered with `Persist`, and do not
+Most requests concern snapshots, which are separate files, so the requests are not ordered with `Persist`, and do not
 delay the log. The disk executes them in order. Its answers come back as inputs of the replica.
 
   request            answer
@@ -27,7 +27,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from coord.core.raft.types import Index, LogId, MemberId
-from coord.core.state.history.changes import Segment
+from coord.core.state.history.changes import HistorySegment
 from coord.core.state.history.files import FileHead
 from coord_protocol.extensions import LogProof
 
@@ -228,7 +228,7 @@ class HistoryRead(msgspec.Struct, frozen=True, gc=False):
     """Answer to `ReadHistory`. `body` is None if the file could not be read."""
 
     body: bytes | None
-    segments: Sequence[Segment] = ()
+    segments: Sequence[HistorySegment] = ()
 
     is_damaged: bool = False
     """Whether a later read would fail too."""

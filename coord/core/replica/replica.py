@@ -10,7 +10,7 @@ The driver (`coord.server.driver`) calls these methods in each turn:
 
 `coord/docs/contributing/architecture.md` follows a write and a read through these steps.
 
-Most turns have no work for most parts of the replica. So a turn checks an attribute such as `is_idle` before it calls a
+Most turns have no work for most parts of the replica, so a turn checks an attribute such as `is_idle` before it calls a
 part. Without these checks, a client that waits for each reply costs the servers about 4 % more time (measured).
 """
 
@@ -368,7 +368,7 @@ class Replica:
     def _check_removal(self) -> None:
         """Stop serving clients if this member was removed, according to its log or to the report of another member.
 
-        The log and the report may both be outdated or uncommitted. So they count only while no leader replicates to
+        The log and the report may both be outdated or uncommitted, so they count only while no leader replicates to
         this member. The other members repeat their report at each attempt to connect.
         """
         if self.raft.leader is None and (self._is_removal_reported or determine_role(self.raft) is Role.REMOVED):

@@ -1,7 +1,7 @@
 """The interface of a subsystem: a feature that has timers, or that exchanges messages with other members.
 
 Most subsystems work in the *background*. Their ticks run together, when one of them is due, and at least about once per
-heartbeat. So turns with few requests, which are the most frequent turns, stay cheap. A background subsystem gets its
+heartbeat, so turns with few requests, which are the most frequent turns, stay cheap. A background subsystem gets its
 ticks only while it may read the state.
 
 An *urgent* subsystem gets a tick in each turn, after the leader's proposals and before Raft sends them. It must

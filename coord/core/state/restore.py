@@ -1,6 +1,6 @@
 """Turn a saved state into the initial state of a new cluster, for restore, disaster recovery, and migration.
 
-The old cluster may have continued after its state was saved, and it is unknown how far. So the new cluster continues
+The old cluster may have continued after its state was saved, and it is unknown how far, so the new cluster continues
 with much higher numbers. All numbers that clients may compare (zxids, and so lease ids, session ids and fencing tokens;
 sequence numbers and cversions of znodes) are higher than any that a client has seen before. Znodes that were created
 after the state was saved are the exception. They do not exist in the new cluster; if they are created again, they
@@ -13,7 +13,7 @@ end of the leases and the new configuration of members are the last two entries 
 exception: ZooKeeper's clients come to the new cluster, so the imported sessions continue. Each has its whole timeout
 again.
 
-The lease clock keeps its saved value until the new cluster has a leader. So each delay of an item, and each TTL of a
+The lease clock keeps its saved value until the new cluster has a leader, so each delay of an item, and each TTL of a
 znode, has the time left that it had when the state was saved.
 
 All members of the new cluster must compute the same state, so everything derives from the saved state, the members and
@@ -163,9 +163,9 @@ def first_index(saved: int, bootstrap_ms: int) -> Index:
 def raised_sequence(creates: int) -> int:
     """Return the value that a znode's `creates` has in the new cluster.
 
-    The value is doubled, but it increases at most by half of the remaining numbers, and at least by `SEQUENCE_JUMP`. So
-    the result is above the old cluster's value, unless the old cluster's value has more than doubled since the state
-    was saved.
+    The value is doubled, but it increases at most by half of the remaining numbers, and at least by `SEQUENCE_JUMP`.
+    The result is therefore above the old cluster's value, unless the old cluster's value has more than doubled since
+    the state was saved.
 
     >>> raised_sequence(0), raised_sequence(30_000_000), raised_sequence(2_000_000_000)
     (1000000, 60000000, 2073741823)

@@ -186,7 +186,8 @@ class Api(SphinxDirective):  # type: ignore[misc]  # mypy does not read Sphinx
         """Document the names, and warn of their defects."""
         names = " ".join(self.content).split()
         if "errors" in self.options:
-            classes = [each for package in names for each in exported(package).items() if inspect.isclass(each[1])]
+            exports = [export for package in names for export in exported(package).items()]
+            classes = [(name, value) for name, value in exports if inspect.isclass(value)]
             names = [name for name, kind in classes if issubclass(kind, BaseException)]
         for name in names:
             for defect in defects_of(name):

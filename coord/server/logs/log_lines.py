@@ -3,8 +3,9 @@
 Clients choose paths, names and addresses. A path may have a million characters. A name may contain a line break, so
 that its rest looks like a line of the server. A client may cause the same warning thousands of times per second.
 
-So pass such values as arguments of the log call, and not as a part of its format string. Lines are truncated and
-escaped, and lines with the same format string are *folded*: after the first few, only their number is reported.
+For that reason, pass such values as arguments of the log call, and not as a part of its format string. Lines are
+truncated and escaped, and lines with the same format string are *folded*: after the first few, only their number is
+reported.
 """
 
 import json
@@ -48,7 +49,7 @@ def log_to_stderr(member: int | None, level: str, log_format: str) -> None:
 class LineWriter(logging.Handler):
     """Writes to a file descriptor in a thread, so a stalled log collector or disk does not stop the server.
 
-    The logging thread waits up to `LINE_TIMEOUT` until its line is written, unless earlier lines are still waiting. So
+    The logging thread waits up to `LINE_TIMEOUT` until its line is written, unless earlier lines are still waiting, so
     a crash normally loses no line.
     """
 

@@ -24,7 +24,7 @@ default list contains the words that monitoring tools and clients need, and that
 data: `stat`, `cons` and `dump` show addresses, `dump`, `wchc` and `wchp` show paths, `conf` shows directories, and
 `srst` and `crst` reset counters. While no leader is known, most words get an error text, as in ZooKeeper.
 
-A word carries no credentials. So `dump`, `wchc` and `wchp` show only the paths that every client may see
+A word carries no credentials, so `dump`, `wchc` and `wchp` show only the paths that every client may see
 (`coord.core.frontend.visibility`). Operators get all ephemeral paths from `coord session show`.
 
 For differences from ZooKeeper's answers, see `_connection_details` for connections and `collect_mntr_values` for mntr.

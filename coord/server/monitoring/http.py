@@ -6,7 +6,7 @@
   GET /commands/ruok      JSON as from ZooKeeper's AdminServer, for health checks that were written for ZooKeeper
   GET /commands/monitor   the same, with the values of `mntr`; also at /commands/mntr
 
-The server has no login. So no request may change anything, and no answer may contain a text that a client has chosen,
+The server has no login, so no request may change anything, and no answer may contain a text that a client has chosen,
 such as a path or the name of a session. The only exception is the path of a subtree with a quota, in the metrics.
 
 Each connection has one request, and only a few connections are open at a time. h11 implements the protocol.

@@ -3,7 +3,7 @@
 A `StatisticsSource` provides the data. The four-letter words return it as text (`four_letter_words.py`), and the HTTP
 server returns it as JSON (`http.py`) and as metrics (`metrics.py`).
 
-Answers are created in the server's main loop, and any client that can connect may request them. So their cost is
+Answers are created in the server's main loop, and any client that can connect may request them, so their cost is
 limited in two ways:
 
 * Lists of connections, sessions, watches and ephemeral znodes show only the first `MAX_LISTED` items, and a note if
@@ -233,7 +233,7 @@ class Totals:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Health:
+class ServerHealth:
     """Conditions that need an operator's attention."""
 
     why_not_ready: str = ""
@@ -279,7 +279,7 @@ class Statistics:
     clients: ClientStatistics
     resources: Resources
     totals: Totals
-    health: Health
+    health: ServerHealth
 
     @property
     def received(self) -> int:

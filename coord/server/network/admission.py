@@ -1,11 +1,11 @@
 """Limits for the number of client connections, in total and per address.
 
-A connection that has not sent its first request can be closed without losing anything. So at a limit, the oldest such
+A connection that has not sent its first request can be closed without losing anything, so at a limit, the oldest such
 connection is closed in favour of a new connection. The new connection is refused only if all connections have sent a
 request. A client sends its first request within a round trip, so an attacker would have to connect faster than that,
 all the time, to lock out other clients.
 
-At the total limit, the address with the most silent connections loses one of them. So one address alone cannot lock out
+At the total limit, the address with the most silent connections loses one of them, so one address alone cannot lock out
 other addresses.
 """
 
@@ -36,7 +36,7 @@ class Admission:
         """Connections without a first request by address, oldest first."""
 
         self._addresses_by_silent_count: list[OrderedDict[str, None]] = []
-        """At index n, the addresses with more than n silent connections. So the last item has the addresses with the
+        """At index n, the addresses with more than n silent connections, so the last item has the addresses with the
         most."""
 
         self._handshakes: OrderedDict[ClientSocket, None] = OrderedDict()

@@ -29,9 +29,9 @@ from coord.server.security.tls import FIRST_BYTE, TlsConnection
 log = logging.getLogger("coord.server")
 
 MAX_AHEAD_BYTES = 1024 * 1024
-"""Unread output of a client above which the hub stops reading from the client. So a client that asks faster than it
-reads is not disconnected, as long as it reads at all. The limit is large enough to keep the client busy while its next
-requests are answered."""
+"""Unread output of a client above which the hub stops reading from the client. This way, a client that asks faster than
+it reads is not disconnected, as long as it reads at all. The limit is large enough to keep the client busy while its
+next requests are answered."""
 
 MAX_FIRST_BYTES = 1024
 """Size limit for the first request of a client, which creates a session and normally takes 45 bytes. The hub stores the

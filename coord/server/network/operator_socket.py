@@ -5,7 +5,7 @@ It is a Unix socket that speaks the protocol of the client port. The server bind
 its own user and root can enter. Clients learn the path from the server's status.
 
 If the system allows it, the server keeps a descriptor of the socket and deletes the directory (`lasting_path`). A
-server that is killed then leaves no file behind. But a process can pass such a descriptor on to another user. So the
+server that is killed then leaves no file behind. But a process can pass such a descriptor on to another user, so the
 server deletes the directory only if it can also check the user of each peer. Otherwise the directory stays until the
 server stops, and its permissions keep other users out.
 """

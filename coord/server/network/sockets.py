@@ -72,7 +72,7 @@ _read_buffer = _ReadBuffer()
 def receive(sock: socket.socket, size: int) -> bytes | None:
     """Read up to `size` bytes. Return None if no data is available, and b"" if the connection is closed or broken."""
     # Not `recv`: it allocates `size` bytes and then shrinks them. glibc reuses the small remainder for long-lived data,
-    # such as the log. So the heap is cut into holes that are too small for the next read, and keeps growing.
+    # such as the log, so the heap is cut into holes that are too small for the next read, and keeps growing.
     view = _read_buffer.view
     try:
         return view[: sock.recv_into(view, size)].tobytes()

@@ -7,7 +7,7 @@
                           unread output first; slow clients that read stay connected
   above twice the limit   other clients are disconnected at once, those that have read nothing for longest first
 
-A client is never disconnected at the first check that records its progress. So it has until the next check to show that
+A client is never disconnected at the first check that records its progress, so it has until the next check to show that
 it reads.
 """
 

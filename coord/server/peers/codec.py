@@ -53,7 +53,7 @@ _Messages = Annotated[list[PeerMessage], msgspec.Meta(min_length=1, max_length=M
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(_Messages).decode
 
-# If several followers have the same progress, the leader sends the same Append to each, alone in its frame. So the last
+# If several followers have the same progress, the leader sends the same Append to each, alone in its frame, so the last
 # frame is cached. That saves two copies of the entries and their checksum for each such follower. The bytes are also
 # held in memory only once while they wait to be sent.
 _last_encoded: tuple[PeerMessage | None, bytes] = (None, b"")

@@ -26,7 +26,7 @@ Magic, length, these two fields, and the refusal have the same format in every v
 version can report this. A version may add fields at the end of the hello, which older versions ignore. A version must
 not remove any field.
 
-A change of members seldom reaches two members at the same moment. So each member sends the index of the newest
+A change of members seldom reaches two members at the same moment, so each member sends the index of the newest
 configuration in its log, and the side with the older configuration does not use it to decide who is a member. This is
 necessary because a voter that lags behind must be able to vote for a member that it does not know yet (Ongaro's thesis,
 section 4.2.2).

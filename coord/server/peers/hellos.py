@@ -4,8 +4,8 @@ A member with certificates uses TLS from the first byte of each connection, and 
 certificates uses plain text, and believes each hello. The members do not negotiate, so an attacker cannot turn TLS off.
 
 `meet_dialler` and `meet_acceptor` read all unauthenticated bytes. They have no access to the state of the links, and
-either return an `Authenticated` or raise `PeerNotAuthenticated`. So a member with certificates acts on a hello or a
-verdict only after its sender has proved that it is a member.
+either return an `Authenticated` or raise `PeerNotAuthenticated`. This ensures that a member with certificates acts on a
+hello or a verdict only after its sender has proved that it is a member.
 """
 
 from contextlib import suppress

@@ -10,14 +10,14 @@ If a member cannot be reached at its address in the configuration, its address f
 well. That member may have moved, and the majority that can change the configuration may need it.
 
 A clone of a member's volume has the member's id, credentials and configuration. Only its address tells it from the
-original. So a server dials the other members only if it has the address that the configuration lists for it. If its
+original, so a server dials the other members only if it has the address that the configuration lists for it. If its
 settings name another address, it dials the listed address first, which may be another name or a proxy. Until it reaches
 itself there, it only accepts links. The other members dial a member that has moved, and never dial a clone. A
 wildcard hides the address in the settings. Such a server only tests at its start that no original is running.
 
 The member with the lower id dials. If there is no link after a while, the other member dials as well: it may have the
-newer address, or may be the only one that knows the other. So two links can be made at the same time. Then both sides
-keep the link that the lower id dialled, no matter which link was made first.
+newer address, or may be the only one that knows the other. Two links can therefore be made at the same time. Then both
+sides keep the link that the lower id dialled, no matter which link was made first.
 
 The other side of a connection can affect the links only after it is `Authenticated` (`coord.server.peers.hellos`).
 After the handshake, the plain non-blocking socket is handed to the hub. This module handles no frames, and the hub

@@ -1,7 +1,7 @@
 """The rules that keep a client's certificate from proving membership.
 
 A process that is accepted at the peer port can read and change all data. OpenSSL accepts every certificate with a chain
-to a trusted CA, and in many organizations all chains end at one root. So two further rules apply:
+to a trusted CA, and in many organizations all chains end at one root, so two further rules apply:
 
 1. A member's certificate is signed directly by one of the *members' CAs*: the CAs in `peer_tls.ca`, and the CA that
    follows this member's certificate in `peer_tls.cert`. Another intermediate CA of the same root does not count.

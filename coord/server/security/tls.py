@@ -39,7 +39,7 @@ byte: it would announce a frame of 370 MB, and no four-letter word begins with i
 _PIECE_BYTES: Final = 16 * 1024
 
 # Each record takes 3 µs, and each change of keys takes more (measured). A hostile client can put 2,900 records of one
-# byte into 64 KiB. So the hub reads only one piece at a time from a client, unless the records of the previous read
+# byte into 64 KiB, so the hub reads only one piece at a time from a client, unless the records of the previous read
 # had at least this average size.
 _LARGE_RECORD_BYTES: Final = 1024
 

@@ -1,6 +1,6 @@
 """The period in which the certificates of a PEM file are valid, and its description for the log and for `coord doctor`.
 
-A server's expired certificate breaks no open connection. So without a warning, the operator learns of it at the next
+A server's expired certificate breaks no open connection, so without a warning, the operator learns of it at the next
 restart.
 """
 

@@ -44,7 +44,7 @@ def bootstrap_directory(
     position.
 
     Raises `DirectoryNotEmpty` if the directory contains files, and `DiskFailed`. The identity is written first and the
-    log last. So after a crash, a server reports the incomplete directory as damaged, and does not take it for the empty
+    log last, so after a crash, a server reports the incomplete directory as damaged, and does not take it for the empty
     directory of a new member.
     """
     try:

@@ -1,7 +1,7 @@
 """Hashes of the log: the hash chain, with its value before every entry batch, and the Merkle tree over the entry
 batches.
 
-Only entry batches change the log hash. So two members with the same log have the same log hash after every entry batch,
+Only entry batches change the log hash, so two members with the same log have the same log hash after every entry batch,
 whatever else they have written to disk. Truncating the log restores an earlier log hash. For this, the log hash and the
 term before each entry batch are kept: 32 bytes each, compared with kilobytes for the entry batch itself in Raft's log.
 
@@ -15,7 +15,7 @@ from hashlib import sha256
 
 import msgspec
 
-from coord.core.proofs import Batch, leaf_hash
+from coord.core.proofs import BatchLeaf, leaf_hash
 from coord.core.raft.types import BEGINNING, Index, LogId, Term
 from coord.server.storage.merkle import MerkleTree
 from coord.server.storage.records import EMPTY_LOG_HASH, LOG_HASH_BYTES
@@ -159,7 +159,7 @@ class HashChain:
         leaf = self._leaf_offset + self._find_position(zxid)
         return LogProof(*head, leaf, *self._build_leaf(leaf), b"".join(tree.inclusion(leaf, size)))
 
-    def _build_leaf(self, number: int) -> Batch:
+    def _build_leaf(self, number: int) -> BatchLeaf:
         """Return the content of the leaf with this number."""
         position = number - self._leaf_offset
 
@@ -167,7 +167,7 @@ class HashChain:
         is_last = position + 1 == len(self._firsts)
         term = self.term if is_last else self._terms[position + 1]
         digest = sha256(self._hash_before(position + 1)).digest()
-        return Batch(self._firsts[position], self._index_before(number + 1), term, digest)
+        return BatchLeaf(self._firsts[position], self._index_before(number + 1), term, digest)
 
     def _leaf_hash(self, number: int) -> bytes:
         return leaf_hash(*self._build_leaf(number))

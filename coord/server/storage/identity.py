@@ -41,7 +41,7 @@ class Identity:
     """Cluster id; 0 until the member has learned it."""
     incarnation: int
     """Number of the latest server start. It must never repeat, not even if the directory is replaced by an earlier
-    copy. So it is the time in ms since 2020, but at least one more than the previous incarnation."""
+    copy, so it is the time in ms since 2020, but at least one more than the previous incarnation."""
     directory: int
     """Random id, generated when the directory was created. The cluster identifies its members' directories by it: a
     member that returns with another directory has lost data that it acknowledged."""

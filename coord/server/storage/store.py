@@ -6,7 +6,7 @@
     snapshots/      snapshots that replace the beginning of the log, see `snapshot_files.py`
     history/        past changes, see `history_files.py`
 
-The first start writes the log with its first mark, then the identity. So after a crash at any point, the directory can
+The first start writes the log with its first mark, then the identity, so after a crash at any point, the directory can
 still be opened. If there is an identity without a log, the log was lost. If there is a log without an identity, either
 nothing in the log was ever acknowledged, or the directory is damaged.
 """

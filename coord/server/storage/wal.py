@@ -40,10 +40,10 @@ each segment begins with a copy of all current values.
 
 *Hash chain.* H_i = SHA-256(H_{i-1} ‖ head without check and log hash ‖ data), truncated to 128 bits; H_0 is zero. The
 hash of each record includes the entry batches before it. But only entry batches advance the log hash, and TRUNCATION
-moves it back. So members with the same log have the same log hash after every entry batch, and a changed byte is
-detected and reported with its index.
+moves it back. As a result, members with the same log have the same log hash after every entry batch, and a changed byte
+is detected and reported with its index.
 
-*One batch at a time.* A batch is written only after the previous batch is durable. So a crash can damage only one batch
+*One batch at a time.* A batch is written only after the previous batch is durable, so a crash can damage only one batch
 (any part of it may be missing, see `files.py`), and that is always the last batch. This allows recovery to distinguish
 a torn batch from damage. Two rules ensure it. A sync follows each write. And after a start, the recovered log is made
 durable before anything else is written. The second rule is needed because a process that was killed may have left a
@@ -58,11 +58,11 @@ segment. If most members are in this state, the cluster refuses commands that ne
 full disk, new segments are smaller.
 
 *Preallocation.* Measured: an fdatasync takes 80–160 µs if the space already contains data, and 210–260 µs if the file
-must grow, or if the space was reserved but never written, because the file system commits its journal. So a segment's
-space is reserved at once, but zeros are written only 256 KiB ahead, with the same sync as the batch that reaches the
-end of the earlier zeros. So one sync in a hundred takes 1 ms, and a start writes at most 256 KiB of zeros. Creating the
-next segment in advance was rejected: a new segment costs only one extra fsync of the directory per 64 MiB, and an
-unused segment would be one more state for recovery to handle.
+must grow, or if the space was reserved but never written, because the file system commits its journal. A segment's
+space is therefore reserved at once, but zeros are written only 256 KiB ahead, with the same sync as the batch that
+reaches the end of the earlier zeros. As a result, one sync in a hundred takes 1 ms, and a start writes at most 256 KiB
+of zeros. Creating the next segment in advance was rejected: a new segment costs only one extra fsync of the directory
+per 64 MiB, and an unused segment would be one more state for recovery to handle.
 
 The zeros are written in pieces of two batches, at least 16 KiB. Linux caches one large write in one large folio, and
 then visits all of its blocks for each later write to it and each sync: 5 % of the latency of a single write (measured).
@@ -107,7 +107,7 @@ MIN_ZEROS_BYTES: Final[Annotated[int, Limit(smallest=512)]] = 16 * 1024
 """Minimum length of one write of zeros; see "Preallocation"."""
 
 
-class Position(msgspec.Struct, frozen=True, gc=False):
+class WalPosition(msgspec.Struct, frozen=True, gc=False):
     """State of the log at the start of a batch. If the batch begins a new segment, the SEGMENT record stores this
     state."""
 
@@ -166,7 +166,7 @@ class Wal:
             truncate_torn_batch(self._files, self._torn)
         if self._sequence:  # 0 for a new log, which has no segment yet
             # Write the last batch again: after a failed fdatasync the kernel keeps the page, marks it as clean, and
-            # never writes it. So recovery may have read data that is not on disk (fsyncgate).
+            # never writes it. Recovery may therefore have read data that is not on disk (fsyncgate).
             batch = self._files.read(self._name, self._last_batch_offset, self._offset - self._last_batch_offset)
             self._files.write(self._name, self._last_batch_offset, batch)
             self._files.sync(self._name)
@@ -254,11 +254,11 @@ class Wal:
             self.hashes.forget(Index(self._segments[0].next_index - 1))
         return names
 
-    def _position(self) -> Position:
+    def _position(self) -> WalPosition:
         hashes = self.hashes
-        return Position(hashes.next_index, hashes.log_hash, self._hard_state, hashes.term)
+        return WalPosition(hashes.next_index, hashes.log_hash, self._hard_state, hashes.term)
 
-    def _write_batch(self, parts: list[bytes], position: Position) -> None:
+    def _write_batch(self, parts: list[bytes], position: WalPosition) -> None:
         """Write a batch with the records in `parts`, without a sync. `position` is the state of the log before these
         records."""
         length = sum(map(len, parts))
@@ -291,7 +291,7 @@ class Wal:
         for offset in range(start, end, piece_bytes):
             self._files.write(self._name, offset, bytes(min(piece_bytes, end - offset)))
 
-    def _encode_first_records(self, position: Position) -> bytes:
+    def _encode_first_records(self, position: WalPosition) -> bytes:
         """Return the records that begin the next segment: the SEGMENT record, and a copy of all local values."""
         state = position.hard_state
         data = SEGMENT_DATA.pack(
@@ -300,7 +300,7 @@ class Wal:
         head, _ = encode_record(RecordKind.SEGMENT, data, position.log_hash, first=position.index)
         return b"".join([head, data, *(encode_value(*item, position.log_hash) for item in self._values.items())])
 
-    def _create_segment(self, needed: int, preferred: int, position: Position) -> None:
+    def _create_segment(self, needed: int, preferred: int, position: WalPosition) -> None:
         """Create the next segment. It has the usual size, or `preferred` bytes if that is more, but at most half of the
         disk's free space. In any case it has the `needed` bytes for its first batch."""
         self._sequence += 1

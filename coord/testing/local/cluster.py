@@ -197,7 +197,7 @@ class LocalCluster:
         with trio.move_on_after(self._timeout):
             while process.poll() is None:
                 # A handshake that times out may leave a session behind until it expires, and a client logs each failed
-                # attempt. So a client connects only when the member knows a leader, and then with long timeouts.
+                # attempt. A client therefore connects only when the member knows a leader, and then with long timeouts.
                 if await self._knows_leader(member):
                     with suppress(OperationTimeout):
                         async with connect(address, session_timeout=self._timeout, connect_timeout=self._timeout):

@@ -69,7 +69,7 @@ async def test_holder_begins_when_its_predecessor_ends_and_waiters_are_left_out(
         with anyio.move_on_after(1):
             await at.clients["b"].lock(PATH).acquire()
         await at.queue(c, d)
-        at.server.cut_off.add("a")
+        at.server.partitioned.add("a")
         await anyio.sleep(15)
 
         first, second = tenures = await at.holders()
@@ -184,7 +184,7 @@ async def test_semaphore_has_several_holders_and_its_queue_has_none() -> None:
 
 
 @on_both_backends
-async def test_permit_begins_when_the_rule_for_turns_allows_it() -> None:
+async def test_permit_begins_when_the_grant_rule_allows_it() -> None:
     async with scene() as at:
         a, b, c, d = (client.lock(PATH, permits=n) for client, n in zip(at.clients.values(), (2, 2, 2, 3), strict=True))
         await at.queue(a, b, c, d)

@@ -149,8 +149,8 @@ class _Clients:
 
 def _run(addresses: Sequence[Address], numbers: range, watches_each: int, counter: _Counter) -> None:
     """Run clients until the parent process ends. Their pings are spread evenly over the interval."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     parent = multiprocessing.parent_process()
     assert parent is not None
     sockets = _Clients(addresses, counter)

@@ -129,7 +129,7 @@ def _take_snapshot(address: Address) -> None:
 
 
 def _expire(ensemble: Ensemble) -> float:
-    """Wait until all sessions have expired. Return the processor time of all servers for it, in seconds."""
+    """Wait until all sessions have expired. Return the CPU time of all servers for it, in seconds."""
     before, deadline = ensemble.cpu_seconds(), time.monotonic() + CROWD_TIMEOUT
     # Probes that gave up may have left a few sessions with a longer timeout.
     while (left := int(monitor(str(ensemble.addresses[ensemble.leader()]))["zk_global_sessions"])) > SESSIONS:
@@ -140,7 +140,7 @@ def _expire(ensemble: Ensemble) -> float:
 
 
 def _stop(ensemble: Ensemble) -> float:
-    """Stop all servers. Return the processor time of their longest turn, in ms."""
+    """Stop all servers. Return the CPU time of their longest turn, in ms."""
     span = Span(0, time.perf_counter_ns())
     numbers = range(len(ensemble.addresses))
     for number in numbers:

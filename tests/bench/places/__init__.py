@@ -7,7 +7,7 @@ server, so their requests are not delayed. Two small C programs add the delays, 
     delay_line.c    relays the connections between members, and delays their bytes
 
 `coord.testing.local.network` can also delay links. It is not used here, because its event loop rounds each wait up to a
-whole millisecond, and because a relay in Python would take processor time from the servers.
+whole millisecond, and because a relay in Python would take CPU time from the servers.
 """
 
 import atexit

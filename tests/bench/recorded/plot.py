@@ -9,7 +9,7 @@ from tests.bench.recorded.report import FLOOR, Row
 WIDTH: Final = 480
 MARGIN: Final = 10
 LEFT: Final = 120  # pixels left of the bars, for the names
-LONGEST: Final = 260  # length of the longest bar of a group
+MAX_BAR_LENGTH: Final = 260  # length of the longest bar of a group
 LINE: Final = 18
 OURS: Final = "#1d4ed8"
 THEIRS: Final = "#94a3b8"
@@ -33,16 +33,16 @@ def plot(caption: str, rows: Sequence[Row]) -> str:
 
 
 def _bars(row: Row, top: int) -> Iterator[str]:
-    longest = max(row.values.values())
-    if longest > MAX_FLOOR_RATIO * max(row.medians.values()):
-        longest = 1.25 * max(row.medians.values())
+    max_value = max(row.values.values())
+    if max_value > MAX_FLOOR_RATIO * max(row.medians.values()):
+        max_value = 1.25 * max(row.medians.values())
     for number, (name, value) in enumerate(row.values.items()):
-        y, length = top + LINE * number, LONGEST * min(1, value / longest)
+        y, length = top + LINE * number, MAX_BAR_LENGTH * min(1, value / max_value)
         paint = f'fill="{OURS if name == "coord" else THEIRS}"'
         if name == FLOOR:
             paint = f'fill="none" stroke="{PHYSICS}"'
         yield label(LEFT - 6, y, name, PHYSICS if name == FLOOR else "#555", "end")
         yield f'<rect x="{LEFT}" y="{y - 7}" width="{length:.1f}" height="14" {paint}/>'
         yield label(LEFT + length + 6, y, row.figure.shown(value))
-        if value > longest:
+        if value > max_value:
             yield label(LEFT + length - 4, y, "beyond the scale →", PHYSICS, "end")

@@ -72,9 +72,9 @@ def test_export_fails_instead_of_leaving_out_what_acls_hide(shell: Shell, client
 def test_dry_run_shows_the_differences_and_changes_nothing(shell: Shell) -> None:
     load(shell, {"/same": "1", "/text": "a\nb", "/old": "x", "/acl": ""})
     before = shell.ask("export", "/app").text
-    wanted = {"/same": "1", "/text": "a\nc", "/new": {"data": "/w==", "encoding": "base64"}}
+    imported_znodes = {"/same": "1", "/text": "a\nc", "/new": {"data": "/w==", "encoding": "base64"}}
 
-    shown = load(shell, wanted | {"/acl": {"data": "", "acl": ["world:anyone:r"]}}, "--dry-run", "--prune")
+    shown = load(shell, imported_znodes | {"/acl": {"data": "", "acl": ["world:anyone:r"]}}, "--dry-run", "--prune")
 
     assert shown.lines == [
         *("change /app/acl", "  acl: world:anyone:cdrwa -> world:anyone:r"),
@@ -113,11 +113,11 @@ def test_prune_keeps_ephemeral_znodes_and_their_ancestors(shell: Shell, client: 
 def test_load_changes_an_acl_only_if_the_file_has_one(shell: Shell, client: Client) -> None:
     client.create("/app/open", make_parents=True)
     client.create("/app/closed", acl=ONLY_ANN)
-    wanted = {"/open": {"data": "new", "acl": [f"digest:{ONLY_ANN[0].id}:cdrwa"]}, "/closed": "new"}
+    imported_znodes = {"/open": {"data": "new", "acl": [f"digest:{ONLY_ANN[0].id}:cdrwa"]}, "/closed": "new"}
 
-    load(shell, wanted, "--no-acls")
+    load(shell, imported_znodes, "--no-acls")
     assert client.get_acl("/app/open")[0] == OPEN_ACL_UNSAFE
-    load(shell, wanted)
+    load(shell, imported_znodes)
 
     assert client.get_acl("/app/open")[0] == client.get_acl("/app/closed")[0] == ONLY_ANN
 

@@ -101,14 +101,14 @@ def test_once_exits_with_exit_code_of_command(shell: Shell) -> None:
 @pytest.mark.ci
 def test_isolated_leader_stops_command_and_becomes_candidate_again(coord_cluster: Cluster, tmp_path: Path) -> None:
     leader = coord_cluster.leader()
-    cut_off = next(member for member in coord_cluster.members if member != leader)
+    paused = next(member for member in coord_cluster.members if member != leader)
     witness = tmp_path / "witness"
     witness.mkdir()
     others = Shell(coord_cluster.address(leader))
-    with two_candidates(Shell(coord_cluster.address(cut_off)), witness, others) as (first, second):
-        coord_cluster.pause(cut_off)
+    with two_candidates(Shell(coord_cluster.address(paused)), witness, others) as (first, second):
+        coord_cluster.pause(paused)
         assert_succession(first, second, witness)
-        coord_cluster.resume(cut_off)
+        coord_cluster.resume(paused)
 
         second.process.send_signal(signal.SIGTERM)
         first.wait_started(2)

@@ -129,18 +129,18 @@ def test_command_is_stopped_when_its_server_freezes(coord_cluster: Cluster, tmp_
     session expires."""
     cluster = coord_cluster
     leader = cluster.leader()
-    cut_off = leader if is_leader else next(member for member in cluster.members if member != leader)
-    others = ",".join(cluster.address(member) for member in cluster.members if member != cut_off)
+    paused = leader if is_leader else next(member for member in cluster.members if member != leader)
+    others = ",".join(cluster.address(member) for member in cluster.members if member != paused)
     witness = tmp_path / "witness"
     witness.mkdir()
 
-    with holder_and_waiter(Shell(cluster.address(cut_off)), witness, is_deaf=True, other=Shell(others)) as (
+    with holder_and_waiter(Shell(cluster.address(paused)), witness, is_deaf=True, other=Shell(others)) as (
         first,
         second,
     ):
-        cluster.pause(cut_off)
+        cluster.pause(paused)
         assert_no_overlap(first, second, witness)
-        cluster.resume(cut_off)
+        cluster.resume(paused)
         assert first.process.wait(TEST_TIMEOUT) == 75
 
 

@@ -8,11 +8,11 @@ from rich.segment import Segment
 from coord.cli.tui.bindings import press
 from coord.cli.tui.data.view import ClusterView
 from coord.cli.tui.screen import render_report, render_screen
-from coord.cli.tui.state import Page, Selection, UiState
+from coord.cli.tui.state import PageState, RowSelection, UiState
 from tests.cli.tui.scene import model
 
 MODEL = model()
-AT_ELECTION = UiState(Page(selection=Selection("election /pool/leader")))
+AT_ELECTION = UiState(PageState(selection=RowSelection("election /pool/leader")))
 
 Size = tuple[int, int | None]
 """Width and height. The height None stands for `--once`."""

@@ -16,14 +16,14 @@ from coord.cli.tui.data.view import (
     ClusterView,
     Directory,
     Entry,
-    Gap,
+    HistoryGap,
+    HolderTimeline,
     MemberView,
     PageData,
     Sample,
     ServerAnswer,
-    Timeline,
-    Versions,
     ZnodeLine,
+    ZnodeVersions,
 )
 from coord.core.status import (
     ChainStatus,
@@ -171,7 +171,7 @@ TENURES: Final = [
     tenure("w4", 1, -100, -58, DeletionReason.EXPIRED),
     tenure("w2", 0, None, -100, DeletionReason.SESSION_CLOSED),
 ]
-GAP: Final = Gap(NOON_MS - 110_000, NO_HISTORY)
+GAP: Final = HistoryGap(NOON_MS - 110_000, NO_HISTORY)
 
 
 def entry(data: bytes = b"", children: int = 0, summary: str = "") -> Entry:
@@ -244,9 +244,9 @@ def model(*, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] 
         events=sorted([*seen.events, *past, make_gap_event(*GAP)]),
         held_since={each.znode: to_epoch_ms(each.since) for each in TENURES if each.since},
         page=PageData(
-            Timeline("/pool/leader", TENURES, GAP, 48_213),
+            HolderTimeline("/pool/leader", TENURES, GAP, 48_213),
             Directory("/", entry(children=len(ENTRIES)).stat, list(ENTRIES), ENTRIES),
-            Versions("/config", (9, 0), ["pool: 20", "host: db2"], CHANGES),
+            ZnodeVersions("/config", (9, 0), ["pool: 20", "host: db2"], CHANGES),
         ),
     )
 

@@ -8,9 +8,9 @@ from coord.admin import DeletionReason
 from coord.cli.tui.bindings import press
 from coord.cli.tui.data.events import make_gap_event, make_tenure_events
 from coord.cli.tui.data.rows import Row
-from coord.cli.tui.data.view import NOT_LOADED, ClusterView, PageData, Timeline, Topic, identify_tenure
+from coord.cli.tui.data.view import NOT_LOADED, ClusterView, HolderTimeline, PageData, Topic, identify_tenure
 from coord.cli.tui.listing import find_selected_id, follow_selection, list_events, list_rows
-from coord.cli.tui.state import Page, PageKind, Selection, Sort, UiState
+from coord.cli.tui.state import PageKind, PageState, RowSelection, Sort, UiState
 from tests.cli.tui.rendering import AT_ELECTION, MODEL, after, render
 from tests.cli.tui.scene import LEASES, kazoo, lease_info, model, tenure
 
@@ -68,12 +68,12 @@ def test_filter_receives_all_keys_until_enter() -> None:
 
 
 def test_filter_matches_holder_names() -> None:
-    assert paths(UiState(Page(filter_text="nightly"))) == ["/locks/reports/2026-11-25"]
+    assert paths(UiState(PageState(filter_text="nightly"))) == ["/locks/reports/2026-11-25"]
 
 
 def test_escape_clears_filter() -> None:
     assert after("/", "a", "b", "esc") == UiState()
-    assert after("esc", start=UiState(Page(filter_text="ab"))) == UiState()
+    assert after("esc", start=UiState(PageState(filter_text="ab"))) == UiState()
 
 
 def test_q_is_a_letter_in_the_filter() -> None:
@@ -99,7 +99,7 @@ def test_events_can_be_filtered_but_gaps_stay() -> None:
 def test_hand_overs_do_not_bury_a_loss_in_the_events_or_in_the_timeline() -> None:
     routine = [tenure("w", n, n, n + 0.5, DeletionReason.RELEASED) for n in range(300, 100, -1)]
     lost = tenure("victim", 9, -9, -8, DeletionReason.EXPIRED)
-    timeline = Timeline("/pool/leader", routine, None, 1)
+    timeline = HolderTimeline("/pool/leader", routine, None, 1)
     seen = replace(MODEL, events=sorted(make_tenure_events([*routine, lost])), page=PageData(timeline), losses=[lost])
 
     for keys in "", "2", "enter":
@@ -112,7 +112,7 @@ def test_event_leads_to_its_lock_and_escape_restores_each_page() -> None:
     filtered = after("2", "/", *"w4", "enter", "j")
     details = after("enter", start=filtered)
 
-    assert details.page == Page(PageKind.DETAILS, "/pool/leader")
+    assert details.page == PageState(PageKind.DETAILS, "/pool/leader")
     assert after("esc", start=details) == filtered
     assert after("esc", "esc", start=filtered) == UiState()
 
@@ -123,9 +123,9 @@ def test_newest_event_stays_selected_until_the_user_scrolls() -> None:
 
 
 def test_enter_in_the_tree_opens_the_children_or_the_value() -> None:
-    assert after("3", "enter").page == Page(PageKind.TREE, "/bank")
-    assert after("3", "v").page == Page(PageKind.VALUE, "/bank")
-    assert after("3", "j", "j", "enter").page == Page(PageKind.VALUE, "/config")
+    assert after("3", "enter").page == PageState(PageKind.TREE, "/bank")
+    assert after("3", "v").page == PageState(PageKind.VALUE, "/bank")
+    assert after("3", "j", "j", "enter").page == PageState(PageKind.VALUE, "/config")
 
 
 def with_locks(*numbers: int) -> ClusterView:
@@ -171,7 +171,7 @@ def test_help_returns_to_the_page_that_it_has_covered() -> None:
 
 
 def test_lease_without_znodes_can_be_revoked_from_its_details() -> None:
-    start = UiState(Page(filter_text="maintenance"))
+    start = UiState(PageState(filter_text="maintenance"))
 
     assert confirmed(after("enter", *"xyes", "enter", start=start)) == "maintenance window"
 
@@ -204,7 +204,7 @@ def test_only_the_whole_answer_confirms(keys: str) -> None:
 
 
 def test_one_of_several_holders_or_a_waiting_client_must_be_selected() -> None:
-    choosing = after("x", start=UiState(Page(selection=Selection("semaphore /downloads"))))
+    choosing = after("x", start=UiState(PageState(selection=RowSelection("semaphore /downloads"))))
 
     assert choosing.confirmation is None
     assert confirmed(after(*"jxyes", "enter", start=choosing)) == "loader 1"

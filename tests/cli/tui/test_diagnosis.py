@@ -100,6 +100,6 @@ def test_summary_says_that_most_disks_are_full() -> None:
 
 
 def test_leader_is_that_of_highest_term_unless_it_has_stepped_down() -> None:
-    """A member that was cut off may still report the old leader."""
+    """A member that was partitioned may still report the old leader."""
     assert find_leader([status(1, {}, 1, term=2), status(2, {}, 2, term=3)]) == 2
     assert find_leader([status(1, {}, None), status(2, {}, 1)]) is None

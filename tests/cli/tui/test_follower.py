@@ -82,11 +82,13 @@ async def test_consumed_items_cause_no_events(client: Client, coord_address: str
     assert stories(await updated(HistoryFollower(), client)) == ["worker hand-over /online"]
 
 
-@pytest.mark.parametrize("most", [history.MAX_HAND_OVERS, 0], ids=["within the look back", "before the look back"])
+@pytest.mark.parametrize(
+    "max_hand_overs", [history.MAX_HAND_OVERS, 0], ids=["within the look back", "before the look back"]
+)
 async def test_holder_holds_since_the_hand_over_and_not_since_it_has_queued(
-    client: Client, monkeypatch: pytest.MonkeyPatch, most: int
+    client: Client, monkeypatch: pytest.MonkeyPatch, max_hand_overs: int
 ) -> None:
-    monkeypatch.setattr(history, "MAX_HAND_OVERS", most)
+    monkeypatch.setattr(history, "MAX_HAND_OVERS", max_hand_overs)
     await client.ensure_path(LOCK)
     first, second = [await client.create(f"{LOCK}/lock-", ephemeral=True, sequence=True) for _ in range(2)]
     await trio.sleep(0.05)

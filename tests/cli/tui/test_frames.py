@@ -12,8 +12,8 @@ import pytest
 from rich.cells import cell_len
 
 from coord.admin import DeletionReason
-from coord.cli.tui.data.view import ClusterView, PageData, Timeline
-from coord.cli.tui.state import Page, PageKind, Selection, Sort, UiState
+from coord.cli.tui.data.view import ClusterView, HolderTimeline, PageData
+from coord.cli.tui.state import PageKind, PageState, RowSelection, Sort, UiState
 from tests.cli.tui.rendering import AT_ELECTION, Size, after, render, render_segments
 from tests.cli.tui.scene import kazoo, lease_info, model, status, tenure, with_policies
 
@@ -40,21 +40,21 @@ def test_list(size: Size, name: str) -> None:
 
 @pytest.mark.parametrize(("size", "name"), [(SMALL, "lock-small"), (USUAL, "lock-usual"), (WIDE, "lock-wide")])
 def test_one_lock(size: Size, name: str) -> None:
-    check(render(model(), UiState(Page(PageKind.DETAILS, "/pool/leader"), (Page(),)), size), name)
+    check(render(model(), UiState(PageState(PageKind.DETAILS, "/pool/leader"), (PageState(),)), size), name)
 
 
 @pytest.mark.parametrize(
     ("screen", "name"),
     [
         (after("?"), "help"),
-        (UiState(Page(filter_text="pool"), is_typing=True, sort=Sort.REMAINING), "filter"),
-        (UiState(Page(filter_text="nothing of the kind")), "no-match"),
+        (UiState(PageState(filter_text="pool"), is_typing=True, sort=Sort.REMAINING), "filter"),
+        (UiState(PageState(filter_text="nothing of the kind")), "no-match"),
         (
-            UiState(Page(selection=Selection("session session 0x2a")), is_paused=True, shows_all=True),
+            UiState(PageState(selection=RowSelection("session session 0x2a")), is_paused=True, shows_all=True),
             "paused-with-idle",
         ),
-        (UiState(Page(PageKind.DETAILS, "/gone"), (Page(),)), "lock-gone"),
-        (UiState(Page(PageKind.DETAILS, "lease 0x30"), (Page(),)), "lease"),
+        (UiState(PageState(PageKind.DETAILS, "/gone"), (PageState(),)), "lock-gone"),
+        (UiState(PageState(PageKind.DETAILS, "lease 0x30"), (PageState(),)), "lease"),
     ],
 )
 def test_screen_after_keys(screen: UiState, name: str) -> None:
@@ -75,7 +75,7 @@ def test_lost_members(lost: dict[int, str], name: str) -> None:
 
 @pytest.mark.parametrize(("size", "name"), [(SMALL, "policies-small"), (USUAL, "policies"), (WIDE, "policies-wide")])
 def test_subtrees_with_a_policy(size: Size, name: str) -> None:
-    """Member 3 was cut off and is back: it has writes to merge, and is not in the chain yet."""
+    """Member 3 was partitioned and is back: it has writes to merge, and is not in the chain yet."""
     check(render(with_policies(model()), after("4") if size is WIDE else UiState(), size), name)
 
 
@@ -95,7 +95,7 @@ def test_other_views(keys: str, name: str, size: Size, suffix: str) -> None:
 
 def test_timeline_follows_the_selection_into_the_past() -> None:
     tenures = [tenure(f"w{n}.", n, n * 60 - 7000, n * 60 - 6950, DeletionReason.RELEASED) for n in range(100, 0, -1)]
-    seen = replace(model(), page=PageData(Timeline("/pool/leader", tenures, None, 1)))
+    seen = replace(model(), page=PageData(HolderTimeline("/pool/leader", tenures, None, 1)))
 
     newest, oldest = (render(seen, after("enter", key, start=AT_ELECTION, seen=seen), USUAL) for key in ("home", "end"))
 
@@ -142,7 +142,9 @@ def test_selected_line_is_always_visible() -> None:
     seen = model(leases=leases)
 
     for number in (0, 3, 499, 998, 999):
-        text = render(seen, UiState(Page(selection=Selection(f"znode /service-{number:04}")), sort=Sort.PATH), USUAL)
+        text = render(
+            seen, UiState(PageState(selection=RowSelection(f"znode /service-{number:04}")), sort=Sort.PATH), USUAL
+        )
         (line,) = [line for line in text.split("\n") if line.startswith("▶")]
         assert f"/service-{number:04}" in line
 

@@ -12,8 +12,16 @@ from coord.cli.tui.data import page_readers
 from coord.cli.tui.data.page_readers import read_entries, read_names, read_timeline, read_versions
 from coord.cli.tui.data.rows import Row
 from coord.cli.tui.data.summaries import read_summary
-from coord.cli.tui.data.view import NO_HISTORY, NOT_LOADED, ClusterView, Directory, PageData, Timeline, Versions
-from coord.cli.tui.state import Page, PageKind, UiState
+from coord.cli.tui.data.view import (
+    NO_HISTORY,
+    NOT_LOADED,
+    ClusterView,
+    Directory,
+    HolderTimeline,
+    PageData,
+    ZnodeVersions,
+)
+from coord.cli.tui.state import PageKind, PageState, UiState
 from coord_client import ACL, Client, Create, connect
 from coord_protocol.records import Permission
 from examples.replicated_bank import Account
@@ -40,7 +48,7 @@ async def listed(client: Client, known: Directory) -> Directory:
 async def test_timeline_has_earlier_holders_and_is_continued(client: Client) -> None:
     await hold_in_turn(client, "ab")
     async with client.lock("/lock", name="c"):
-        first = await read_timeline(client, Timeline("/lock"), RecipeKind.LOCK)
+        first = await read_timeline(client, HolderTimeline("/lock"), RecipeKind.LOCK)
     await hold_in_turn(client, "d")
 
     second = await read_timeline(client, first, RecipeKind.LOCK)
@@ -53,7 +61,7 @@ async def test_timeline_has_earlier_holders_and_is_continued(client: Client) -> 
 async def test_timeline_is_limited_and_shows_its_gap(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(page_readers, "MAX_LOCK_CHANGES", 4)
     await hold_in_turn(client, "abcd")
-    timeline = await read_timeline(client, Timeline("/lock"), RecipeKind.LOCK)
+    timeline = await read_timeline(client, HolderTimeline("/lock"), RecipeKind.LOCK)
     assert [each.name for each in timeline.tenures] == ["d", "c"]
     assert timeline.gap is not None
     assert timeline.gap[1] == NOT_LOADED
@@ -68,7 +76,7 @@ async def test_timeline_is_limited_and_shows_its_gap(client: Client, monkeypatch
 async def test_timeline_has_a_holder_from_before_the_history(client: Client) -> None:
     async with client.lock("/lock", name="a"):
         await Admin(client).erase_history()
-        timeline = await read_timeline(client, Timeline("/lock"), RecipeKind.LOCK)
+        timeline = await read_timeline(client, HolderTimeline("/lock"), RecipeKind.LOCK)
 
     assert [each.name for each in timeline.tenures] == ["a"]
     assert timeline.gap is not None
@@ -113,7 +121,7 @@ async def test_wide_directory_is_read_in_part(client: Client, monkeypatch: pytes
 async def test_versions_have_authors_diffs_and_a_gap(client: Client) -> None:
     await client.create("/config", b"host: db1\npool: 10")
     await Admin(client).erase_history()
-    first = await read_versions(client, Versions("/config"))
+    first = await read_versions(client, ZnodeVersions("/config"))
     await client.set("/config", b"host: db1\npool: 20")
 
     versions = await read_versions(client, first)
@@ -131,7 +139,7 @@ async def test_replicated_records_are_shown_with_their_changes(client: Client) -
         await accounts.set("ann", Account(3))
 
     directory = await listed(client, Directory("/bank"))
-    versions = await read_versions(client, Versions("/bank/ann"))
+    versions = await read_versions(client, ZnodeVersions("/bank/ann"))
 
     assert {name: entry.data for name, entry in directory.entries.items()} == {"ann": b'{"balance":3}'}
     assert [line.text for line in versions.changes[1:3]] == ['-{"balance":5}', '+{"balance":3}']
@@ -158,9 +166,9 @@ async def test_details_of_a_queue_list_its_items(coord_address: str) -> None:
         with suppress(ValueError):
             async with client.queue("/jobs", max_attempts=1).take():
                 raise ValueError("503")
-        timeline = await read_timeline(client, Timeline("/jobs"), RecipeKind.QUEUE)
+        timeline = await read_timeline(client, HolderTimeline("/jobs"), RecipeKind.QUEUE)
     model = ClusterView(0, rows=[Row("/jobs", RecipeKind.QUEUE)], page=PageData(timeline))
 
-    text = render(model, UiState(Page(PageKind.DETAILS, "/jobs"), (Page(),)), (120, 24))
+    text = render(model, UiState(PageState(PageKind.DETAILS, "/jobs"), (PageState(),)), (120, 24))
 
     assert re.search(rf"{dead} +dead .*ValueError: 503 +bad job\n +{due} +due .*good job", text)

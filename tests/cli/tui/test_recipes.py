@@ -15,7 +15,7 @@ from coord.cli.tui.data.rows import Row
 from coord.cli.tui.data.samples import Samples
 from coord.cli.tui.data.view import ClusterView, Sample
 from coord.cli.tui.data.znode_cache import MAX_DATA_BYTES, ZnodeCache
-from coord.cli.tui.state import Page, UiState
+from coord.cli.tui.state import PageState, UiState
 from coord_client import Client, connect
 from tests.cli.tui.rendering import render
 from tests.e2e.clusters import TEST_TIMEOUT
@@ -92,7 +92,7 @@ async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address
         "/reports/nightly": "lock billing-7d9f8c6b54-x2x9q",
         "/r": "lock reader",
     }
-    words = render(model, UiState(Page(filter_text="billing")), (80, 24)).split()
+    words = render(model, UiState(PageState(filter_text="billing")), (80, 24)).split()
     assert "lock /reports/nightly billing-7d9f8c6b54-x2x9q" in " ".join(words)
 
 

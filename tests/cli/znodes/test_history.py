@@ -207,7 +207,7 @@ def test_limit_keeps_the_newest_changes_and_says_so(shell: Shell, client: Client
     for number in range(3):
         client.put("/n", b"%d" % number)
 
-    cut, whole = (shell.ask("history", "/n", "--json", "--max", most).document for most in "23")
+    cut, whole = (shell.ask("history", "/n", "--json", "--max", max_changes).document for max_changes in "23")
 
     assert [each["new"]["data"] for each in cut["changes"]] == ["1", "2"]
     assert (cut["is_truncated"], whole["is_truncated"]) == (True, False)

@@ -11,7 +11,7 @@ import pytest
 
 from coord.admin import Admin
 from coord.cli.znodes.history.changes import MAX_CHANGED_CHILDREN, MAX_CHANGES
-from coord.cli.znodes.history.reading import DEFAULT_MAX_ROWS, LockTotals, Query, Report, read_report
+from coord.cli.znodes.history.report import DEFAULT_MAX_ROWS, LockTotals, Query, Report, read_report
 from coord.cli.znodes.history.summary import SLOW_LOCKS, LockUsage
 from coord.cli.znodes.history.text import print_report
 from coord_client import Client, Partition, WaitTimeout, connect
@@ -120,7 +120,7 @@ async def test_locks_of_one_crashed_client_displace_no_other_hold() -> None:
         for number in range(SLOW_LOCKS + 1):
             await join_queue(crashed, f"/locks/{number}")
         await hold(slow, "/slow", 2)
-        server.cut_off.add("crashed")
+        server.partitioned.add("crashed")
         await anyio.sleep(30)
 
         report = await summarize(slow)
@@ -211,7 +211,7 @@ async def test_guide_shows_the_real_summary() -> None:
         for number in range(40, 43):
             await join_queue(clients[3], f"/accounts/{number}")
             await anyio.sleep(1)
-        server.cut_off.add("pay-4")
+        server.partitioned.add("pay-4")
         await anyio.sleep(30)
 
         report = await summarize(clients[0])

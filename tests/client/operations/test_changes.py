@@ -110,7 +110,7 @@ async def test_watch_misses_nothing_without_a_connection_or_a_session() -> None:
         server.on_request = Once(Action.CUT_AFTER, OpCode.READ_CHANGES)
         await writer.create("/app/a")
         assert await drained(changes) == [[(CREATED, "/app/a", b"")]]
-        server.cut_off.add("watcher")
+        server.partitioned.add("watcher")
         server.expire(client.session_id)
         await writer.set("/app/a", b"1")
         assert await drained(changes) == []
@@ -163,7 +163,7 @@ async def test_position_of_a_quiet_watch_follows_the_writes_elsewhere() -> None:
 
             await write_elsewhere(writer)
             await client.sync()
-            server.cut_off.add("watcher")
+            server.partitioned.add("watcher")
             cut(server, client)
             await writer.set("/app", b"away")
             server.heal()

@@ -56,8 +56,8 @@ def test_equal_lists_give_even_shares_and_move_the_fewest_partitions(count: int,
         sizes = sorted(map(len, new.values()), reverse=True)
         assert sum(sizes) == count
         assert sizes[0] - sizes[-1] <= 1
-        most_kept = sum(map(min, sizes, sorted((len(old.get(each, ())) for each in workers), reverse=True)))
-        assert sum(len(set(new[each]) & set(old.get(each, ()))) for each in workers) == most_kept
+        max_kept = sum(map(min, sizes, sorted((len(old.get(each, ())) for each in workers), reverse=True)))
+        assert sum(len(set(new[each]) & set(old.get(each, ()))) for each in workers) == max_kept
         old = new
 
 

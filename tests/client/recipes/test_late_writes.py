@@ -193,7 +193,7 @@ async def test_fenced_write_succeeds_if_only_its_reply_is_lost_with_the_lock() -
 
 @on_both_backends
 async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
-    """The first consumer is cut off, so it does not notice that its znode was deleted."""
+    """The first consumer is partitioned, so it does not notice that its znode was deleted."""
 
     async def hold() -> None:
         with suppress(LockLost):
@@ -212,7 +212,7 @@ async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
         items = [returned]
         tasks.start_soon(hold)
         await anyio.sleep(1.0)
-        server.cut_off.add("old")
+        server.partitioned.add("old")
         server.remove(items[1].fence().path)
 
         async with queue.take() as current:

@@ -205,7 +205,7 @@ async def test_client_leaves_silent_server_before_lease_expires() -> None:
         for number in range(5):
             await anyio.sleep(3.5)
             server.links[-1].label = f"silent {number}"
-            server.cut_off.add(server.links[-1].label)
+            server.partitioned.add(server.links[-1].label)
             await anyio.sleep(10.0)
 
         assert [address.host for address in server.dialled] == ["a", "b", "a", "b", "a", "b"]

@@ -78,7 +78,7 @@ async def test_next_holder_starts_after_first_body_has_ended() -> None:
             async def lose(lease: Lease) -> None:
                 await lease.create("/owner")
                 await anyio.sleep(5.0)
-                server.cut_off.add("a")
+                server.partitioned.add("a")
 
             ended_at = await hold_until_lost(client, lose)
 

@@ -327,7 +327,7 @@ async def test_contender_waits_through_an_outage_that_ends_its_session() -> None
         tasks.start_soon(hold, b, log)
         await anyio.sleep(0.1)
         old = b.session_id
-        server.cut_off.add("b")
+        server.partitioned.add("b")
         await anyio.sleep(10 * b.session.options.retry_timeout)
         server.expire(old)
         server.heal()

@@ -16,7 +16,7 @@ async def hold(client: Client, *paths: str, seconds: float, max_hold: float | No
 
 
 @on_both_backends
-async def test_opposite_transfers_take_turns() -> None:
+async def test_opposite_transfers_do_not_deadlock() -> None:
     async with client_of(InlineServer()) as client:
         started = anyio.current_time()
 

@@ -201,7 +201,7 @@ async def test_timeout_is_kept_when_the_server_is_silent(server: InlineServer, c
 
             def fall_silent(*_: object, requests: Iterator[int] = requests, first: int = silent_from) -> Action:
                 if next(requests) == first:
-                    server.cut_off.add("b")
+                    server.partitioned.add("b")
                 return Action.SERVE
 
             server.on_request = fall_silent

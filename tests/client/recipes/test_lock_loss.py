@@ -35,7 +35,7 @@ async def test_body_is_cancelled_before_session_can_expire() -> None:
             async with a.lock(PATH):
                 try:
                     await anyio.sleep(2.5)
-                    server.cut_off.add("a")
+                    server.partitioned.add("a")
                     await anyio.sleep(600)
                 finally:
                     log.append(("a ends", anyio.current_time()))

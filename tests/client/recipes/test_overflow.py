@@ -37,7 +37,7 @@ LOCKS: dict[str, Callable[[Client, float], Any]] = {
 COUNTERS = dict.fromkeys([*LOCKS, "kazoo", "curator", "queues"], LAST)
 """Next sequence number of the znodes below each root."""
 
-PATIENT, BRIEF = 30.0, 0.05  # seconds to wait for a free lock, and for a held lock
+PATIENT, BRIEF = 30.0, 0.05  # seconds to wait for an uncontended lock, and for a held lock
 
 
 def write_files(directory: Path) -> Path:

@@ -403,7 +403,7 @@ async def test_waiting_consumers_get_items_in_order_of_arrival() -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("trouble", ["frozen", "cut off", "busy", "no longer waiting"])
+@pytest.mark.parametrize("trouble", ["frozen", "partitioned", "busy", "no longer waiting"])
 async def test_unavailable_consumers_delay_only_their_own_items(trouble: str) -> None:
     """The unavailable consumers have waited longest, and their sessions are alive."""
     got: list[bytes] = []
@@ -427,7 +427,7 @@ async def test_unavailable_consumers_delay_only_their_own_items(trouble: str) ->
             if trouble == "busy":
                 await queue.put_all([b"held"] * len(others))
                 await anyio.sleep(1)
-            elif trouble == "cut off":
+            elif trouble == "partitioned":
                 world.partition(others, {1, 2, 3})
             elif trouble == "frozen":
                 for client in others:
@@ -694,8 +694,8 @@ async def test_body_is_cancelled_before_another_consumer_gets_the_item() -> None
     server = InlineServer()
     log: list[tuple[str, float]] = []
 
-    async def be_cut_off(_: Item[bytes]) -> None:
-        server.cut_off.add("a")
+    async def be_partitioned(_: Item[bytes]) -> None:
+        server.partitioned.add("a")
         try:
             await anyio.sleep_forever()
         finally:
@@ -704,7 +704,7 @@ async def test_body_is_cancelled_before_another_consumer_gets_the_item() -> None
     async def isolated() -> None:
         async with client_of(server, name="a", timeout=9.0) as a:
             with pytest.raises(LockLost, match="could not be confirmed in time"):
-                await hold_until_lost(a, be_cut_off)
+                await hold_until_lost(a, be_partitioned)
 
     async with (
         server.expiring_in_time(),
@@ -853,7 +853,7 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
                 await anyio.sleep(rng.random() * 3)
                 match rng.randrange(4):
                     case 0:
-                        server.cut_off.add(rng.choice("abcpq"))
+                        server.partitioned.add(rng.choice("abcpq"))
                     case 1:
                         server.heal()
                     case 2:

@@ -30,7 +30,7 @@ from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, block, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
-from tests.client.lost_answers import at_every_write, cut_off_at_next_append
+from tests.client.lost_answers import at_every_write, partition_at_next_append
 from tests.client.opening import client_of, cut
 from tests.client.recipes.bank import PATH, Account, balances, open_bank, outcomes_of, transfer, write
 from tests.client.ways import ClientWorld, in_every_way
@@ -368,7 +368,7 @@ async def test_update_is_not_repeated_if_its_session_expires_before_the_reply() 
 
     server = InlineServer()
     async with client_of(server, name="away") as client, client.replicated(PATH, Account) as accounts:
-        is_sent = cut_off_at_next_append(server, Action.CUT_AFTER)
+        is_sent = partition_at_next_append(server, Action.CUT_AFTER)
         error, _ = await outcomes_of(partial(accounts.update, transfer("ann", "bob")), expire)
         await accounts.sync()
 

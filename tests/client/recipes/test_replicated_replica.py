@@ -194,7 +194,7 @@ async def test_load_begins_again_in_a_new_session() -> None:
         patch.setattr(pages, "MAX_PAGE_ITEMS", 1)
         async with open_bank(ann=0, bob=0) as (server, _, _), client_of(server) as client:
             stale = ChildrenData(["ann"], [b'{"balance":0}'], [server.znodes[f"{PATH}/ann"].mzxid], False)
-            server.cut_off.add("bank")  # only the new replica sends requests
+            server.partitioned.add("bank")  # only the new replica sends requests
             server.on_request = interfere
             async with client.replicated(PATH, Account) as accounts:
                 assert balances(accounts) == {"ann": 7, "bob": 0}
@@ -231,13 +231,13 @@ async def test_wait_sees_all_earlier_writes() -> None:
 
 @on_both_backends
 async def test_wait_in_an_outage_neither_passes_nor_says_no() -> None:
-    async def cut_off_soon() -> None:
+    async def partition_soon() -> None:
         await anyio.sleep(1)
         server.is_reachable = False
         server.cut_all()
 
     async with open_bank(ann=0) as (server, _, accounts):
-        outcome, _ = await outcomes_of(partial(accounts.wait, lambda _: False, timeout=2), cut_off_soon)
+        outcome, _ = await outcomes_of(partial(accounts.wait, lambda _: False, timeout=2), partition_soon)
         assert isinstance(outcome, OperationTimeout)
 
         with pytest.raises(OperationTimeout):

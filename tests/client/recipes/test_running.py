@@ -38,14 +38,14 @@ async def lead(events: list[str], leadership: Held) -> None:
 
 
 @on_both_backends
-async def test_cut_off_leader_stops_first_and_competes_again() -> None:
+async def test_partitioned_leader_stops_first_and_competes_again() -> None:
     server, events = InlineServer(), list[str]()
     async with server.expiring_in_time(), client_of(server, name="a") as a, client_of(server, name="b") as b:
         async with a.election(PATH).running(partial(lead, events)):
             await anyio.sleep(1)
             async with b.election(PATH).running(partial(lead, events)):
                 await anyio.sleep(1)
-                server.cut_off.add("a")
+                server.partitioned.add("a")
                 await anyio.sleep(60)
                 server.heal()
                 await anyio.sleep(20)

@@ -49,7 +49,7 @@ async def test_new_client_does_not_overtake_waiting_one() -> None:
         async with a.lock(PATH, permits=2):
             tasks.start_soon(hold, b, "b", log)
             await anyio.sleep(0.5)
-            server.cut_off.add("b")
+            server.partitioned.add("b")
         with pytest.raises(WaitTimeout):
             await a.lock(PATH, permits=2, timeout=0).__aenter__()
         server.heal()

@@ -1,4 +1,5 @@
-"""Details of planned stops, in virtual time. `tests/client/test_planned_stops.py` has the table of all grants."""
+"""Details of graceful shutdowns, in virtual time. `tests/client/test_graceful_shutdown.py` has the table of all
+grants."""
 
 import asyncio
 import signal

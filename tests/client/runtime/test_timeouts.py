@@ -262,8 +262,10 @@ async def errors_of_waits(outage: str | None, begins_at: float, timeout: float) 
 
 
 @pytest.mark.trio
-async def test_server_that_was_just_cut_off_does_not_say_that_a_lock_is_held(coord_world: coord.SimulatedWorld) -> None:
-    async def cut_off_soon() -> None:
+async def test_server_that_was_just_partitioned_does_not_say_that_a_lock_is_held(
+    coord_world: coord.SimulatedWorld,
+) -> None:
+    async def partition_soon() -> None:
         await anyio.sleep(1.95)
         coord_world.partition([follower], {1, 2, 3} - {follower})
 
@@ -271,13 +273,13 @@ async def test_server_that_was_just_cut_off_does_not_say_that_a_lock_is_held(coo
     follower = leader % 3 + 1
     holder, waiter = await coord_world.connect(servers=[leader]), await coord_world.connect(servers=[follower])
     async with holder.lock("/lock"), anyio.create_task_group() as tasks:
-        tasks.start_soon(cut_off_soon)
+        tasks.start_soon(partition_soon)
         with pytest.raises(OperationTimeout):
             await waiter.lock("/lock").acquire(timeout=2)
 
 
 @on_both_backends
-async def test_free_lock_is_acquired_although_the_server_answers_after_the_timeout() -> None:
+async def test_uncontended_lock_is_acquired_although_the_server_answers_after_the_timeout() -> None:
     server = InlineServer()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
 

@@ -62,13 +62,13 @@ def test_pauses_grow_up_to_a_limit() -> None:
 
 def test_half_of_each_pause_is_random() -> None:
     """Clients that lost the same server must not all reconnect at the same time."""
-    shortest, longest = host_provider(jitter=0.0), host_provider(jitter=1.0)
+    min_jitter, max_jitter = host_provider(jitter=0.0), host_provider(jitter=1.0)
     for _ in range(3):
-        shortest.next_attempt()
-        longest.next_attempt()
+        min_jitter.next_attempt()
+        max_jitter.next_attempt()
 
-    assert shortest.next_attempt()[0] == FIRST_PAUSE / 2
-    assert longest.next_attempt()[0] == FIRST_PAUSE
+    assert min_jitter.next_attempt()[0] == FIRST_PAUSE / 2
+    assert max_jitter.next_attempt()[0] == FIRST_PAUSE
 
 
 def test_only_a_lasting_connection_resets_the_pauses() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord_client._session.connection import Connected, Connection, Expired, Hello, Notified, Phase
+from coord_client._session.connection import Connected, Connection, ConnectionPhase, Expired, Hello, Notified
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION
@@ -37,7 +37,7 @@ def opened(now: float = 0.0) -> Connection:
 
 
 def is_open(connection: Connection) -> bool:
-    return connection.phase is Phase.OPEN
+    return connection.phase is ConnectionPhase.OPEN
 
 
 def delete(path: str) -> Request:

@@ -20,7 +20,7 @@ from coord_client.sync import Client, Held, SessionState, Set, connect
 from coord_protocol.errors import NodeExists
 
 WORKERS = 2
-TURNS = 10
+ROUNDS = 10
 
 report = functools.partial(print, flush=True)  # the tests read the output
 
@@ -220,10 +220,10 @@ def hands_work_to_a_pool(server: str) -> None:
     """Use the client in worker processes that `multiprocessing` forks."""
     coordination(server).create("/jobs")
     with multiprocessing.get_context("fork").Pool(WORKERS) as pool:
-        created = pool.map(_create_job, [server] * TURNS)
+        created = pool.map(_create_job, [server] * ROUNDS)
         pool.close()
         pool.join()
-    assert sorted(created) == [f"/jobs/n-{number:010}" for number in range(TURNS)]
+    assert sorted(created) == [f"/jobs/n-{number:010}" for number in range(ROUNDS)]
     assert coordination(server).get_children("/sessions") == [], "a worker's session was not closed"
 
 
@@ -243,7 +243,7 @@ def serves_with_forked_workers(server: str) -> None:
     workers = [_start_worker(server) for _ in range(WORKERS)]
     while len(master.get_children("/done")) < WORKERS:
         pass
-    assert master.get("/sum").data == b"%d" % (WORKERS * TURNS)
+    assert master.get("/sum").data == b"%d" % (WORKERS * ROUNDS)
     for worker in workers:
         os.kill(worker, signal.SIGTERM)
     assert [_status_of(worker) for worker in workers] == [0] * WORKERS
@@ -260,7 +260,7 @@ def _start_worker(server: str) -> int:
 
     signal.signal(signal.SIGTERM, on_term)
     client = coordination(server)
-    for _ in range(TURNS):
+    for _ in range(ROUNDS):
         with client.lock("/lock", timeout=10.0):
             data, _ = client.get("/sum")
             client.set("/sum", b"%d" % (int(data) + 1))

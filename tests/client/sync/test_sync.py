@@ -75,21 +75,21 @@ def test_threads_can_share_one_client(client: Client) -> None:
 @pytest.mark.ci
 def test_threads_hold_a_lock_one_after_the_other(client: Client) -> None:
     inside: list[int] = []
-    most = 0
+    max_holders = 0
     shared = client.lock("/lock", timeout=WAIT_TIMEOUT)
 
     def hold(number: int) -> None:
-        nonlocal most
+        nonlocal max_holders
         with shared if number % 2 else client.lock("/lock", timeout=WAIT_TIMEOUT):
             inside.append(number)
-            most = max(most, len(inside))
+            max_holders = max(max_holders, len(inside))
             client.exists("/lock")
             inside.remove(number)
 
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(hold, range(16)))
 
-    assert most == 1
+    assert max_holders == 1
     assert client.get_children("/lock") == []
 
 
@@ -416,7 +416,7 @@ def test_lock_object_is_made_without_the_event_loop(client: Client) -> None:
 
 
 @pytest.mark.ci
-def test_free_lock_leaves_no_work_for_the_garbage_collector(client: Client) -> None:
+def test_uncontended_lock_leaves_no_work_for_the_garbage_collector(client: Client) -> None:
     """The collection of such cycles took a tenth of the client's time for a lock."""
     gc.collect()
     gc.disable()

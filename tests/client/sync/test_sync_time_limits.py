@@ -25,7 +25,7 @@ from tests.waiting import wait_until
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
 WAIT_TIMEOUT = 5.0
-MOST_POINTS = 1000
+MAX_POINTS = 1000
 
 
 class TimeIsUp(BaseException):
@@ -87,7 +87,7 @@ def test_interruption_of_a_weak_reference_callback_is_ignored() -> None:
 
 def try_each_point(action: Callable[[], object], is_free: Callable[[], bool], *, spared: str = "") -> None:
     """Interrupt `action` at its first point, then at its second, and so on. Each time, it must leave nothing held."""
-    for point in range(MOST_POINTS):
+    for point in range(MAX_POINTS):
         with interrupted_at(point, spared=spared) as places:
             action()
         wait_until(is_free, f"nothing is held after {places}", timeout=WAIT_TIMEOUT, pause=0.001)

@@ -38,8 +38,8 @@ class Beats:
     def verify(self) -> None:
         count = len(self._senders())
         expect("a task is sent", lambda: len(self._senders()) > count)
-        turns = [sender for sender, _ in groupby(self._senders())]
-        assert len(turns) == len(set(turns)), f"two beats sent tasks at the same time: processes {turns}"
+        tenures = [sender for sender, _ in groupby(self._senders())]
+        assert len(tenures) == len(set(tenures)), f"two beats sent tasks at the same time: processes {tenures}"
 
     def _senders(self) -> list[int]:
         """Return the process id of each message's sender, the oldest message first."""

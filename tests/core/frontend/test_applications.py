@@ -331,7 +331,7 @@ def test_member_without_a_quorum_admits_and_confines_by_its_own_state() -> None:
     world = World(3, read_only_mode=True)
     add_applications(world, "shop", "mail").ask(OpCode.SET_DATA, rekey("shop"))
     world.pass_time(0.2)
-    world.cut_off.add(MemberId(3))
+    world.partitioned.add(MemberId(3))
     world.pass_time(5.0)
     intruder, shop = world.client(3, subject=subject("shop")), world.client(3, subject=subject("shop", 2))
 
@@ -371,7 +371,7 @@ def test_only_the_present_certificate_has_access_despite_races_elections_and_sna
 
     for step in range(100):
         if step % 20 == 0:
-            world.cut_off = {MemberId(step // 20 % 3 + 1)}
+            world.partitioned = {MemberId(step // 20 % 3 + 1)}
             world.pass_time(1.5, step=0.05)
         for _ in range(4):
             name, member = random.choice(list(newest)), random.randint(1, 3)

@@ -192,7 +192,7 @@ def test_pipelined_claims_do_not_multiply_the_output() -> None:
     world.settle()
 
     assert all(ClaimResponse.decode(client.take()[3]).path for _ in range(12))
-    assert client.most < 2 * MAX_LARGE_BYTES
+    assert client.max_bytes_per_turn < 2 * MAX_LARGE_BYTES
 
 
 def test_long_texts_are_cut() -> None:

@@ -1,4 +1,4 @@
-"""The server says whose turn it is: the rule, the one event of a waiting client, and the limits of the request."""
+"""The server grants locks: the rule, the one event of a waiting client, and the limits of the request."""
 
 from random import Random
 from typing import Final
@@ -48,7 +48,7 @@ def join(client: Client, name: str, lock: str = LOCK) -> tuple[str, bool]:
 
 
 def grants(client: Client) -> list[str]:
-    """Take the client's events, and return the prefixes of the contenders that have got their turn."""
+    """Take the client's events, and return the prefixes of the contenders that were granted the lock."""
     client.world.settle()
     frames = [client.take() for _ in client.frames[:]]
     events = [WatcherEvent.decode(body) for xid, _, _, body in frames if xid == -1]
@@ -98,7 +98,7 @@ def test_each_contender_learns_once_that_it_holds_by_the_rule(seed: int) -> None
         assert first == next(iter(queue), "").removeprefix(f"{LOCK}/")
 
 
-def test_contenders_of_an_ended_session_get_no_turn_across_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_contenders_of_an_ended_session_get_no_grant_across_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "STEP", 1)
     leaving, waiting = start(2)
     for name in "abc":

@@ -54,7 +54,7 @@ def assert_resumes_elsewhere(world: World, failed: MemberId, session: ConnectRes
 
 
 def isolate(world: World, member: MemberId) -> None:
-    world.cut_off.add(member)
+    world.partitioned.add(member)
 
 
 def mute(world: World, member: MemberId) -> None:

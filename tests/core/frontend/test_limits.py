@@ -64,7 +64,7 @@ def limits_reached(world: World) -> list[str]:
 def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: bool) -> None:
     world = World(3)
     known = world.client(3).connect() if is_returning else None
-    world.cut_off.update(world.replicas)
+    world.partitioned.update(world.replicas)
     world.pass_time(2.0, step=0.1)
     replica = world.replicas[MemberId(3)]
     assert replica.raft.leader is None
@@ -85,7 +85,7 @@ def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: b
 
 def test_clients_wait_until_there_is_a_leader() -> None:
     world = World(3)
-    world.cut_off.update(world.replicas)
+    world.partitioned.update(world.replicas)
     world.pass_time(2.0, step=0.1)
     client = world.client(3)
     client.greet()
@@ -93,7 +93,7 @@ def test_clients_wait_until_there_is_a_leader() -> None:
     world.pass_time(0.5, step=0.1)
     assert not client.frames
 
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(3.0, step=0.1)
 
     assert client.welcome().session_id
@@ -104,7 +104,7 @@ def test_requests_after_a_sync_are_limited() -> None:
     """Further requests stay in the socket until the sync is answered. Then all are answered."""
     world = World(3)
     client = connected(world, 3)
-    world.cut_off.add(client.member)
+    world.partitioned.add(client.member)
     client.request(OpCode.SYNC, SyncRequest("/"), 0)
     sent = 0
     while not client.is_stopped:
@@ -116,7 +116,7 @@ def test_requests_after_a_sync_are_limited() -> None:
     assert connection.queue.weight <= MAX_QUEUED_BYTES
     assert len(connection.inbox.unread) <= MAX_UNREAD_BYTES + 100_100
 
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.0, step=0.1)
 
     assert [client.take()[0] for _ in range(sent + 1)] == list(range(sent + 1))
@@ -132,7 +132,7 @@ def test_waiting_and_incomplete_requests_have_a_common_limit() -> None:
     world.settle()
     assert not large.is_closed
 
-    world.cut_off.add(many.member)
+    world.partitioned.add(many.member)
     many.request(OpCode.SYNC, SyncRequest("/"), 0)
     for _ in range(4):
         many.request(OpCode.EXISTS, ExistsRequest("/" + "a" * 100_000, False))
@@ -145,10 +145,10 @@ def test_waiting_and_incomplete_requests_have_a_common_limit() -> None:
 
 
 def alone(world: World, count: int = 1) -> tuple[Replica, list[Client]]:
-    """Return a follower that is cut off from the others, and clients connected to it."""
+    """Return a follower that is partitioned from the others, and clients connected to it."""
     follower = next(replica for replica in world.replicas.values() if not replica.raft.is_leader)
     clients = [connected(world, follower.member) for _ in range(count)]
-    world.cut_off.add(follower.member)
+    world.partitioned.add(follower.member)
     return follower, clients
 
 
@@ -165,7 +165,7 @@ def test_refused_requests_after_a_write_are_limited() -> None:
         assert sent < 100_000
     assert len(client.connection.queue.pending) <= MAX_QUEUED_BYTES // SLOT_BYTES + 2
 
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(2.0, step=0.1)
 
     assert [client.take()[::2] for _ in range(sent + 1)][1:] == [
@@ -208,14 +208,14 @@ def test_writes_released_together_are_split_into_batches(
         client.request(OpCode.SET_DATA, SetDataRequest("/", bytes(400_000), -1), 2)
     world.settle()
 
-    world.cut_off.clear()
-    most = 0
+    world.partitioned.clear()
+    max_outstanding = 0
     for _ in range(100):
         world.pass_time(0.01)
-        most = max(most, follower.context.command_queue.outstanding_bytes)
+        max_outstanding = max(max_outstanding, follower.context.command_queue.outstanding_bytes)
 
     assert max(sizes) < MAX_PROPOSAL_BYTES + 500_000
-    assert window / 2 < most < window + MAX_PROPOSAL_BYTES + 500_000
+    assert window / 2 < max_outstanding < window + MAX_PROPOSAL_BYTES + 500_000
     assert {client.take()[::2] for client in clients for _ in range(3)} == {(0, 0), (1, 0), (2, 0)}
 
 

@@ -54,7 +54,7 @@ def test_refused_reads_behind_a_write_are_limited() -> None:
     client = joined(world, 1)
     create_subtree(client, "/linearizable", b"reads=linearizable")
     reads = [(OpCode.GET_DATA, GetDataRequest(path, False)) for path in ("/m", "/linearizable")]
-    world.cut_off.add(client.member)
+    world.partitioned.add(client.member)
 
     client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1))
     client.send(frame(REQUEST_HEADER.pack(2, OpCode.MULTI_READ) + encode_multi_request(reads)) * 2500)
@@ -90,7 +90,7 @@ def test_crdt_write_is_answered_as_soon_as_the_disk_has_it() -> None:
     world = crdt_world("counter")
     member = next(member for member, replica in world.replicas.items() if not replica.raft.is_leader)
     client, replica = joined(world, member), world.replicas[member]
-    world.cut_off.add(member)
+    world.partitioned.add(member)
 
     client.request(OpCode.SET_DATA, ADD_ONE)
     for _ in range(100):

@@ -117,12 +117,12 @@ def test_write_that_a_recall_lacks_is_never_applied() -> None:
 def test_member_that_has_installed_a_snapshot_recalls_the_outcomes() -> None:
     world = World(3, snapshot_log_bytes=1500)
     session, lagging = SdkSession(world, world.leader.member), followers(world)[0]
-    world.cut_off.add(lagging)
+    world.partitioned.add(lagging)
     for number in range(1, 41):
         session.client.ask(*numbered(CREATE, number))
         world.pass_time(0.01)
     recalled = session.recall()
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.5, step=0.05)
 
     session.move(lagging)
@@ -173,14 +173,14 @@ def test_pipelined_recalls_do_not_multiply_the_output() -> None:
     world.settle()
 
     assert len(session.client.frames) == 20
-    assert session.client.most < 2 * MAX_LARGE_BYTES
+    assert session.client.max_bytes_per_turn < 2 * MAX_LARGE_BYTES
 
 
 @pytest.mark.parametrize(("path", "waits"), [("/c/a", True), ("/", False)], ids=["chain", "plain"])
 def test_recall_of_a_chain_write_waits_for_the_tail(path: str, *, waits: bool) -> None:
     world, (head, middle, tail) = chain.start()
     session = SdkSession(world, head.member)
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     session.client.request(*numbered((OpCode.SET_DATA, SetDataRequest(path, b"new", -1)), 1))
     world.settle()
     session.move(middle.member)

@@ -197,13 +197,13 @@ def test_page_of_many_children_stalls_its_connection_only_to_sort_them(
     world.settle()
 
     for stalls in must_sort, False:
-        world.cut_off.update(world.replicas)
+        world.partitioned.update(world.replicas)
         client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1))
         client.request(opcode, read)
         client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1))
         world.settle()
         assert len(client.connection.queue.pending) == (1 if stalls else 3)
-        world.cut_off.clear()
+        world.partitioned.clear()
         world.pass_time(1.0, step=0.1)
 
 
@@ -213,7 +213,7 @@ def test_read_between_a_sync_and_a_write_shows_the_commits_of_other_members_but_
     reader, writer = world.client(follower), world.client(follower % 3 + 1)
     reader.connect()
     writer.connect()
-    world.cut_off.add(follower)
+    world.partitioned.add(follower)
     writer.ask(OpCode.SET_DATA, SetDataRequest("/", b"earlier", -1))
 
     reader.request(OpCode.SYNC, SyncRequest("/"), 0)
@@ -222,7 +222,7 @@ def test_read_between_a_sync_and_a_write_shows_the_commits_of_other_members_but_
     world.settle()
     assert not reader.frames
     assert not reader.connection.queue.held, "the write does not wait for the quorum round"
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(3.0, step=0.1)
 
     assert reader.take()[::2] == (0, 0)

@@ -116,7 +116,7 @@ def test_read_only_mode_does_not_begin_during_an_election() -> None:
     impatient.greet(read_only=True)
     world.pass_time(ELECTION)
     impatient.leave()
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(ELECTION)
 
     response = client.welcome()
@@ -149,7 +149,7 @@ def test_client_with_an_expired_session_gets_no_answer() -> None:
     session = holder.connect(read_only=True)
     holder.call(OpCode.CREATE, CreateRequest("/lock", b"", OPEN, EPHEMERAL), CreateResponse)
 
-    world.cut_off.add(member)
+    world.partitioned.add(member)
     world.pass_time(TIMEOUT_MS / 1000 * 2 / 3)  # after this time kazoo and Java disconnect from a silent server
     holder.leave()
     again = world.client(member)
@@ -162,7 +162,7 @@ def test_client_with_an_expired_session_gets_no_answer() -> None:
     assert not again.frames
     assert again.is_closed
 
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.0)
     response = world.client(member).connect(session.session_id, session.password, read_only=True)
     assert response.timeout_ms == 0, "now it is known to have expired"
@@ -195,7 +195,7 @@ def test_read_only_connections_are_closed_when_there_is_a_leader() -> None:
     world = World(3, read_only_mode=True)
     client = reader(world, alone(world))
 
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.0)
 
     assert client.is_closed
@@ -226,7 +226,7 @@ def test_unread_answers_of_a_read_only_client_are_limited() -> None:
     world.settle()
 
     assert [client.take()[0] for _ in range(20)] == list(range(20))
-    assert client.most < 2 * MAX_LARGE_BYTES
+    assert client.max_bytes_per_turn < 2 * MAX_LARGE_BYTES
 
 
 def test_read_only_client_has_the_identity_of_its_certificate() -> None:
@@ -331,7 +331,7 @@ def test_client_that_connects_before_the_server_notices_the_partition_is_served(
     world = World(3, read_only_mode=True)
     write(world, "/a")
     member = next(member for member, replica in world.replicas.items() if replica.raft.is_leader is has_led)
-    world.cut_off.add(member)
+    world.partitioned.add(member)
     client = world.client(member)
 
     client.greet(read_only=True)
@@ -339,7 +339,7 @@ def test_client_that_connects_before_the_server_notices_the_partition_is_served(
 
     assert client.welcome().read_only
     assert client.ask(OpCode.EXISTS, ExistsRequest("/a", False))[0] == Code.OK
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.0)
     assert client.is_closed
     assert not client.frames, "the handshake is answered once"

@@ -215,11 +215,11 @@ def test_close_session_is_answered_in_order() -> None:
     member = next(member for member, replica in world.replicas.items() if not replica.raft.is_leader)
     client = connected(world, member)
     client.ask(OpCode.EXISTS, ExistsRequest("/", False))
-    world.cut_off.add(member)
+    world.partitioned.add(member)
     client.request(OpCode.SYNC, SyncRequest("/"), xid=1)
     client.request(OpCode.EXISTS, ExistsRequest("/", False), xid=2)
     world.settle()
-    world.cut_off.clear()
+    world.partitioned.clear()
 
     client.request(OpCode.CLOSE_SESSION, xid=3)
     world.pass_time(0.5)
@@ -380,14 +380,14 @@ def test_partitioned_member_delays_its_replies() -> None:
     member = next(number for number in (1, 2, 3) if not world.replicas[number].raft.is_leader)  # type: ignore[index]
     client = connected(world, member)
     world.pass_time(2.0)
-    world.cut_off.add(client.member)
+    world.partitioned.add(client.member)
     assert client.ask(OpCode.EXISTS, ExistsRequest("/", False), 2)[0] == 0  # a third of the 6 s timeout, plus the grace
     world.pass_time(0.6)
     client.request(OpCode.EXISTS, ExistsRequest("/", False), 3)
     client.request(OpCode.PING, b"", -2)
     world.pass_time(0.6)
     assert client.frames == [], "any reply would prove that the session is alive"
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.5)
     assert sorted(client.take()[0] for _ in range(2)) == [-2, 3]
 
@@ -398,7 +398,7 @@ def test_ping_is_answered_while_the_leader_does_not_respond() -> None:
     leader = world.leader.member
     client = connected(world, next(member for member in world.replicas if member != leader))
     world.pass_time(1.9)  # idle clients send a ping after a third of their timeout
-    world.cut_off.add(leader)
+    world.partitioned.add(leader)
     client.request(OpCode.PING, b"", -2)
     world.turn(client.member)
     assert client.take()[0] == -2
@@ -409,7 +409,7 @@ def test_writes_survive_a_failed_leader() -> None:
     leader = world.leader.member
     other = next(member for member in world.replicas if member != leader)
     client = connected(world, other)
-    world.cut_off.add(leader)
+    world.partitioned.add(leader)
     client.request(OpCode.CREATE, create("/a"), 1)
     world.pass_time(3.0)
     assert client.take()[::2] == (1, 0)
@@ -537,7 +537,7 @@ def test_status_describes_the_cluster() -> None:
 
 def test_leader_reports_progress_and_round_trip_of_members() -> None:
     world = World(3)
-    world.cut_off.add(MemberId(3))
+    world.partitioned.add(MemberId(3))
     client = connected(world, world.leader.member)
     client.ask(OpCode.CREATE, create("/a"))
     world.pass_time(0.3)
@@ -581,4 +581,4 @@ def test_unread_answers_of_a_client_are_limited() -> None:
     world.settle()
 
     assert [client.take()[0] for _ in range(21)] == list(range(21))
-    assert client.most < 2_000_000
+    assert client.max_bytes_per_turn < 2_000_000

@@ -112,7 +112,7 @@ def test_status_names_all_visible_queues_to_a_client_whose_interval_is_the_numbe
 def test_server_without_a_quorum_shows_no_protected_path() -> None:
     world = World(3, read_only_mode=True)
     session = owner_of_paths(world).connection.caller.session
-    world.cut_off |= set(world.replicas)
+    world.partitioned |= set(world.replicas)
     world.pass_time(4, step=0.1)
 
     for opcode in OpCode:

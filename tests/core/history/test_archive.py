@@ -248,10 +248,10 @@ def test_erasure_reaches_a_member_that_was_away() -> None:
     user.count("/other", 50)
     assert b"hunter2" in stored_bytes(world, 3)
     assert user.client.ask(OpCode.ERASE_HISTORY)[0] == Code.NOT_OPERATOR
-    world.cut_off.add(MemberId(3))
+    world.partitioned.add(MemberId(3))
 
     User(world, is_operator=True).do(OpCode.ERASE_HISTORY)
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(4.0)
 
     for member in 1, 2, 3:
@@ -419,12 +419,12 @@ def test_member_that_has_received_a_snapshot_copies_the_older_history() -> None:
     world = small_world(3)
     user, operator = User(world), User(world, is_operator=True)
     before = user.count("/a", 30)
-    world.cut_off.add(MemberId(3))
+    world.partitioned.add(MemberId(3))
     values = user.count("/b", 100)
     operator.do(OpCode.SNAPSHOT)
     user.set("/a", b"later")
 
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(4.0)
 
     assert world.replicas[MemberId(3)].status().snapshot.index > 0
@@ -440,7 +440,7 @@ def test_query_reports_a_gap_if_the_member_with_the_files_is_silent() -> None:
     for member in 1, 2:
         name = files_of(world, member).names()[2]
         files_of(world, member).write(name, files_of(world, member).size(name) - 3, b"\xff\xff")
-    world.cut_off.add(MemberId(3))
+    world.partitioned.add(MemberId(3))
     began = world.now
 
     assert user.past("/a").has_gap

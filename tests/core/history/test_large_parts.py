@@ -171,11 +171,11 @@ def test_watch_ends_at_a_dropped_value() -> None:
 def test_thinned_files_are_copied_and_survive_a_restart() -> None:
     world = small_world(3, max_bytes=MAX_BYTES)
     user = User(world)
-    world.cut_off.add(MemberId(3))
+    world.partitioned.add(MemberId(3))
     hold_lock(user)
     write_large(user)
     User(world, is_operator=True).do(OpCode.SNAPSHOT)
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(10.0)
 
     write_large(User(world), "/later")

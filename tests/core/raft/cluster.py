@@ -348,8 +348,8 @@ class Cluster:
         self._take(member, raft, ready.committed)
         for answer in ready.reads:
             self.answers.append(answer)
-            least = member.reads.pop(answer.request)
-            assert answer.index >= least, f"a stale read: {answer.index}, but {least} was committed before it"
+            min_index = member.reads.pop(answer.request)
+            assert answer.index >= min_index, f"a stale read: {answer.index}, but {min_index} was committed before it"
 
     def _take(self, member: Member, raft: Raft, committed: list[EntryBatch]) -> None:
         self.witness.applied(raft, committed)

@@ -20,8 +20,8 @@ from tests.core.raft.cluster import Cluster, Disk, Letter
 from tests.core.raft.network_profile import CLEAR, NetworkProfile
 
 NEVER = float("inf")
-MOST_VOTERS = 5
-MOST_MEMBERS = 9
+MAX_VOTERS = 5
+MAX_MEMBERS = 9
 """Highest number of members ever created in one storm."""
 
 USUAL = Config(member=MemberId(1), voters=(MemberId(1),), incarnation=0)
@@ -71,7 +71,7 @@ class Storm:
         for rate, act in (
             ("crashes", self._crash_somebody),
             ("cuts", self._cut_something),
-            ("coups", self._cut_off_leader),
+            ("coups", self._partition_leader),
             ("pauses", self._pause_somebody),
             ("false_alarms", self._alarm_somebody),
             ("transfers", self._transfer),
@@ -108,14 +108,14 @@ class Storm:
             self._paused_until[member] = 0.0
             self._restart_if_down(member)
             self._wake(member, self.now)
-        for member in sorted(self.stopped & self.wanted()):
+        for member in sorted(self.stopped & self.desired_members()):
             self.restart(member)
 
-    def wanted(self) -> set[MemberId]:
+    def desired_members(self) -> set[MemberId]:
         """Return the members of all configurations that running members may still need."""
-        return self._wanted_by_others(None)
+        return self._desired_by_others(None)
 
-    def _wanted_by_others(self, but: MemberId | None) -> set[MemberId]:
+    def _desired_by_others(self, but: MemberId | None) -> set[MemberId]:
         """Return the same, without the configurations that only `but` knows."""
         logs = [raft.log for raft in self.cluster.alive.values() if raft.member != but]
         return {member for log in logs for one in log.memberships for member in one.configuration.members}
@@ -383,7 +383,7 @@ class Storm:
         unready = {member for member in voters - set(present.voters) if not self._is_ready(leader, member)}
         voters -= unready
         learners |= unready
-        if not voters or len(voters) > MOST_VOTERS:
+        if not voters or len(voters) > MAX_VOTERS:
             return None
         infos = tuple(MemberInfo(member, f"host{member}:9000") for member in sorted(voters | learners))
         return Configuration(tuple(sorted(voters)), learners=tuple(sorted(learners - voters)), infos=infos)
@@ -399,11 +399,11 @@ class Storm:
         outside = [member for member in self.members if member not in present.members]
         chosen: list[MemberId] = []
         for _ in range(count):
-            if outside and (self.rng.random() < 0.5 or len(self.members) >= MOST_MEMBERS):
+            if outside and (self.rng.random() < 0.5 or len(self.members) >= MAX_MEMBERS):
                 chosen.append(member := outside.pop(self.rng.randrange(len(outside))))
                 if member in self.stopped:
                     self.restart(member)
-            elif len(self.members) < MOST_MEMBERS:
+            elif len(self.members) < MAX_MEMBERS:
                 chosen.append(member := self.cluster.join())
                 self._admit(member)
                 self._greet(member)
@@ -425,7 +425,7 @@ class Storm:
         outside = [
             member
             for member in self.cluster.alive
-            if member not in decided.configuration.members and member not in self._wanted_by_others(member)
+            if member not in decided.configuration.members and member not in self._desired_by_others(member)
         ]
         if outside:
             number = self.rng.choice(outside)
@@ -441,7 +441,7 @@ class Storm:
         cut = self.rng.choice((set(sorted(mouth)[:1]), mouth, ears, mouth | ears))
         self._cut(cut, self.rng.random() * 2, is_noticed=self.rng.random() < 0.5)
 
-    def _cut_off_leader(self) -> None:
+    def _partition_leader(self) -> None:
         """Isolate each leader. The others are told at once and elect a new one, while the old one does not know yet."""
         for one in self._leaders():
             links = {link for other in self.members if other != one for link in ((one, other), (other, one))}

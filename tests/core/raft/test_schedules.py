@@ -43,10 +43,10 @@ class Schedule(RuleBasedStateMachine):
             self.cluster.advance(raft.member)
             self.cluster.end_turn(raft.member)
 
-    @rule(rounds=st.integers(1, 6), number=MEMBERS, is_cut_off=st.booleans())
-    def everything_works_for_a_while(self, rounds: int, number: int, is_cut_off: bool) -> None:
+    @rule(rounds=st.integers(1, 6), number=MEMBERS, is_partitioned=st.booleans())
+    def everything_works_for_a_while(self, rounds: int, number: int, is_partitioned: bool) -> None:
         """Deliver all messages in order and complete all disk writes, optionally with one isolated member."""
-        out = self.member(number) if is_cut_off else None
+        out = self.member(number) if is_partitioned else None
         for _ in range(rounds):
             letters, self.cluster.wire = list(self.cluster.wire), []
             for letter in letters:

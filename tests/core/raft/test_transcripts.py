@@ -93,7 +93,7 @@ def test_leader_repairs_conflicting_log() -> None:
     (Raft paper, section 5.3)."""
     play = Play()
     play.elect(1)
-    play.note("1 is cut off and proposes in vain")
+    play.note("1 is partitioned and proposes in vain")
     play.cut = {(1, 2), (1, 3), (2, 1), (3, 1)}
     propose(play, 1, count=2)
     propose(play, 1)

@@ -87,7 +87,7 @@ def following() -> Raft:
     return raft
 
 
-def cut_off() -> Raft:
+def partitioned() -> Raft:
     """Return a follower whose log begins after a snapshot."""
     return follower("2/5 2/6-7", leader=1, me=2, start="1/4")
 
@@ -129,7 +129,7 @@ def just_elected() -> Raft:
     return raft
 
 
-ROLES = [waiting, following, cut_off, asking, standing, leading, leading_from_snapshot, just_elected]
+ROLES = [waiting, following, partitioned, asking, standing, leading, leading_from_snapshot, just_elected]
 
 
 def committed(raft: Raft) -> list[EntryBatch]:
@@ -174,7 +174,7 @@ def test_member_handles_or_rejects_any_message(role: Any, talk: list[tuple[int, 
         (following, 1, append("1/1", "1/2-3 1/4", term=2), "entry batch of term 1 at 2 differs from ours"),
         (following, 1, append("2/7", term=2, commit=6), "commits index 6, which is inside an entry batch"),
         (following, 1, OfferSnapshot(Term(2), Round(2), Index(4), Term(2)), "entry 4 of term 2 contradicts"),
-        (cut_off, 3, append("1/3", "1/4 1/6", term=3), "entry 6 of term 1 contradicts"),
+        (partitioned, 3, append("1/3", "1/4 1/6", term=3), "entry 6 of term 1 contradicts"),
         (standing, 1, VoteReply(Term(3), granted=True), "for which we have not asked yet"),
         (
             leading,

@@ -31,7 +31,7 @@ def test_election_reports_how_long_the_leader_was_silent() -> None:
     world = World(3)
     old = world.leader
     followers = followers_of(world)
-    world.cut_off.add(old.member)
+    world.partitioned.add(old.member)
 
     world.pass_time(1.5)
 
@@ -46,7 +46,7 @@ def test_election_reports_a_broken_connection_to_the_leader() -> None:
     world = World(3)
     old = world.leader
     followers = followers_of(world)
-    world.cut_off.add(old.member)
+    world.partitioned.add(old.member)
 
     for follower in followers:
         world.give(follower.member, PeerLost(old.member))

@@ -177,7 +177,7 @@ def test_member_that_has_run_is_awaited_while_it_is_down(next_level: int) -> Non
     world = World(3, levels={1: next_level, 2: next_level})
     lead(world, ONE)
 
-    world.cut_off.add(THREE)
+    world.partitioned.add(THREE)
     del world.leader.machine.feature_levels.announced[THREE]
     world.pass_time(2.0)
 
@@ -198,7 +198,7 @@ def restored_by_two(next_level: int, *, is_final: bool) -> World:
             pieces = list(iter(lambda: frozen.next_piece(100, 10_000), None))
             return Stored(HardState(start.term, None), [], start, start), pieces
 
-    world = Restored(3, levels={1: next_level, 2: next_level}, cut_off=[3])
+    world = Restored(3, levels={1: next_level, 2: next_level}, partitioned=[3])
     world.pass_time(2.0)
     return world
 
@@ -214,7 +214,7 @@ def test_cluster_from_a_saved_state_gets_the_level_of_its_founders(is_final: boo
 def test_late_member_of_previous_release_stops_and_founders_continue(next_level: int) -> None:
     world = restored_by_two(next_level, is_final=False)
 
-    world.cut_off.clear()
+    world.partitioned.clear()
     with pytest.raises(NewerFeatureLevel):
         world.pass_time(2.0)
     del world.replicas[THREE]

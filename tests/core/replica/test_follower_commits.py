@@ -83,10 +83,10 @@ def test_leader_accepts_a_client_that_has_seen_the_write() -> None:
 def test_write_survives_the_leader() -> None:
     world = World(3)
     first, writer, reader = three_clients(world)
-    world.cut_off = {reader.member}
+    world.partitioned = {reader.member}
     write_unknown_to_the_leader(world, writer)
 
-    world.cut_off, world.unheard = {first.member}, set()
+    world.partitioned, world.unheard = {first.member}, set()
     world.pass_time(2.0)
 
     assert reader.call(OpCode.GET_DATA, GetDataRequest("/", False), GetDataResponse).data == b"new"
@@ -95,7 +95,7 @@ def test_write_survives_the_leader() -> None:
 def test_read_does_not_wait_for_entries_that_the_next_leader_lacks() -> None:
     world = World(3)
     reader, other, _ = three_clients(world)
-    leader, world.cut_off = world.leader, {reader.member}
+    leader, world.partitioned = world.leader, {reader.member}
     for _ in range(100):  # entries without commands, so that no member proposes them again
         leader.raft.propose(commands.batch_data(leader.machine.clock_ms, 0, []), 1, world.now)
     world.take_turns(2)
@@ -111,7 +111,7 @@ def test_read_does_not_wait_for_entries_that_the_next_leader_lacks() -> None:
 
     world.pass_time(1.5)
     assert reader.frames == []
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(0.5)
 
     assert reader.take()[2] == Code.OK

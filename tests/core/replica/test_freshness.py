@@ -56,7 +56,7 @@ def test_age_is_the_time_since_the_last_message_of_the_leader(world: World) -> N
     found = check(client)
     assert found.member == follower
     assert 0 <= found.age_ms <= 100  # heartbeats come every 0.05 s
-    world.cut_off.update(world.replicas)
+    world.partitioned.update(world.replicas)
     world.pass_time(0.3)
     assert 300 <= check(client).age_ms <= 400
     code, body = client.ask(OpCode.FRESHNESS, FreshnessRequest(ConsistencyCheck.ANY, 200))
@@ -75,7 +75,7 @@ def test_age_of_a_leader_counts_from_the_last_answer_of_a_majority(world: World)
     leader = world.leader
     client = connected(world, leader.member)
     assert check(client).age_ms <= 100
-    world.cut_off.add(leader.member)
+    world.partitioned.add(leader.member)
     world.pass_time(0.3)
     assert leader.raft.is_leader
     assert 300 <= check(client).age_ms <= 400
@@ -153,13 +153,13 @@ def test_only_the_leader_accepts_the_level_leader(world: World) -> None:
 def test_linearizable_read_waits_for_what_the_server_lacks(world: World) -> None:
     follower = follower_of(world)
     reader, writer = connected(world, follower), connected(world, world.leader.member)
-    world.cut_off.add(follower)
+    world.partitioned.add(follower)
     assert writer.ask(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))[0] == 0
     reader.request(OpCode.FRESHNESS, FreshnessRequest(ConsistencyCheck.LINEARIZABLE, -1), 1)
     reader.request(OpCode.GET_DATA, GetDataRequest("/a", False), 2)
     world.settle()
     assert not reader.frames
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.0)
     assert Freshness.decode(reader.take()[3]).member == follower
     assert GetDataResponse.decode(reader.take()[3]).data == b"new"

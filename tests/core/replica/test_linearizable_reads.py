@@ -62,7 +62,7 @@ def test_leader_does_not_answer_sync_without_a_quorum() -> None:
     client = connected(world, world.leader.member)
     client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
     world.pass_time(0.1)
-    world.cut_off.update(MemberId(member) for member in (1, 2, 3) if member != world.leader.member)
+    world.partitioned.update(MemberId(member) for member in (1, 2, 3) if member != world.leader.member)
     client.request(OpCode.SYNC, SyncRequest("/a"), 8)
     world.settle()
     assert not client.frames
@@ -87,7 +87,7 @@ def test_policy_makes_reads_of_its_subtree_linearizable() -> None:
     """The follower lacks the newest write. It answers a read of /b at once, and one of /a when it has caught up."""
     world, reader, follower = with_policy()
     writer = connected(world, world.leader.member)
-    world.cut_off.add(follower)
+    world.partitioned.add(follower)
     for path in ("/a", "/b"):
         assert writer.ask(OpCode.SET_DATA, SetDataRequest(path, b"new", -1))[0] == 0
 
@@ -96,7 +96,7 @@ def test_policy_makes_reads_of_its_subtree_linearizable() -> None:
     reader.request(OpCode.GET_DATA, GetDataRequest("/b", False), 8)
     world.settle()
     assert not reader.frames
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.0)
 
     for xid in (7, 8):
@@ -120,7 +120,7 @@ def test_long_read_waits_only_once_for_its_policy() -> None:
         assert len(GetChildren2Response.decode(body).children) == MAX_QUEUED_CHILDREN + 1
     assert connection.outbox.sent - before == 2
 
-    world.cut_off.add(follower)
+    world.partitioned.add(follower)
     reader.request(OpCode.GET_CHILDREN2, GetChildrenRequest("/a", False))
     world.settle()
     assert Pause.BLOCKED in connection.pauses, "a long answer is not encoded in the middle of a turn"

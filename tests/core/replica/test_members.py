@@ -132,7 +132,7 @@ def test_learner_serves_clients_but_never_votes() -> None:
     assert code == 0
     assert client.call(OpCode.GET_DATA, GetDataRequest("/l", False), GetDataResponse).data == b"y"
     voters = [MemberId(member) for member in (1, 2, 3) if member != world.leader.member]
-    world.cut_off.update(voters)
+    world.partitioned.update(voters)
     world.pass_time(SECONDS)
     assert not any(replica.raft.is_leader for replica in world.replicas.values()), "the learner made no majority"
 
@@ -184,7 +184,7 @@ def test_learner_that_cannot_be_promoted_stays_a_learner() -> None:
     world.join(4)
     change(client, (4, address_of(4), True))
     world.pass_time(SECONDS)
-    world.cut_off.add(MemberId(4))
+    world.partitioned.add(MemberId(4))
     client.ask(OpCode.CREATE, CreateRequest("/a", b"x", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
     assert change(client, (4, "")) == ""
     world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
@@ -201,7 +201,7 @@ def test_member_that_stops_is_given_up_with_its_progress() -> None:
     assert isinstance(role, Leader)
     while MemberId(4) not in role.progress or not role.progress[MemberId(4)].match_index:
         world.pass_time(0.001, step=0.001)
-    world.cut_off.add(MemberId(4))
+    world.partitioned.add(MemberId(4))
     client.ask(OpCode.CREATE, CreateRequest("/a", b"x", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
     world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
     assert parts(world) == ([1, 2, 3], [])
@@ -222,7 +222,7 @@ def test_member_that_never_catches_up_is_given_up(monkeypatch: pytest.MonkeyPatc
     client = operator(world)
     world.join(4)
     change(client, (4, address_of(4)))
-    world.cut_off.add(MemberId(4))
+    world.partitioned.add(MemberId(4))
     world.pass_time(1.5 * CATCH_UP_TIMEOUT_FACTOR * MEMBER_CHANGE_TIMEOUT)
     assert parts(world) == ([1, 2, 3], [])
     assert failure(world)
@@ -234,7 +234,7 @@ def test_new_leader_continues_a_change() -> None:
     client = operator(world, follower(world))
     change(client, (4, address_of(4)))
     world.pass_time(0.2)
-    world.cut_off.add(first)
+    world.partitioned.add(first)
     world.join(4)
     world.pass_time(SECONDS)
     assert world.leader.member != first
@@ -303,14 +303,14 @@ def test_report_of_a_removal_counts_only_without_a_leader() -> None:
     client = operator(world, member)
     world.give(member, Removed())
     world.settle()
-    world.cut_off.add(member)
+    world.partitioned.add(member)
     world.pass_time(1.0)
     assert not client.is_closed
 
     world.give(member, Removed())
     world.settle()
     assert client.is_closed
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.0)
 
     assert world.client(member).connect().session_id
@@ -398,7 +398,7 @@ def test_member_is_replaced_in_one_change() -> None:
     world = World(3)
     lost = follower(world)
     client = operator(world, world.leader.member)
-    world.cut_off.add(MemberId(lost))
+    world.partitioned.add(MemberId(lost))
     world.join(4)
     assert change(client, (4, address_of(4)), leaving=(lost,)) == ""
     seen: set[tuple[int, ...]] = set()
@@ -442,7 +442,7 @@ def test_address_of_a_member_can_be_changed() -> None:
 @pytest.mark.parametrize("stays_as_learner", [False, True])
 def test_voter_that_the_quorum_needs_keeps_its_vote(named: int, stays_as_learner: bool, down_for: float) -> None:
     world = World(3)
-    world.cut_off.add(MemberId(3))
+    world.partitioned.add(MemberId(3))
     world.pass_time(down_for)
 
     if stays_as_learner:
@@ -531,12 +531,12 @@ def test_snapshot_contains_members_and_the_current_change() -> None:
     client = operator(world)
     laggard = MemberId(follower(world))
     client = operator(world, world.leader.member)
-    world.cut_off.add(laggard)
+    world.partitioned.add(laggard)
     change(client, (4, address_of(4)))
     client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
     for _ in range(60):
         client.ask(OpCode.SET_DATA, SetDataRequest("/a", bytes(50), -1))
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(1.0)
     machine = world.replicas[laggard].machine
     assert machine.members.membership.configuration.learners == (4,)
@@ -574,13 +574,13 @@ def test_each_new_configuration_is_reported() -> None:
     decided = leader.raft.log.memberships[-1]
     assert MembersKnown(decided) in world.events
 
-    world.cut_off.add(leader.member)
+    world.partitioned.add(leader.member)
     leader.raft.change_members(replace(decided.configuration, learners=(MemberId(9),)), world.now)
     undecided = leader.raft.log.memberships[-1]
     world.pass_time(3.0)
     assert MembersKnown(undecided) in world.events
     world.events.clear()
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(3.0)
 
     assert MembersKnown(decided) in world.events

@@ -197,7 +197,7 @@ def test_reconfig_neither_begins_nor_ends_with_one_voter(size: int, joining: str
 def test_reconfig_does_not_remove_a_voter_that_the_quorum_needs() -> None:
     world = World(3)
     client = operator(world)
-    world.cut_off.add(MemberId(3))
+    world.partitioned.add(MemberId(3))
     world.pass_time(0.6)
 
     client.request(OpCode.RECONFIG, ReconfigRequest("", "2", "", -1))

@@ -162,7 +162,7 @@ def behind() -> tuple[World, Client]:
     while world.leader.member == LAGGARD:
         world.leader.raft.transfer_leadership(world.now)
         world.pass_time(0.1)
-    world.cut_off.add(LAGGARD)
+    world.partitioned.add(LAGGARD)
     client = started(world, world.leader.member)
     write(client, 80)
     assert world.leader.raft.log.start.index > world.replicas[LAGGARD].raft.last_index
@@ -172,7 +172,7 @@ def behind() -> tuple[World, Client]:
 @pytest.mark.ci
 def test_lagging_follower_receives_snapshot() -> None:
     world, client = behind()
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(3.0)
     leader, laggard = world.leader, world.replicas[LAGGARD]
     write(client, 3)
@@ -198,10 +198,10 @@ def test_installing_a_snapshot_disconnects_clients() -> None:
     watcher = world.client(LAGGARD)
     watcher.connect()
     watcher.ask(OpCode.GET_DATA, GetDataRequest("/a", True))
-    world.cut_off.add(LAGGARD)
+    world.partitioned.add(LAGGARD)
     watcher.request(OpCode.SET_DATA, SetDataRequest("/a", b"never answered", -1))
     write(client, 80)
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(3.0)
     assert watcher.is_closed
     laggard = world.replicas[LAGGARD]
@@ -214,15 +214,15 @@ def test_installing_a_snapshot_disconnects_clients() -> None:
 @pytest.mark.ci
 def test_transfer_continues_after_lost_frames() -> None:
     world, _ = behind()
-    world.cut_off.clear()
+    world.partitioned.clear()
     installation = world.replicas[LAGGARD].context.installation
     for _ in range(200):
         if installation.written > 300:
             break
         world.pass_time(0.01)
-        world.cut_off.add(LAGGARD)  # messages in transit are lost
+        world.partitioned.add(LAGGARD)  # messages in transit are lost
         world.pass_time(0.01)
-        world.cut_off.clear()
+        world.partitioned.clear()
         world.pass_time(1.2)
     world.pass_time(5.0)
     assert world.replicas[LAGGARD].machine.digest() == world.leader.machine.digest()

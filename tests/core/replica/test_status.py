@@ -9,7 +9,7 @@ from coord.core.status import SubtreeStatus
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, OpCode
-from tests.core.crdt_subtrees import crdt_world, cut_off, joined, reconnected, write
+from tests.core.crdt_subtrees import crdt_world, joined, partition_member, reconnected, write
 from tests.core.features.chain.world import chain_world, order
 from tests.core.state import make
 from tests.core.world import World
@@ -19,7 +19,7 @@ from tests.core.world import World
 @pytest.mark.parametrize("type_", ["counter", "max"])
 def test_unmerged_entries_are_counted_once_for_each_znode(type_: str) -> None:
     world = crdt_world(type_)
-    alone, _ = cut_off(world)
+    alone, _ = partition_member(world)
     data = {"counter": b"+1", "max": b"1"}[type_]
     for path in ("/m/a", "/m/a/b"):
         assert alone.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))[0] == Code.OK
@@ -64,7 +64,7 @@ def test_status_lists_some_of_many_subtrees() -> None:
     assert status.more_subtrees == MAX_SUBTREES + 1
 
 
-def test_member_that_is_cut_off_does_not_serve_the_chain() -> None:
+def test_member_that_is_partitioned_does_not_serve_the_chain() -> None:
     world = chain_world()
     members = order(world)
     parts = [replica.status().chain for replica in world.replicas.values()]
@@ -72,7 +72,7 @@ def test_member_that_is_cut_off_does_not_serve_the_chain() -> None:
 
     head, alone, _ = (world.replicas[member] for member in members)
     writer = joined(world, head.member)
-    world.cut_off.add(alone.member)
+    world.partitioned.add(alone.member)
     writer.request(OpCode.CREATE, CreateRequest("/c/a", b"", OPEN, 0))
     world.pass_time(0.5)
     part = head.status().chain

@@ -22,8 +22,10 @@ STEP = 0.05
 
 
 def leader_of(world: World) -> int | None:
-    """Return the leader among the members that are not cut off."""
-    leaders = [member for member, one in world.replicas.items() if one.raft.is_leader and member not in world.cut_off]
+    """Return the leader among the members that are not partitioned."""
+    leaders = [
+        member for member, one in world.replicas.items() if one.raft.is_leader and member not in world.partitioned
+    ]
     return leaders[0] if leaders else None
 
 
@@ -58,12 +60,12 @@ def test_leadership_stays_if_all_members_avoid_it() -> None:
 
 def test_status_shows_the_setting_of_a_member_that_is_down_and_follows_a_restart() -> None:
     world = World(3, avoiding=(2, 3))
-    world.cut_off.add(THREE)
+    world.partitioned.add(THREE)
     world.pass_time(0.2, STEP)
     assert [known.avoids_leadership for known in world.leader.status().members.values()] == [False, True, True]
 
     world.avoiding.remove(3)
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.join(3)
     world.pass_time(1, STEP)
 
@@ -76,7 +78,7 @@ def stall_disk(world: World, member: MemberId) -> None:
 
 
 PROBLEMS: dict[str, Callable[[World], object]] = {
-    "down": lambda world: world.cut_off.add(ONE),
+    "down": lambda world: world.partitioned.add(ONE),
     "unheard": lambda world: world.unheard.add(ONE),
     "lost data": lambda world: world.replicas[ONE].raft.lose_data(Integrity.LOST, world.now),
     "learner": lambda world: change_members(world, [JoiningMember(1, "host1:2281", True)], []),
@@ -146,7 +148,7 @@ def test_stopping_leader_passes_over_a_member_that_is_frozen_or_lags(is_frozen: 
     world = World(3, avoiding=(3,))
     world.pass_time(0.2, STEP)
     if is_frozen:
-        world.cut_off.add(TWO)
+        world.partitioned.add(TWO)
     else:
         stall_disk(world, TWO)
     world.pass_time(0.7, STEP)
@@ -162,7 +164,7 @@ def test_avoiding_member_lets_another_member_win(is_link_broken: bool) -> None:
     """In this world, the timeouts of member 2 are shorter than the timeouts of member 3."""
     world = World(3, avoiding=(2,))
 
-    world.cut_off.add(ONE)
+    world.partitioned.add(ONE)
     for member in (TWO, THREE) if is_link_broken else ():
         world.give(member, PeerLost(ONE))
     seconds_until(world, lambda: leader_of(world))
@@ -172,10 +174,10 @@ def test_avoiding_member_lets_another_member_win(is_link_broken: bool) -> None:
 
 def test_avoiding_member_that_was_alone_lets_a_returning_member_win() -> None:
     world = World(3, avoiding=(2,))
-    world.cut_off = {ONE, TWO}
+    world.partitioned = {ONE, TWO}
     world.pass_time(3, STEP)
 
-    world.cut_off = {ONE}
+    world.partitioned = {ONE}
     world.give(TWO, PeerUp(THREE))
     world.give(THREE, PeerUp(TWO))
     world.turn(TWO)
@@ -186,10 +188,10 @@ def test_avoiding_member_that_was_alone_lets_a_returning_member_win() -> None:
 
 def test_avoiding_member_leads_if_it_has_the_newest_log_and_hands_over_soon() -> None:
     world = World(3, avoiding=(2,))
-    world.cut_off = {THREE}
+    world.partitioned = {THREE}
     write(world)
 
-    world.cut_off = {ONE}
+    world.partitioned = {ONE}
 
     assert seconds_until_led_by(world, 2) < 2.0
     assert seconds_until_led_by(world, 3) < 1.0
@@ -198,9 +200,9 @@ def test_avoiding_member_leads_if_it_has_the_newest_log_and_hands_over_soon() ->
 def test_avoiding_member_leads_although_the_link_to_the_old_leader_keeps_breaking() -> None:
     """The old leader crashes again after each start. Member 3 cannot win, because its log is older."""
     world = World(3, avoiding=(2,))
-    world.cut_off = {THREE}
+    world.partitioned = {THREE}
     write(world)
-    world.cut_off = {ONE}
+    world.partitioned = {ONE}
 
     for _ in range(5):
         world.give(TWO, PeerUp(ONE))
@@ -228,7 +230,7 @@ def test_operator_cannot_transfer_to_an_avoiding_member_by_naming_no_member() ->
     world = World(3, avoiding=(3,))
     operator = world.client(is_operator=True)
     operator.connect()
-    world.cut_off.add(TWO)
+    world.partitioned.add(TWO)
     world.give(ONE, PeerLost(TWO))
     world.pass_time(0.1)
 

@@ -202,14 +202,14 @@ def test_many_ended_leases_are_handled_over_several_turns(monkeypatch: pytest.Mo
     assert machine.leases.count() == (1, MANY, 0)
 
     world.now += 0.5
-    most = 0
+    max_ended = 0
     while len(machine.leases.table) > 1:
         world.now += 0.01
         client.request(OpCode.PING)
         world.take_turns(1)
-        most = max(most, len(machine.ended))
+        max_ended = max(max_ended, len(machine.ended))
 
-    assert most <= 10 + STEP
+    assert max_ended <= 10 + STEP
 
 
 def test_watches_of_a_closed_connection_are_removed_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -268,12 +268,12 @@ def test_long_commands_are_proposed_over_several_turns() -> None:
     for client in clients:
         client.request(OpCode.CREATE, CreateRequest(f"/{client.id}", bytes(600_000), OPEN, 0))
 
-    longest = turns = 0
+    max_entries = turns = 0
     while not all(client.frames for client in clients):
         before = world.leader.raft.last_index
         world.take_turns(1)
-        longest = max(longest, world.leader.raft.last_index - before)
+        max_entries = max(max_entries, world.leader.raft.last_index - before)
         turns += 1
         assert turns < 100
 
-    assert longest <= 2
+    assert max_entries <= 2

@@ -155,7 +155,7 @@ STORE_NOTHING = {
 @pytest.fixture
 def world() -> MachineWorld:
     world = MachineWorld()
-    world.machine.history.memory_bytes = 0  # the history has a limit of its own: see `test_change_history.py`
+    world.machine.history.memory_bytes = 0  # limited separately: see `tests/core/history/test_memory.py`
     return world
 
 

@@ -167,9 +167,9 @@ def test_small_writes_pass_when_the_memory_of_all_sessions_is_full(
     assert world.znode("/").creates == 20 + len(numbers(client))
 
 
-def fits(world: MachineWorld, write: bytes, room: int) -> bool:
+def fits(world: MachineWorld, write: bytes, free_bytes: int) -> bool:
     decode = world.machine.feature_levels.decode
-    return body_fits(decode.numbered(make.decoded(write).body), room, decode)
+    return body_fits(decode.numbered(make.decoded(write).body), free_bytes, decode)
 
 
 def test_no_outcome_is_longer_than_the_room_that_is_checked_for_it(world: MachineWorld) -> None:
@@ -190,11 +190,11 @@ def test_no_outcome_is_longer_than_the_room_that_is_checked_for_it(world: Machin
     assert all(isinstance(outcome, MultiDone) for outcome in outcomes[4:-1])
     for write, outcome in zip(writes, recall(client).outcomes, strict=True):
         assert outcome.body
-        assert not fits(world, write, room=len(outcome.body) - 1)
+        assert not fits(world, write, free_bytes=len(outcome.body) - 1)
 
 
 def test_the_room_for_the_outcome_of_a_transaction_does_not_grow_with_its_data(world: MachineWorld) -> None:
     client = world.session()
     write = make.multi(client.session, client.epoch, [(OpCode.SET_DATA, setting("/", bytes(100_000)))] * 3)
 
-    assert fits(world, write, room=SMALL_OUTCOMES_BYTES - OUTCOME_BYTES)
+    assert fits(world, write, free_bytes=SMALL_OUTCOMES_BYTES - OUTCOME_BYTES)

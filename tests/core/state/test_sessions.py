@@ -182,7 +182,7 @@ def test_every_command_renews_session(world: MachineWorld) -> None:
     """This includes refused commands."""
     client = world.session(timeout_ms=2_000)
 
-    signs_of_life: list[Callable[[], object]] = [
+    heartbeats: list[Callable[[], object]] = [
         lambda: client.create("/a"),
         lambda: client.create("/a"),
         lambda: client.set_data("/none"),
@@ -190,9 +190,9 @@ def test_every_command_renews_session(world: MachineWorld) -> None:
         client.keep_alive,
         client.grant,
     ]
-    for give_one in signs_of_life:
+    for send_heartbeat in heartbeats:
         world.pass_time(1_900)
-        give_one()
+        send_heartbeat()
 
     assert client.is_alive
 
@@ -208,7 +208,7 @@ def test_keep_alive_skips_ended_and_moved_sessions(world: MachineWorld, client: 
     world.pass_time(1_500)
 
     assert alive.is_alive
-    assert not moved.is_alive, "a sign of life of the earlier connection counts for nothing"
+    assert not moved.is_alive, "a heartbeat on the earlier connection counts for nothing"
 
 
 def test_attach_sets_new_timeout(world: MachineWorld) -> None:

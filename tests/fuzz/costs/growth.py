@@ -1,6 +1,6 @@
 """Find the probes that take longer beside a large state than beside a small state of the same kind.
 
-The measure is processor time, because a count of Python's calls would miss a scan in C, such as `list(table)`. Other
+The measure is CPU time, because a count of Python's calls would miss a scan in C, such as `list(table)`. Other
 processes can only add to that time. So the shortest of several runs counts, and the two scenes take turns. This also
 leaves out work that is done once for many commands, such as the resizing of a dictionary.
 """

@@ -114,7 +114,7 @@ def _life_of_connections(scene: Scene) -> None:
 
 
 def _life_of_contenders(scene: Scene) -> None:
-    """Join each queue twice, and leave it in the same order, so that the second contender may get its turn."""
+    """Join each queue twice, and leave it in the same order, so that the second contender may get its grant."""
     for lock, marker in {**LOCKS, PARENT: "lock-"}.items():
         prefixes = [f"{lock}/{name}-{marker}" for name in "ab"]
         replies = scene.ask(

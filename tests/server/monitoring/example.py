@@ -13,10 +13,10 @@ from coord.server.monitoring.statistics import (
     AnswerCache,
     ClientStatistics,
     ConnectionStatistics,
-    Health,
     LeaderStatistics,
     Mode,
     Resources,
+    ServerHealth,
     SessionStatistics,
     Statistics,
     Totals,
@@ -83,7 +83,7 @@ FOLLOWER = Statistics(
         max_file_descriptors=20_000,
     ),
     totals=Totals(rejected_connections=6, dropped_connections=9, long_replies=2, durations={}),
-    health=Health(znodes_near_overflow=1),
+    health=ServerHealth(znodes_near_overflow=1),
 )
 LEADER = replace(
     FOLLOWER,

@@ -127,7 +127,7 @@ def test_new_member_is_ready_only_while_it_follows_a_leader(is_learner: bool) ->
     world.pass_time(2.0, step=0.05)
     assert why_not_ready(new) == ""
 
-    world.cut_off.add(new.member)
+    world.partitioned.add(new.member)
     world.pass_time(2.0, step=0.05)
     assert "no leader" in why_not_ready(new)
 
@@ -136,7 +136,7 @@ def test_new_leader_does_not_count_the_dead_leader_as_a_follower() -> None:
     """No link breaks in the new leader's term."""
     world = World(3)
     old = world.leader.member
-    world.cut_off.add(old)
+    world.partitioned.add(old)
     world.pass_time(3.0, step=0.05)
 
     (leading,) = [

@@ -6,11 +6,11 @@ from itertools import pairwise
 import pytest
 from pymerkle import InmemoryTree, verify_consistency, verify_inclusion
 
-from coord.core.proofs import Batch, is_extension, is_included, leaf_hash
+from coord.core.proofs import BatchLeaf, is_extension, is_included, leaf_hash
 from coord.server.storage.merkle import KEPT_LEAVES, MerkleTree
 
 SIZE = 2 * KEPT_LEAVES + 9
-BATCHES = [Batch(3 * number + 1, 3 * number + 3, 1, sha256(b"%d" % number).digest()) for number in range(SIZE)]
+BATCHES = [BatchLeaf(3 * number + 1, 3 * number + 3, 1, sha256(b"%d" % number).digest()) for number in range(SIZE)]
 LEAVES = [leaf_hash(*batch) for batch in BATCHES]
 
 # Leaves and proofs that certificate-transparency and transparency-dev/merkle publish for the tests of implementations.

@@ -17,11 +17,11 @@ def main() -> int:
     labels = {name: {name, bug.put_in.__module__.rpartition(".")[2]} for name, bug in BUGS.items()}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", help="bugs, or modules of bugs")
-    wanted = set(parser.parse_args().names)
-    if unknown := wanted.difference(*labels.values()):
+    selected_names = set(parser.parse_args().names)
+    if unknown := selected_names.difference(*labels.values()):
         modules = sorted(set().union(*labels.values()).difference(BUGS))
         sys.exit(f"unknown: {', '.join(sorted(unknown))}; name single bugs, or these modules: {', '.join(modules)}")
-    names = [name for name in BUGS if not wanted or wanted & labels[name]]
+    names = [name for name in BUGS if not selected_names or selected_names & labels[name]]
     found = 0
     with Pool() as pool:
         for is_found, line in pool.imap_unordered(report, names):

@@ -1,4 +1,4 @@
-"""Bugs of the rule for turns, in the server and in the client."""
+"""Bugs of the grant rule, in the server and in the client."""
 
 from collections.abc import Iterator
 
@@ -59,7 +59,7 @@ def contenders_of_other_libraries_are_ignored(patch: pytest.MonkeyPatch) -> None
 
 
 @bug(scenarios.LOCK, TOO_MANY, "fencing tokens strictly increase", is_slow=True)
-def each_departure_grants_a_turn(patch: pytest.MonkeyPatch) -> None:
+def each_departure_grants_the_lock(patch: pytest.MonkeyPatch) -> None:
     """The first waiting client gets the lock when another waiting client gives up."""
 
     def take_grants(self: Contenders) -> Iterator[tuple[QueuedContender, int]]:
@@ -77,9 +77,9 @@ def contender_does_not_ask_again_after_a_reconnect(patch: pytest.MonkeyPatch) ->
     """A waiting client relies on a watch that has ended with its connection."""
     on_disconnected = Watches.on_disconnected
 
-    def keep_turns(self: Watches, last_zxid: int) -> None:
-        turns = self._connection_watches.pop(EventType.LOCK_GRANTED)
+    def keep_grant_watches(self: Watches, last_zxid: int) -> None:
+        grant_watches = self._connection_watches.pop(EventType.LOCK_GRANTED)
         on_disconnected(self, last_zxid)
-        self._connection_watches[EventType.LOCK_GRANTED] = turns
+        self._connection_watches[EventType.LOCK_GRANTED] = grant_watches
 
-    patch.setattr(Watches, "on_disconnected", keep_turns)
+    patch.setattr(Watches, "on_disconnected", keep_grant_watches)

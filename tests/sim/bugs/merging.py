@@ -11,7 +11,7 @@ from coord.core.features.crdt.backend import CrdtBackend
 from coord.core.features.crdt.deltas import DeltaStore
 from coord.core.features.crdt.exchange import Exchange, _Peer
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaChanges, DeltaId, MergedAdditions
-from coord.core.state.subtrees.crdt.entries import IsMerged, Sum, Text, Texts, Value
+from coord.core.state.subtrees.crdt.entries import IsMerged, RegisterTexts, Sum, Text, Value
 from coord.core.state.subtrees.merging import Merging
 from coord.core.state.subtrees.policies import Policies
 from tests.sim import scenarios
@@ -141,7 +141,7 @@ def snapshot_lacks_the_numbers_of_deltas(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.MERGES, "a register keeps texts that no writer has seen")
 def register_drops_texts_that_the_writer_has_not_seen(patch: pytest.MonkeyPatch) -> None:
     """A write replaces everything that its server knows, not only what its client has seen."""
-    patch.setattr(backend, "_replaced_texts", lambda path, value, encoded: Texts.of(value).seen())
+    patch.setattr(backend, "_replaced_texts", lambda path, value, encoded: RegisterTexts.of(value).seen())
 
 
 @bug(scenarios.MINORITY_REPLACES_TEXTS, "a register drops replaced texts", is_slow=True)
@@ -150,7 +150,7 @@ def replaced_text_returns(patch: pytest.MonkeyPatch) -> None:
     merge = Text.merge
 
     def forgetful(self: Text, value: Value, is_merged: IsMerged) -> Value:
-        register = Texts.of(merge(self, value, is_merged))
+        register = RegisterTexts.of(merge(self, value, is_merged))
         register.replaced.clear()
         return register.value()
 

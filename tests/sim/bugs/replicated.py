@@ -11,12 +11,12 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.changes import TransactionReader
 from coord_client._session.request import Request
 from coord_client.recipes.replicated import _batch, _draft, _mapping
-from coord_client.recipes.replicated._backlog import Backlog
-from coord_client.recipes.replicated._batch import Batch, Update
+from coord_client.recipes.replicated._backlog import UpdateBacklog
+from coord_client.recipes.replicated._batch import Update, UpdateBatch
 from coord_client.recipes.replicated._committer import Committer
-from coord_client.recipes.replicated._draft import Attempt, View
+from coord_client.recipes.replicated._draft import Attempt, RecordView
 from coord_client.recipes.replicated._moment import Moment
-from coord_client.recipes.replicated._replica import Replica
+from coord_client.recipes.replicated._replica import MappingReplica
 from coord_protocol.errors import NodeExists
 from coord_protocol.extensions import ANY_ZXID, ChangeRecord
 from tests.sim import scenarios
@@ -36,14 +36,14 @@ def absent_keys_are_not_checked(patch: pytest.MonkeyPatch) -> None:
         return checks(path, pzxid, {key: mzxid for key, mzxid in mzxids.items() if mzxid})
 
     patch.setattr(_batch, "build_checks", only_present)
-    on_refusal = Backlog.on_refusal
+    on_refusal = UpdateBacklog.on_refusal
 
-    def try_again(self: Backlog, batch: Batch, suspects: list[Update], error: Exception) -> None:
+    def try_again(self: UpdateBacklog, batch: UpdateBatch, suspects: list[Update], error: Exception) -> None:
         """Hide the refusals of creates, so that the simulator's check must find the bug."""
         if not isinstance(error, NodeExists):
             on_refusal(self, batch, suspects, error)
 
-    patch.setattr(Backlog, "on_refusal", try_again)
+    patch.setattr(UpdateBacklog, "on_refusal", try_again)
 
 
 @bug(scenarios.CONTENDED_REPLICAS, rules.SERIAL, is_slow=True)
@@ -57,18 +57,18 @@ def listing_is_not_checked(patch: pytest.MonkeyPatch) -> None:
 def updates_of_a_commit_do_not_see_each_other(patch: pytest.MonkeyPatch) -> None:
     """Each function of a shared commit reads the state before that commit."""
     attempt_in = Update.attempt_in
-    patch.setattr(Update, "attempt_in", lambda self, view: attempt_in(self, View(view.moment)))
+    patch.setattr(Update, "attempt_in", lambda self, view: attempt_in(self, RecordView(view.moment)))
 
 
 @bug(scenarios.REPLICAS, rules.CURRENT, is_slow=True)
 def function_without_writes_is_not_validated(patch: pytest.MonkeyPatch) -> None:
     """A function that only reads or raises gives a result from an outdated replica."""
 
-    def finish_at_once(self: Backlog, batch: Batch, _: Moment) -> None:
+    def finish_at_once(self: UpdateBacklog, batch: UpdateBatch, _: Moment) -> None:
         for update in batch.readers:
             self._finish(update)
 
-    patch.setattr(Backlog, "finish_readers", finish_at_once)
+    patch.setattr(UpdateBacklog, "finish_readers", finish_at_once)
 
 
 @bug(scenarios.REPLICAS, rules.ONCE, is_slow=True)
@@ -76,7 +76,7 @@ def batch_is_committed_again_after_a_reconnect(patch: pytest.MonkeyPatch) -> Non
     """A commit whose reply was lost counts as a conflict, and its updates take effect twice."""
     commit = Committer._commit
 
-    async def commit_again(self: Committer, batch: Batch) -> None:
+    async def commit_again(self: Committer, batch: UpdateBatch) -> None:
         connections, finish = self._session.connections, self._backlog._finish
 
         def finish_unless_reconnected(update: Update) -> None:
@@ -94,17 +94,17 @@ def batch_is_committed_again_after_a_reconnect(patch: pytest.MonkeyPatch) -> Non
 def conflict_counts_as_success(patch: pytest.MonkeyPatch) -> None:
     """An update that has lost a conflict returns its result."""
 
-    def finish_writers(self: Backlog, batch: Batch, _: Moment) -> None:
+    def finish_writers(self: UpdateBacklog, batch: UpdateBatch, _: Moment) -> None:
         for update in batch.writers:
             self._finish(update)
 
-    patch.setattr(Backlog, "on_conflict", finish_writers)
+    patch.setattr(UpdateBacklog, "on_conflict", finish_writers)
 
 
 @bug(scenarios.REPLICAS, rules.FAILED, is_slow=True)
 def unknown_outcome_is_reported_as_definite(patch: pytest.MonkeyPatch) -> None:
     """An update that times out during its commit claims to have had no effect."""
-    patch.setattr(Batch, "set_sent", lambda self, is_sent: None)
+    patch.setattr(UpdateBatch, "set_sent", lambda self, is_sent: None)
 
 
 @bug(scenarios.REPLICAS, rules.FAILED, is_slow=True)
@@ -130,13 +130,13 @@ def job_of_a_raising_function_is_kept(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CONTENDED_REPLICAS, rules.WHOLE, is_slow=True)
 def job_is_lost_in_a_shared_commit(patch: pytest.MonkeyPatch) -> None:
     """An update that shares a commit writes its records, and puts no job."""
-    add_writer = Batch.add_writer
+    add_writer = UpdateBatch.add_writer
 
-    def without_jobs(self: Batch, update: Update, attempt: Attempt) -> None:
+    def without_jobs(self: UpdateBatch, update: Update, attempt: Attempt) -> None:
         loses_jobs = self.writers and any(attempt.writes.values())
         add_writer(self, update, replace(attempt, jobs=[]) if loses_jobs else attempt)
 
-    patch.setattr(Batch, "add_writer", without_jobs)
+    patch.setattr(UpdateBatch, "add_writer", without_jobs)
 
 
 @bug(scenarios.REPLICAS, rules.FENCED, is_slow=True)
@@ -148,7 +148,7 @@ def update_ignores_its_fence(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS, OWN_REFUSAL, is_slow=True)
 def refusal_fails_the_whole_batch(patch: pytest.MonkeyPatch) -> None:
     """An outdated fence fails the other updates of its commit."""
-    patch.setattr(Backlog, "on_refusal", lambda self, batch, _, error: self.fail(batch.writers, error))
+    patch.setattr(UpdateBacklog, "on_refusal", lambda self, batch, _, error: self.fail(batch.writers, error))
 
 
 # -- replicas
@@ -167,27 +167,27 @@ def replica_applies_a_part_of_a_transaction(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS, rules.ONE_MOMENT, is_slow=True)
 def load_does_not_replay_the_changes(patch: pytest.MonkeyPatch) -> None:
     """A replica that was loaded during updates has records of different moments."""
-    follow = Replica._follow
+    follow = MappingReplica._follow
 
     async def skip_during_load(
-        self: Replica, reader: TransactionReader, apply: Any, *more: Any, **options: Any
+        self: MappingReplica, reader: TransactionReader, apply: Any, *more: Any, **options: Any
     ) -> None:
         await follow(self, reader, apply if reader is self._reader else lambda _: None, *more, **options)
 
-    patch.setattr(Replica, "_follow", skip_during_load)
+    patch.setattr(MappingReplica, "_follow", skip_during_load)
 
 
 @bug(scenarios.REPLICAS_IN_SHORT_HISTORY, rules.FORWARD, is_slow=True)
 def replica_is_empty_during_a_reload(patch: pytest.MonkeyPatch) -> None:
     """After a gap in the history, a replica shows no records until it has loaded them again."""
-    load = Replica._load
+    load = MappingReplica._load
 
-    async def forget_first(self: Replica, *, needs_full_history: bool) -> None:
+    async def forget_first(self: MappingReplica, *, needs_full_history: bool) -> None:
         old, self.moment = self.moment, Moment(self._server_path)
         self._on_changed(set(old.records))
         await load(self, needs_full_history=needs_full_history)
 
-    patch.setattr(Replica, "_load", forget_first)
+    patch.setattr(MappingReplica, "_load", forget_first)
 
 
 @bug(scenarios.REPLICAS_IN_SHORT_HISTORY, ALL_KEYS_NAMED, is_slow=True)
@@ -200,12 +200,12 @@ def reload_does_not_report_deleted_keys(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS_IN_SMALL_PAGES, rules.OWN, is_slow=True)
 def update_returns_before_the_replica_has_it(patch: pytest.MonkeyPatch) -> None:
     """An update returns after one page of the history, which may end before its commit."""
-    catch_up = Replica.catch_up
+    catch_up = MappingReplica.catch_up
 
-    async def read_one_page(self: Replica, zxid: int = 0, read: Request | None = None) -> None:
+    async def read_one_page(self: MappingReplica, zxid: int = 0, read: Request | None = None) -> None:
         await catch_up(self, 0, read)
 
-    patch.setattr(Replica, "catch_up", read_one_page)
+    patch.setattr(MappingReplica, "catch_up", read_one_page)
 
 
 @bug(scenarios.REPLICAS, rules.SYNCED, is_slow=True)
@@ -221,9 +221,11 @@ def sync_of_a_replica_does_not_wait(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS, "a replica reaches the newest state", is_slow=True)
 def idle_replica_is_not_woken(patch: pytest.MonkeyPatch) -> None:
     """A replica gets the updates of other clients only with its own updates."""
-    construct = Replica.__init__
+    construct = MappingReplica.__init__
 
-    def without_wake_up(self: Replica, client: BaseClient, path: str, on_changed: Any, _: object, keys: Any) -> None:
+    def without_wake_up(
+        self: MappingReplica, client: BaseClient, path: str, on_changed: Any, _: object, keys: Any
+    ) -> None:
         construct(self, client, path, on_changed, lambda: None, keys)
 
-    patch.setattr(Replica, "__init__", without_wake_up)
+    patch.setattr(MappingReplica, "__init__", without_wake_up)

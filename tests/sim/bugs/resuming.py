@@ -13,7 +13,7 @@ from coord.core.features.archive import archive
 from coord.core.frontend.handlers import changes
 from coord.core.replica.cluster_time import ClusterTime, LeaderTime
 from coord.core.state.history.change_history import ChangeHistory
-from coord.core.state.history.changes import Position, RecordedChange, Segment
+from coord.core.state.history.changes import HistorySegment, Position, RecordedChange
 from coord.core.state.history.recorder import Recorder
 from coord.core.state.znodes.transaction import Transaction
 from coord.core.state.znodes.znode import Znode
@@ -51,7 +51,7 @@ def refused_multi_is_in_the_history(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CHANGES, "a watch repeats no event", is_slow=True)
 def history_is_read_from_the_position_itself(patch: pytest.MonkeyPatch) -> None:
     """A watch that resumes gets its last transaction again."""
-    patch.setattr(Segment, "index_of", lambda self, position: bisect_left(self.zxids, position.zxid))
+    patch.setattr(HistorySegment, "index_of", lambda self, position: bisect_left(self.zxids, position.zxid))
 
 
 @bug(scenarios.CHANGES_IN_SHORT_HISTORY, "a watch misses no event", is_slow=True)
@@ -78,7 +78,7 @@ def file_lacks_its_last_change(patch: pytest.MonkeyPatch) -> None:
     """A segment is stored without its last change."""
     encode = archive.encode_segment  # type: ignore[attr-defined]
 
-    def encode_less(segment: Segment) -> Any:
+    def encode_less(segment: HistorySegment) -> Any:
         return encode(replace(segment, zxids=segment.zxids[:-1], paths=segment.paths[:-1]))
 
     patch.setattr(archive, "encode_segment", encode_less)

@@ -96,7 +96,7 @@ def keep_alive_renews_nothing(patch: pytest.MonkeyPatch) -> None:
 
 
 @bug(scenarios.UNDISTURBED, "an undisturbed cluster keeps its clients")
-def signs_of_life_are_forgotten(patch: pytest.MonkeyPatch) -> None:
+def heartbeats_are_forgotten(patch: pytest.MonkeyPatch) -> None:
     """Requests do not extend the session, so those of busy clients expire."""
     patch.setattr(KeepAlives, "propose", lambda self: self.touched.clear())
 

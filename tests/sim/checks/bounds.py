@@ -144,11 +144,11 @@ def check_disk(server: Server, config: ReplicaConfig, entry_bytes: int) -> None:
         for record in _log_records(server.image):
             if record.kind == RecordKind.VALUE and not record.data.startswith(COMMITTED):
                 values[record.data[:1]] += len(record.data)
-        most = f", most in values whose keys begin with {values.most_common(1)[0][0]!r}"
+        largest_group = f", most in values whose keys begin with {values.most_common(1)[0][0]!r}"
         raise Violation(
             DISK,
             f"the log of member {server.member} has {other_bytes} bytes beside its entries"
-            + (most if values.total() > other_bytes / 2 else ""),
+            + (largest_group if values.total() > other_bytes / 2 else ""),
         )
 
 

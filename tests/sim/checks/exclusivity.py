@@ -6,7 +6,7 @@ claim never becomes valid again. Two claims therefore overlap only if one begins
 enough to check when a claim begins.
 
 When the servers end a session or lease, two more conditions are checked: the holder must no longer believe in it, and a
-client that treats every reply as a sign of life must have had time to notice.
+client that treats every reply as proof of a live session must have had time to notice.
 """
 
 from collections.abc import Callable, Container

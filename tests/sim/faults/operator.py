@@ -146,7 +146,7 @@ class Operator:
         cluster = self._cluster
         present, new = cluster.configuration.voters, [one.member for one in joining if not one.is_learner]
         gone = {*leaving, *[one.member for one in joining if one.is_learner]}
-        cluster.wanted_voters = tuple([MemberId(voter) for voter in {*present, *new} if voter not in gone])
+        cluster.target_voters = tuple([MemberId(voter) for voter in {*present, *new} if voter not in gone])
         request = ChangeMembersRequest(list(joining), list(leaving), -1, False)  # forced: see `mark_unmerged`
         while True:
             await client.connected()
@@ -164,7 +164,7 @@ class Operator:
         requested_at = client.session.last_zxid
         while cluster.invariants.frontier < requested_at or cluster.members.target is not None:
             await trio.sleep(POLL_INTERVAL)
-        cluster.wanted_voters = ()
+        cluster.target_voters = ()
         members = cluster.configuration.members
         is_done = all(one.member in members for one in joining) and not any(one in members for one in leaving)
         failure = "" if is_done else cluster.members.failure

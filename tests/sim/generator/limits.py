@@ -103,12 +103,14 @@ def draw_limits(rng: Random, scale: int) -> dict[str, int]:
 
 def draw_recipe_limits(rng: Random) -> dict[str, int]:
     """Draw the limits of the recipes. Each limit is small in half of the runs."""
-    return {limit: least * rng.choice((1, 1, 2, 4)) for limit, least in OF_RECIPES.items() if rng.random() < 0.5}
+    return {
+        limit: min_value * rng.choice((1, 1, 2, 4)) for limit, min_value in OF_RECIPES.items() if rng.random() < 0.5
+    }
 
 
 def draw_session_limits(rng: Random) -> dict[str, int]:
     """Draw the limits of the client's numbered writes. Each limit is small in a third of the runs."""
-    return {limit: least * rng.choice((1, 4)) for limit, least in OF_SESSION.items() if rng.random() < 1 / 3}
+    return {limit: min_value * rng.choice((1, 4)) for limit, min_value in OF_SESSION.items() if rng.random() < 1 / 3}
 
 
 def value_of(limits: Limits, limit: str) -> int:

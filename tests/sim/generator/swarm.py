@@ -305,8 +305,8 @@ def with_limits(profile: Profile, limits: Limits) -> Profile:
 
 def with_bulk(profile: Profile) -> Profile:
     """Add two clients that write long values. Segments and snapshot pieces get room for such values."""
-    room = 2 * (value_of(profile.limits, REQUEST_BYTES) + 1)
-    segment_bytes = max(profile.hardware.segment_bytes, min(room, MAX_SEGMENT_BYTES))
+    min_bytes = 2 * (value_of(profile.limits, REQUEST_BYTES) + 1)
+    segment_bytes = max(profile.hardware.segment_bytes, min(min_bytes, MAX_SEGMENT_BYTES))
     return replace(
         profile,
         workloads=(*profile.workloads, "bulk", "bulk"),

@@ -219,9 +219,9 @@ async def partitioner(program: Program) -> None:
             await worker.run(own)
 
     def difference(znodes: Znodes) -> object:
-        least, larger = divmod(PARTITIONS, max(len(children_of(znodes, "/data/group/workers")), 1))
+        min_share, larger = divmod(PARTITIONS, max(len(children_of(znodes, "/data/group/workers")), 1))
         held = [children_of(znodes, f"/data/group/owners/{number}") for number in range(PARTITIONS)]
-        is_settled = least <= len(owned) <= least + bool(larger) and all(len(owners) == 1 for owners in held)
+        is_settled = min_share <= len(owned) <= min_share + bool(larger) and all(len(owners) == 1 for owners in held)
         return not is_settled and f"{program.name} owns {sorted(each.id for each in owned)}; the locks have {held}"
 
     worker = program.client.partitions("/data/group", range(PARTITIONS), grace_period=0)

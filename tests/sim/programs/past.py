@@ -118,9 +118,13 @@ class PastReader:
             (path, one.data, one.stat.czxid, one.stat.mzxid, one.stat.version, one.stat.ephemeral_owner)
             for path, one in found.items()
         }
-        wanted = {(path, one.data, one.czxid, one.mzxid, one.version, one.owner) for path, one in expected.items()}
-        if actual != wanted:
-            raise Violation("the past is as it was", f"{root} at {zxid} differs in {sorted(actual ^ wanted, key=str)}")
+        expected_rows = {
+            (path, one.data, one.czxid, one.mzxid, one.version, one.owner) for path, one in expected.items()
+        }
+        if actual != expected_rows:
+            raise Violation(
+                "the past is as it was", f"{root} at {zxid} differs in {sorted(actual ^ expected_rows, key=str)}"
+            )
         self._world.cluster.trace.mark("past read")
         return None
 
@@ -133,11 +137,11 @@ class PastReader:
         actual = [(one.zxid, one.type, one.path) for one in history.items if one.path not in closed]
         if history.gap is not None:  # the history may begin within a transaction
             actual = [one for one in actual if one[0] > zxid]
-        wanted = [
+        expected_rows = [
             (one.zxid, one.type, one.path)
             for one in self._changes_below(root)
             if zxid < one.zxid <= history.zxid and one.path not in closed
         ]
-        if actual != wanted:
-            raise Violation("the past is as it was", f"{root} since {zxid} has {actual}, and not {wanted}")
+        if actual != expected_rows:
+            raise Violation("the past is as it was", f"{root} since {zxid} has {actual}, and not {expected_rows}")
         return history.gap

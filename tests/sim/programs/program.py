@@ -87,7 +87,7 @@ class Program:
             timeline.after(1.5 * self.client.session.timeout, host.resume)
 
     def isolate_now_and_then(self, is_committed: Callable[[], bool] | None = None) -> None:
-        """Now and then, cut the client off for longer than its session lasts.
+        """Now and then, partition the client for longer than its session lasts.
 
         The cut begins when `is_committed` becomes true, so that the reply to that write is lost. Without that function,
         it begins during the next requests.

@@ -230,7 +230,7 @@ async def _opened(program: Program, client: Client) -> AsyncIterator[_User]:
 
 async def _crash(program: Program) -> None:
     """Run a further process on the program's machine. The process crashes during one of its first updates: it sends
-    nothing any more, so it does not withdraw its request for a turn."""
+    nothing any more."""
     world, machine = program.world, program.host
     process = Host(machine.number, machine.environment, machine.scheduler, machine.resolve)
     updates, is_due = world.rng.randint(0, 5), trio.Event()

@@ -33,14 +33,14 @@ async def bulk(client: CheckedSession, world: WorkloadWorld) -> None:
         await ensure_policy(client, world, root, Policy(is_chain=True))
     path = _name(f"{root}/bulk-{client.number}", world)
     await ensure(client, world, path)
-    longest = world.request_bytes - REQUEST_HEADER.size - len(SetDataRequest(path, b"", -1).encode())
+    max_data_bytes = world.request_bytes - REQUEST_HEADER.size - len(SetDataRequest(path, b"", -1).encode())
     written = 0
     while not world.is_stopping and written < BULK_BYTES:
         await trio.sleep(2 * world.think_time())
         await client.connected()
         calls = []
         for _ in range(rng.choice((1, 1, 2, 4))):
-            length = rng.choice((longest, longest, rng.randint(0, longest), 0))
+            length = rng.choice((max_data_bytes, max_data_bytes, rng.randint(0, max_data_bytes), 0))
             data = f"{client.number}.{written}".encode().ljust(length, b"x")
             written += len(data)
             calls.append(set_data(client, path, data))

@@ -45,7 +45,8 @@ async def register(client: CheckedSession, world: WorkloadWorld) -> None:
         policy = Policy(is_chain=True) if world.has_chain else Policy(SubtreeConsistency.LINEARIZABLE)
         await ensure_policy(client, world, root, policy)
     user = RegisterUser(client, world)
-    # At a member that was cut off, a client waits for its first write, and would not notice that reads are answered.
+    # At a member that was partitioned, a client waits for its first write, and would not notice that reads are
+    # answered.
     only_reads = world.has_chain and client.number % 2 == 0
     while not world.is_stopping:
         await trio.sleep(world.think_time())

@@ -14,7 +14,7 @@ from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.watches import Watch
 from coord_client.recipes._common.contender import LOSS_MARK_REFUSALS, loss_mark
 from coord_client.recipes._common.recovery import delete_eventually
-from coord_client.recipes.queue._retries import ConsumerHealth, Verdict
+from coord_client.recipes.queue._retries import ConsumerHealth, SettleDecision
 from coord_protocol.errors import NoAuth, NodeExists, NoNode, NotEmpty, SessionExpired
 from coord_protocol.paths import join, parent_of, split
 from coord_protocol.queues import (
@@ -47,7 +47,7 @@ class ItemClaim(NamedTuple):
     """Watch of the claim's znode."""
 
 
-def build_settlement(claim_path: str, verdict: Verdict) -> Extension:
+def build_settlement(claim_path: str, verdict: SettleDecision) -> Extension:
     """Return the operation that ends the claim at `claim_path`. See `SettleRequest`."""
     # The text of an exception can have lone surrogates, which UTF-8 cannot encode.
     error = verdict.error[:MAX_TEXT_LENGTH].encode(errors="replace").decode()
@@ -70,13 +70,13 @@ class Claims:
     async def require_coord(self) -> None:
         await self._client.session.require_extensions(f"{self.directory}: a queue needs coord's servers")
 
-    async def settle(self, claim_path: str, verdict: Verdict) -> None:
+    async def settle(self, claim_path: str, verdict: SettleDecision) -> None:
         """End the claim at `claim_path`. Raises `NoNode` if the claim has already ended."""
         if verdict.is_attempt:
             operations = [build_settlement(claim_path, verdict)]
         else:
             # The item was claimed only to be moved, so take back the attempt that the claim has counted.
-            undo_claim = build_settlement(claim_path, Verdict(Settlement.UNDO))
+            undo_claim = build_settlement(claim_path, SettleDecision(Settlement.UNDO))
             move_item = build_settlement(parent_of(claim_path), verdict)
             operations = [undo_claim, move_item]
 
@@ -106,7 +106,7 @@ class Claims:
         """Settle items in one transaction, retrying without each item that is refused. Return the settled names."""
         remaining = names.copy()
         while remaining:
-            operations = [build_settlement(join(self.directory, name), Verdict(how)) for name in remaining]
+            operations = [build_settlement(join(self.directory, name), SettleDecision(how)) for name in remaining]
             try:
                 await commit(self._client.session, self._client.default_acl, operations)
             except (NoNode, NotEmpty, NodeExists) as error:
@@ -231,7 +231,7 @@ class Claims:
 
         response = _decode_response(request)
         if response.path:
-            await self.settle(session.chroot.to_client(response.path), Verdict(Settlement.UNDO))
+            await self.settle(session.chroot.to_client(response.path), SettleDecision(Settlement.UNDO))
 
 
 async def _wait_for_item(watch: Watch | None, deadline: float) -> bool:

@@ -7,7 +7,7 @@ from typing import Final, Generic, TypeVar
 
 from coord_client._checks import Check, Fence
 from coord_client._grants.grant import Grant, min_margin
-from coord_client._grants.life_cycle import Phase
+from coord_client._grants.life_cycle import GrantPhase
 from coord_client._grants.registry import SESSION_EXPIRED
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Op, build_fence_checks, commit
@@ -16,7 +16,7 @@ from coord_client._session.watches import WatchEvent
 from coord_client.recipes._codec import Codec
 from coord_client.recipes.queue._claims import ItemClaim, build_settlement
 from coord_client.recipes.queue._producer import to_milliseconds
-from coord_client.recipes.queue._retries import Verdict
+from coord_client.recipes.queue._retries import SettleDecision
 from coord_protocol.errors import CoordError, LockLost, NoNode, SessionExpired
 from coord_protocol.paths import parent_of, split
 from coord_protocol.queues import Settlement
@@ -163,11 +163,11 @@ class Item(Grant, Generic[V]):
         """
         self._client.session.require_own_loop()
         delay_ms = self._delay_ms if delay is None else to_milliseconds(self.path, "delay", delay)
-        if self._phase is Phase.RELEASED:
+        if self._phase is GrantPhase.RELEASED:
             return
 
         if self._state is not ItemState.SETTLED:
-            self._state = ItemState.HANDED_OVER if self._phase is Phase.STOPPING else ItemState.GIVEN_BACK
+            self._state = ItemState.HANDED_OVER if self._phase is GrantPhase.STOPPING else ItemState.GIVEN_BACK
             self._delay_ms = delay_ms
         self._mark_released()
 
@@ -189,7 +189,7 @@ class Item(Grant, Generic[V]):
         self._state = ItemState.SETTLING
         try:
             # The settlement comes first, so that it frees space for the other operations if the quota is full.
-            end_claim = build_settlement(self._claim.path, Verdict(how))
+            end_claim = build_settlement(self._claim.path, SettleDecision(how))
             await commit(self._client.session, self._client.default_acl, operations, first=[end_claim])
         except CoordError as error:
             if error.definite and self._state is ItemState.SETTLING:  # the transaction has had no effect

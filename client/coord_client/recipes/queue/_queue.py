@@ -28,7 +28,7 @@ from coord_client.recipes._common.recovery import delete_eventually
 from coord_client.recipes.queue._claims import Claims, ItemClaim
 from coord_client.recipes.queue._item import Item, ItemState
 from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer, to_milliseconds
-from coord_client.recipes.queue._retries import RetryPolicy, Verdict
+from coord_client.recipes.queue._retries import RetryPolicy, SettleDecision
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import ApiError, LockLost, NoAuth, NoNode, WaitTimeout
 from coord_protocol.paths import join, parent_of, split, validate_path
@@ -315,10 +315,10 @@ class Queue(Generic[V]):
                 verdict = self._choose_verdict(item, failure)
                 await self._give_back(claim, verdict._replace(is_lost=is_lost))
 
-    def _choose_verdict(self, item: Item[V], failure: Exception | None) -> Verdict:
+    def _choose_verdict(self, item: Item[V], failure: Exception | None) -> SettleDecision:
         """Decide what happens to an item that was not consumed. `failure` is the error that its block raised."""
         if item._state in (ItemState.TAKEN, ItemState.HANDED_OVER):
-            return Verdict(Settlement.UNDO, item._delay_ms or 0)
+            return SettleDecision(Settlement.UNDO, item._delay_ms or 0)
         if item._state is ItemState.GIVEN_BACK or failure is not None:
             return self._record_failure(item._claim, failure, item._delay_ms)
         # The block was cancelled or lost its item, which says nothing about this consumer's health.
@@ -367,7 +367,7 @@ class Queue(Generic[V]):
 
                 if not session.grants.admits_job(current_blocks()):  # in a graceful shutdown, act as if no item came
                     claim.watch.cancel()
-                    await self._give_back(claim, Verdict(Settlement.UNDO))
+                    await self._give_back(claim, SettleDecision(Settlement.UNDO))
                     with session.states.until_closed():
                         await anyio.sleep_until(deadline)
                     break
@@ -376,7 +376,7 @@ class Queue(Generic[V]):
                 earlier_attempts = claim.attempt - 1
                 if self._policy.is_exhausted_by(earlier_attempts):
                     claim.watch.cancel()
-                    await self._give_back(claim, Verdict(Settlement.TO_DEAD, is_attempt=False))
+                    await self._give_back(claim, SettleDecision(Settlement.TO_DEAD, is_attempt=False))
                     continue
 
                 is_readable = claim.data is not None
@@ -398,10 +398,10 @@ class Queue(Generic[V]):
             await retry_forever(partial(self._client.session.wait_for_local_caches, parent_of(claim.path)))
         except BaseException:
             claim.watch.cancel()
-            await self._give_back(claim, Verdict(Settlement.UNDO))
+            await self._give_back(claim, SettleDecision(Settlement.UNDO))
             raise
 
-    def _record_failure(self, claim: ItemClaim, error: Exception | None, delay_ms: int | None = None) -> Verdict:
+    def _record_failure(self, claim: ItemClaim, error: Exception | None, delay_ms: int | None = None) -> SettleDecision:
         """Count a failed attempt against this consumer's health, and return the verdict for the item."""
         self._claims.health.on_failure(parent_of(claim.path), anyio.current_time())
 
@@ -410,11 +410,11 @@ class Queue(Generic[V]):
             error_text = "".join(format_exception_only(error)).strip()
         return self._policy.choose_verdict(claim.attempt, error_text, delay_ms)
 
-    async def _give_back(self, claim: ItemClaim, verdict: Verdict) -> None:
+    async def _give_back(self, claim: ItemClaim, verdict: SettleDecision) -> None:
         """End the claim of an item that was not consumed, even if the caller is cancelled."""
         await delete_eventually(self._client, partial(self._apply_verdict, claim, verdict))
 
-    async def _apply_verdict(self, claim: ItemClaim, verdict: Verdict) -> None:
+    async def _apply_verdict(self, claim: ItemClaim, verdict: SettleDecision) -> None:
         """Settle a claim. An item that cannot move to the dead letters stays in the queue, delayed by a minute."""
         if verdict.how is not Settlement.TO_DEAD:
             await self._claims.settle(claim.path, verdict)
@@ -427,7 +427,7 @@ class Queue(Generic[V]):
         except (*TEMPORARY, NoNode):
             raise
         except ApiError as error:
-            await self._claims.settle(claim.path, Verdict(Settlement.RETRY, MAX_RETRY_DELAY_MS, verdict.error))
+            await self._claims.settle(claim.path, SettleDecision(Settlement.RETRY, MAX_RETRY_DELAY_MS, verdict.error))
             message = "%s: cannot move the item to %s: %s; it is kept, so delete it or remove the cause"
             log.error(message, item_path, dead_directory, error)
         else:
@@ -435,7 +435,7 @@ class Queue(Generic[V]):
             log.warning("%s: moved to %s after %d attempts", item_path, join(dead_directory, name), self.max_attempts)
 
 
-def _describe_last_attempt(claim: ItemClaim, verdict: Verdict) -> str:
+def _describe_last_attempt(claim: ItemClaim, verdict: SettleDecision) -> str:
     """Return the error to store with a dead letter."""
     if verdict.error:
         return verdict.error

@@ -12,7 +12,7 @@ UNRESERVED_ATTEMPTS: Final = 3
 attempts. A good item seldom needs more, so it is not delayed when bad items make its consumers look broken."""
 
 
-class Verdict(NamedTuple):
+class SettleDecision(NamedTuple):
     """What happens to an item when its claim ends. See `SettleRequest`."""
 
     how: Settlement
@@ -35,7 +35,7 @@ class RetryPolicy(NamedTuple):
     def is_exhausted_by(self, attempts: int) -> bool:
         return self.max_attempts is not None and attempts >= self.max_attempts
 
-    def choose_verdict(self, attempt: int, error: str, delay_ms: int | None = None) -> Verdict:
+    def choose_verdict(self, attempt: int, error: str, delay_ms: int | None = None) -> SettleDecision:
         """Decide what happens to an item after an unsuccessful attempt.
 
         `error` is "" if the attempt raised nothing. `delay_ms` is the delay that the job asked for, if any.
@@ -44,15 +44,15 @@ class RetryPolicy(NamedTuple):
         [(<Settlement.RETRY: 1>, 0), (<Settlement.RESERVE: 5>, 1000), (<Settlement.TO_DEAD: 3>, 0)]
         """
         if self.is_exhausted_by(attempt):
-            return Verdict(Settlement.TO_DEAD, error=error)
+            return SettleDecision(Settlement.TO_DEAD, error=error)
         if delay_ms is None:
             delay_ms = retry_delay_ms(self.first_delay_ms, attempt)
 
         next_attempt = attempt + 1
         is_in_first_half = self.max_attempts is None or 2 * next_attempt <= self.max_attempts
         if next_attempt <= UNRESERVED_ATTEMPTS and is_in_first_half:
-            return Verdict(Settlement.RETRY, delay_ms, error)
-        return Verdict(Settlement.RESERVE, delay_ms, error)
+            return SettleDecision(Settlement.RETRY, delay_ms, error)
+        return SettleDecision(Settlement.RESERVE, delay_ms, error)
 
 
 class ConsumerHealth:

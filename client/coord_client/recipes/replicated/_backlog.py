@@ -17,8 +17,8 @@ from random import Random
 from typing import Final
 
 from coord_client._grants.blocks import build_write_refusal, find_ended_grant
-from coord_client.recipes.replicated._batch import Batch, Update
-from coord_client.recipes.replicated._draft import Attempt, View
+from coord_client.recipes.replicated._batch import Update, UpdateBatch
+from coord_client.recipes.replicated._draft import Attempt, RecordView
 from coord_client.recipes.replicated._moment import Moment
 from coord_protocol.errors import CoordError
 
@@ -33,7 +33,7 @@ of 16 made their waits four times as long.
 """
 
 
-class Backlog:
+class UpdateBacklog:
     """The updates whose callers are waiting, in the order of their calls. `clock` returns the time in seconds."""
 
     def __init__(self, clock: Callable[[], float], rng: Random) -> None:
@@ -42,7 +42,7 @@ class Backlog:
         self.updates: dict[Update, None] = {}
         self._batch_began_at = 0.0
 
-    def fill(self, batch: Batch) -> float:
+    def fill(self, batch: UpdateBatch) -> float:
         """Add the next updates to a batch. Return the time at which the first paused update may run, or infinity."""
         now = self._clock()
         self._batch_began_at = now
@@ -60,7 +60,7 @@ class Backlog:
                 self._add_to_batch(update, batch)
         return next_due_at
 
-    def _add_to_batch(self, update: Update, batch: Batch) -> None:
+    def _add_to_batch(self, update: Update, batch: UpdateBatch) -> None:
         """Add an update as a reader or a writer. A writer fails instead if its caller has lost a grant."""
         attempt = update.attempt_in(batch.view)
         if not update.needs_commit(attempt):
@@ -70,19 +70,19 @@ class Backlog:
         else:
             batch.add_writer(update, attempt)
 
-    def on_committed(self, batch: Batch) -> None:
+    def on_committed(self, batch: UpdateBatch) -> None:
         """Finish the writers of a batch, once the replica shows their commit."""
         for update in batch.writers:
             self._finish(update)
 
-    def on_conflict(self, batch: Batch, moment: Moment) -> None:
+    def on_conflict(self, batch: UpdateBatch, moment: Moment) -> None:
         """Handle a commit that failed because of another client's change, which `moment` includes."""
         now = self._clock()
         commit_duration = now - self._batch_began_at
         # All updates get the same pause, so that they share their next commit too.
         paused_until = now + self._rng.uniform(0, MAX_PAUSE_FACTOR) * commit_duration
 
-        view = View(moment)
+        view = RecordView(moment)
         for update in batch.writers:
             if update.attempt is not None and not update.attempt.is_valid_in(view):
                 update.conflicts += 1
@@ -90,7 +90,7 @@ class Backlog:
                 if update.conflicts % 2 == 0:
                     update.paused_until = paused_until
 
-    def on_refusal(self, batch: Batch, suspects: list[Update], error: Exception) -> None:
+    def on_refusal(self, batch: UpdateBatch, suspects: list[Update], error: Exception) -> None:
         """Handle a commit that failed because of an operation that belongs to one of `suspects`.
 
         An update that was alone in the commit fails. Otherwise each suspect is retried in a commit of its own.
@@ -100,9 +100,9 @@ class Backlog:
         for update in suspects:
             update.is_suspect = True
 
-    def finish_readers(self, batch: Batch, moment: Moment) -> None:
+    def finish_readers(self, batch: UpdateBatch, moment: Moment) -> None:
         """Finish the readers of a batch. `moment` includes all writes that were committed before the batch."""
-        view = View(moment)
+        view = RecordView(moment)
         for update in batch.readers:
             if update not in self.updates:
                 continue  # its caller has stopped waiting

@@ -18,7 +18,7 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, build_parent_operations
 from coord_client._operations.transaction import Create, Delete, Extension, Op, Set
 from coord_client._runtime.event_loop import Event
-from coord_client.recipes.replicated._draft import Attempt, View
+from coord_client.recipes.replicated._draft import Attempt, RecordView
 from coord_client.recipes.replicated._keys import escape
 from coord_client.recipes.replicated._moment import Moment
 from coord_protocol.errors import ApiError
@@ -36,7 +36,7 @@ _OPERATION_BYTES: Final = 200  # an operation with a typical path, or a job with
 class Update:
     """One call to `Replicated.update`."""
 
-    run: Callable[[View], Attempt]
+    run: Callable[[RecordView], Attempt]
     fence: tuple[Check, ...]
 
     blocks: tuple[Grant, ...]
@@ -60,7 +60,7 @@ class Update:
     is_sent: bool = False
     """Whether a commit with this update is in progress, or has succeeded."""
 
-    def attempt_in(self, view: View) -> Attempt:
+    def attempt_in(self, view: RecordView) -> Attempt:
         """Return an attempt that is valid in `view`. The function runs again only if the latest attempt is outdated."""
         if self.attempt is None or not self.attempt.is_valid_in(view):
             self.attempt = self.run(view)
@@ -86,13 +86,13 @@ class _Zxids(NamedTuple):
     mzxids: dict[str, int]
 
 
-class Batch:
+class UpdateBatch:
     """The updates of one round trip. `path` is the mapping's znode."""
 
     def __init__(self, client: BaseClient, path: str, moment: Moment) -> None:
         self._client = client
         self._path = path
-        self.view = View(moment)
+        self.view = RecordView(moment)
         self.writers: list[Update] = []
         """The updates that the commit applies."""
         self.readers: list[Update] = []

@@ -1,4 +1,4 @@
-"""The background task of a replica, which sends the commits that the `Backlog` chooses and applies new changes.
+"""The background task of a replica, which sends the commits that the `UpdateBacklog` chooses and applies new changes.
 
 Each commit is pipelined with a read of the changes, so a single round trip gives the replica its own writes or, after a
 conflict, the writes of the winner.
@@ -21,10 +21,10 @@ from coord_client._runtime.event_loop import current_clock, new_event
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._session.request import Request
-from coord_client.recipes.replicated._backlog import Backlog
-from coord_client.recipes.replicated._batch import Batch, Update
+from coord_client.recipes.replicated._backlog import UpdateBacklog
+from coord_client.recipes.replicated._batch import Update, UpdateBatch
 from coord_client.recipes.replicated._registration import Registration
-from coord_client.recipes.replicated._replica import Replica
+from coord_client.recipes.replicated._replica import MappingReplica
 from coord_protocol.errors import (
     ApiError,
     BadVersion,
@@ -55,8 +55,8 @@ class Committer:
         """Keys that have changed in the current step."""
         self.registered: dict[str, Registration] = {}
         """The open registrations of `Replicated.register`, by their keys."""
-        self.replica = Replica(client, path, self._on_changed, self._wake, self.registered)
-        self._backlog = Backlog(current_clock(), self._session.rng)
+        self.replica = MappingReplica(client, path, self._on_changed, self._wake, self.registered)
+        self._backlog = UpdateBacklog(current_clock(), self._session.rng)
         self._woken = new_event()
         self._step_ended = new_event()
         """Set at the end of the current step."""
@@ -138,7 +138,7 @@ class Committer:
         if not replica.is_loaded:
             await replica.catch_up()
 
-        batch = Batch(self._client, self._path, replica.moment)
+        batch = UpdateBatch(self._client, self._path, replica.moment)
         next_due_at = self._backlog.fill(batch)
         if batch.writers:
             await self._commit(batch)
@@ -152,7 +152,7 @@ class Committer:
             with anyio.CancelScope(deadline=next_due_at):
                 await self._woken.wait()
 
-    async def _commit(self, batch: Batch) -> None:
+    async def _commit(self, batch: UpdateBatch) -> None:
         """Commit a batch, and handle its outcome: a conflict, a refusal or success."""
         read = self.replica.next_read()
         try:
@@ -169,7 +169,7 @@ class Committer:
             return
         await self._on_committed(batch, zxid, read)
 
-    async def _on_committed(self, batch: Batch, zxid: int, read: Request) -> None:
+    async def _on_committed(self, batch: UpdateBatch, zxid: int, read: Request) -> None:
         """Bring the replica up to a successful commit, and then finish the batch's updates."""
         # A registration needs its latest data, in case it must create its record again.
         for key, data in batch.view.writes.items():
@@ -187,7 +187,7 @@ class Committer:
         self._backlog.on_committed(batch)
         self._backlog.finish_readers(batch, self.replica.moment)
 
-    async def _send(self, batch: Batch, read: Request) -> int:
+    async def _send(self, batch: UpdateBatch, read: Request) -> int:
         """Commit a batch, and return its zxid. After an error, `is_sent` says whether it may have taken effect."""
         fences = {key: registration.fence for key, registration in self.registered.items()}
         operations = batch.build_operations(fences)
@@ -206,7 +206,7 @@ class Committer:
             batch.set_sent(is_sent=is_indefinite and not isinstance(error, LockLost))
             raise
 
-    async def _on_conflict(self, batch: Batch, read: Request) -> None:
+    async def _on_conflict(self, batch: UpdateBatch, read: Request) -> None:
         """Read the changes that have caused a conflict, so that the batch's functions can run again."""
         await self.replica.catch_up(self._session.lineage.zxid, read)
         self._backlog.on_conflict(batch, self.replica.moment)

@@ -12,7 +12,7 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Extension, Op
 from coord_client._runtime.callbacks import CallbackArgument, call_application
 from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer
-from coord_client.recipes.replicated._moment import HIDDEN, Moment, Stored
+from coord_client.recipes.replicated._moment import HIDDEN, Moment, StoredRecord
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._unknown_fields import UnknownFields
 from coord_protocol.arguments import require_type, wrong_type
@@ -26,7 +26,7 @@ Writes = dict[str, bytes | None]
 """The new data of records, by key; None for a deletion."""
 
 
-class View:
+class RecordView:
     """The records at one moment, overlaid with writes that are not committed yet."""
 
     def __init__(self, moment: Moment) -> None:
@@ -40,11 +40,11 @@ class View:
         """A fingerprint of the set of keys. It includes the moment, because zxids may repeat after a reload."""
         return self.moment, self.moment.pzxid, self._added_or_deleted
 
-    def get(self, key: str) -> Stored | None:
+    def get(self, key: str) -> StoredRecord | None:
         if key not in self.writes:
             return self.moment.records.get(key)
         data = self.writes[key]
-        return None if data is None else Stored(data, mzxid=0)
+        return None if data is None else StoredRecord(data, mzxid=0)
 
     def list_keys(self) -> list[str]:
         records = self.moment.records
@@ -79,7 +79,7 @@ class Attempt:
     """The data that the function has seen; None for an absent key. It includes all keys of `writes`."""
 
     listing: object = None
-    """`View.listing` if the function has counted or iterated over the keys; otherwise None."""
+    """`RecordView.listing` if the function has counted or iterated over the keys; otherwise None."""
 
     owners: dict[str, int | None] = field(default_factory=dict)
     """`Moment.owners` for the registered keys that the function has written."""
@@ -92,7 +92,7 @@ class Attempt:
     result: Any = None
     error: Exception | None = None
 
-    def is_valid_in(self, view: View) -> bool:
+    def is_valid_in(self, view: RecordView) -> bool:
         """Return whether the function would see the same records in `view`, so that it need not run again."""
         if self.listing is not None and self.listing != view.listing:
             return False
@@ -143,10 +143,10 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
     - `NoAuth`: the client may not read the record of a key that is used.
     """
 
-    def __init__(self, client: BaseClient, record_type: RecordType[V], view: View, attempt: Attempt) -> None:
+    def __init__(self, client: BaseClient, record_type: RecordType[V], view: RecordView, attempt: Attempt) -> None:
         self._client = client
         self._type = record_type
-        self._view: View | None = view
+        self._view: RecordView | None = view
         """None after the function has ended."""
         self._attempt = attempt
         self._values: dict[str, V] = {}
@@ -239,18 +239,18 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
     def __repr__(self) -> str:
         return f"<draft of {self._type.path}>"
 
-    def _require_view(self) -> View:
+    def _require_view(self) -> RecordView:
         if self._view is None:
             raise RuntimeError(f"{self._type.path}: a draft is valid only while the update's function runs")
         return self._view
 
-    def _view_for_listing(self) -> View:
+    def _view_for_listing(self) -> RecordView:
         """Return the view, and note that the attempt now depends on the whole set of keys."""
         view = self._require_view()
         self._attempt.listing = view.listing
         return view
 
-    def _read(self, key: Any) -> Stored | None:
+    def _read(self, key: Any) -> StoredRecord | None:
         """Return the stored record, and note that the attempt now depends on it."""
         require_type("key", key, str)
         stored = self._require_view().get(key)
@@ -343,7 +343,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
 
 
 def run_attempt(
-    function: Callable[[Draft[V]], Any], client: BaseClient, record_type: RecordType[V], view: View
+    function: Callable[[Draft[V]], Any], client: BaseClient, record_type: RecordType[V], view: RecordView
 ) -> Attempt:
     """Call the function of an update with a new draft. An attempt with an error has no writes and no jobs."""
     attempt = Attempt()

@@ -26,8 +26,8 @@ from coord_client.recipes._common.background import running
 from coord_client.recipes._common.recovery import delete_eventually
 from coord_client.recipes.replicated._batch import Update
 from coord_client.recipes.replicated._committer import Committer
-from coord_client.recipes.replicated._draft import Attempt, Draft, View, run_attempt
-from coord_client.recipes.replicated._moment import Snapshot, Stored, decode
+from coord_client.recipes.replicated._draft import Attempt, Draft, RecordView, run_attempt
+from coord_client.recipes.replicated._moment import Snapshot, StoredRecord, decode
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._registration import Registration
 from coord_protocol.arguments import require_type, wrong_type
@@ -368,7 +368,7 @@ class Replicated(Generic[V]):
     def __repr__(self) -> str:
         return f"<replica of {self.path}>"
 
-    def _records(self) -> dict[str, Stored]:
+    def _records(self) -> dict[str, StoredRecord]:
         """Return the records of the current moment. Raises `RuntimeError` if the caller may not use them."""
         self._require_usable()
         return self._committer.replica.moment.records
@@ -381,7 +381,7 @@ class Replicated(Generic[V]):
         if self._is_in_function:
             raise RuntimeError(f"{self.path}: the function of an update must use its draft, not the replica")
 
-    def _run(self, context: Context, function: Callable[[Draft[V]], Any], view: View) -> Attempt:
+    def _run(self, context: Context, function: Callable[[Draft[V]], Any], view: RecordView) -> Attempt:
         """Run a function with the context variables of its caller, such as the precision of decimals.
 
         The attempt fails with `NodeExists` if it writes a registered key that another process has taken over.

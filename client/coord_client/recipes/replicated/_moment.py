@@ -17,14 +17,14 @@ from coord_protocol.records import EventType
 V = TypeVar("V")
 
 
-class Stored(NamedTuple):
+class StoredRecord(NamedTuple):
     """The znode of a record. `mzxid` changes with each write, even if the znode was deleted and created again."""
 
     data: bytes
     mzxid: int
 
 
-HIDDEN: Final = Stored(b"<hidden>", HIDDEN_MZXID)
+HIDDEN: Final = StoredRecord(b"<hidden>", HIDDEN_MZXID)
 """Placeholder for a record that the client may not read."""
 
 
@@ -34,7 +34,7 @@ class Moment:
     def __init__(self, server_path: str) -> None:
         self._server_path = server_path
         self._child_prefix = join(server_path, "")
-        self.records: dict[str, Stored] = {}
+        self.records: dict[str, StoredRecord] = {}
         """Records by key. A child whose name `escape` never produces is not a record."""
         self.owners: dict[str, int] = {}
         """Session ids of ephemeral records. A load finds them only for the keys that this replica has registered."""
@@ -75,7 +75,7 @@ class Moment:
         if change.type == EventType.DELETED:
             self.records.pop(key, None)
         else:
-            self.records[key] = Stored(change.data or b"", change.stat.mzxid)
+            self.records[key] = StoredRecord(change.data or b"", change.stat.mzxid)
             if change.stat.ephemeral_owner:
                 self.owners[key] = change.stat.ephemeral_owner
         return key
@@ -87,7 +87,7 @@ class Moment:
         return added_or_changed | deleted
 
 
-def decode(record_type: RecordType[V], key: str, stored: Stored) -> V:
+def decode(record_type: RecordType[V], key: str, stored: StoredRecord) -> V:
     """Return a new object for a record. Raises `InvalidRecord` and `NoAuth`."""
     if stored is HIDDEN:
         raise NoAuth(record_type.path_of(key))
@@ -103,7 +103,7 @@ class Snapshot(Mapping[str, V]):
     """
 
     _type: RecordType[V]
-    _records: dict[str, Stored]
+    _records: dict[str, StoredRecord]
 
     def __getitem__(self, key: str) -> V:
         return decode(self._type, key, self._records[key])

@@ -25,7 +25,7 @@ from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client.recipes.replicated._keys import escape
-from coord_client.recipes.replicated._moment import HIDDEN, Moment, Stored
+from coord_client.recipes.replicated._moment import HIDDEN, Moment, StoredRecord
 from coord_protocol.errors import (
     ClusterReset,
     HistoryCompacted,
@@ -60,7 +60,7 @@ LOAD_ROUND_TRIPS: Final = 3
 """Number of round trips that the budget allows for a load, in addition to the cost of its records."""
 
 
-class Replica:
+class MappingReplica:
     """The records below `path`. Only one task at a time may call the methods.
 
     `on_changed` is called with the keys of changed records as soon as `moment` shows them. `on_outdated` is called when
@@ -270,7 +270,7 @@ class Replica:
         for name, data, mzxid in zip(page.names, page.data, page.mzxids, strict=False):
             key = moment.parse_key(name)
             if key is not None:
-                moment.records[key] = HIDDEN if mzxid == HIDDEN_MZXID else Stored(data or b"", mzxid)
+                moment.records[key] = HIDDEN if mzxid == HIDDEN_MZXID else StoredRecord(data or b"", mzxid)
         return page.names[-1] if page.has_more and page.names else None
 
 

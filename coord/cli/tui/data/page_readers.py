@@ -22,10 +22,10 @@ from coord.cli.tui.data.view import (
     NOT_LOADED,
     Directory,
     Entry,
-    Gap,
-    Timeline,
-    Versions,
+    HistoryGap,
+    HolderTimeline,
     ZnodeLine,
+    ZnodeVersions,
     identify_tenure,
 )
 from coord_client import Client, EventType
@@ -53,7 +53,7 @@ async def read_holders(client: Client, recipe: Recipe, since: int) -> History[Te
     return await Admin(client).history.holders(recipe.path, since=_to_position(client, since), recursive=is_nested)
 
 
-async def read_timeline(client: Client, known: Timeline, kind: RecipeKind) -> Timeline:
+async def read_timeline(client: Client, known: HolderTimeline, kind: RecipeKind) -> HolderTimeline:
     """Return `known` with the newer tenures. The first call reads the newest tenures, however old they are."""
     path = known.path
     if kind is RecipeKind.QUEUE:  # a queue has too many past holders, so its page shows the present items instead
@@ -88,15 +88,15 @@ async def read_timeline(client: Client, known: Timeline, kind: RecipeKind) -> Ti
     gap = known.gap
     if len(tenures) > MAX_LOCK_CHANGES:
         dropped = tenures[MAX_LOCK_CHANGES]
-        gap = Gap(to_epoch_ms(dropped.until or dropped.joined), NOT_LOADED)
-    return Timeline(path, tenures[:MAX_LOCK_CHANGES], gap, changes.zxid, known.is_filtered or found.is_filtered)
+        gap = HistoryGap(to_epoch_ms(dropped.until or dropped.joined), NOT_LOADED)
+    return HolderTimeline(path, tenures[:MAX_LOCK_CHANGES], gap, changes.zxid, known.is_filtered or found.is_filtered)
 
 
-def _find_gap(changes: History[PastChange], limit: int) -> Gap | None:
+def _find_gap(changes: History[PastChange], limit: int) -> HistoryGap | None:
     if len(changes.items) == limit:
-        return Gap(to_epoch_ms(changes.items[0].time), NOT_LOADED)
+        return HistoryGap(to_epoch_ms(changes.items[0].time), NOT_LOADED)
     if changes.gap is not None:
-        return Gap(to_epoch_ms(changes.gap.time), NO_HISTORY)
+        return HistoryGap(to_epoch_ms(changes.gap.time), NO_HISTORY)
     return None
 
 
@@ -175,7 +175,7 @@ async def _find_recipe(client: Client, path: str, own_data: bytes) -> Recipe | N
     return None
 
 
-async def read_versions(client: Client, known: Versions) -> Versions:
+async def read_versions(client: Client, known: ZnodeVersions) -> ZnodeVersions:
     """Return the value and the newest changes of a znode; `known` if the znode has not changed."""
     path = known.path
     stat = await client.exists(path)
@@ -190,7 +190,7 @@ async def read_versions(client: Client, known: Versions) -> Versions:
         changes += _format_change(change)
     if gap := _find_gap(history, MAX_VERSIONS):
         changes.append(ZnodeLine(f"GAP: {gap.why}", gap.at_ms))
-    return Versions(path, version, value, changes)
+    return ZnodeVersions(path, version, value, changes)
 
 
 def _format_value(data: bytes) -> list[str]:

@@ -108,7 +108,7 @@ class ClusterEvent(NamedTuple):
         return f"{self.at_ms} {self.order} {self.text}"
 
 
-class Gap(NamedTuple):
+class HistoryGap(NamedTuple):
     """The time before which the past is missing, and the reason."""
 
     at_ms: int
@@ -116,14 +116,14 @@ class Gap(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Timeline:
+class HolderTimeline:
     """The past and present holders of one recipe or znode."""
 
     path: str = ""
     tenures: Sequence[Tenure] = ()
     """Tenures, the newest first."""
 
-    gap: Gap | None = None
+    gap: HistoryGap | None = None
 
     zxid: int | None = None
     """Zxid up to which the tenures were read; None before the first read."""
@@ -173,7 +173,7 @@ class ZnodeLine(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Versions:
+class ZnodeVersions:
     """The value of one znode and its newest changes, as lines."""
 
     path: str = ""
@@ -216,7 +216,7 @@ class MemberView:
     """Requests per second."""
 
 
-class Hold(NamedTuple):
+class HoldStart(NamedTuple):
     """The beginning of a hold."""
 
     since_ms: int
@@ -229,9 +229,9 @@ class Hold(NamedTuple):
 class PageData:
     """The data that is read only while a page shows it."""
 
-    timeline: Timeline = Timeline()
+    timeline: HolderTimeline = HolderTimeline()
     directory: Directory = Directory()
-    versions: Versions = Versions()
+    versions: ZnodeVersions = ZnodeVersions()
 
     problem: str = ""
     """Reason why the last read has failed; otherwise ""."""
@@ -309,18 +309,18 @@ class ClusterView:
         """Return the seconds for which a znode has existed; 0 if it is not read yet."""
         return 0.0 if owner.info is None else self.seconds_since(owner.info.created_ms)
 
-    def find_hold(self, holder: Owner) -> Hold | None:
+    def find_hold(self, holder: Owner) -> HoldStart | None:
         """Return when a holder's hold began; None if its znode is not read yet."""
         if holder.info is None:
             return None
         created_ms = holder.info.created_ms
         if (since_ms := self.held_since.get(holder.znode)) is not None:
             # Either time may belong to an earlier znode with the same path.
-            return Hold(max(since_ms, created_ms), is_exact=True)
+            return HoldStart(max(since_ms, created_ms), is_exact=True)
 
         # Without the history, the hold began no earlier than the creation, or the last sample in which it waited.
         earliest_ms = max(created_ms, self.last_seen_waiting.get(holder.znode, created_ms))
-        return Hold(earliest_ms, is_exact=not holder.may_have_waited)
+        return HoldStart(earliest_ms, is_exact=not holder.may_have_waited)
 
     def hold_seconds(self, holder: Owner) -> float:
         """Return an upper bound for the length of a hold in seconds; 0 if the znode is not read yet."""

@@ -12,7 +12,7 @@ from rich.padding import Padding
 from coord.cli.common.formatting import count
 from coord.cli.tui.data.rows import Owner
 from coord.cli.tui.data.view import ClusterView
-from coord.cli.tui.widgets.names import Name
+from coord.cli.tui.widgets.names import NameCell
 from coord.cli.tui.widgets.styles import LABEL, TROUBLE
 from coord.cli.tui.widgets.text import make_line
 
@@ -25,7 +25,7 @@ def render_confirmation(view: ClusterView, target: Owner) -> RenderableType:
     lease = target.lease
     lines: list[RenderableType] = [
         make_line(f" revoke {lease.kind} {lease.lease_id:#x}?", style=TROUBLE),
-        Padding.indent(Name(target.name), INDENT),
+        Padding.indent(NameCell(target.name), INDENT),
     ]
     if lease.application:
         lines.append(make_line(("   app  ", LABEL), lease.application))

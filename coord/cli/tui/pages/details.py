@@ -31,7 +31,7 @@ MAX_DATA_BYTES: Final = 240  # limit for a znode's or a lease's data
 HOLDER_VERBS: Final = {RecipeKind.ELECTION: "leads", RecipeKind.JOB: "runs"}
 
 
-class Contender(NamedTuple):
+class ContenderRow(NamedTuple):
     """One row of the table of holders and waiters."""
 
     owner: Owner
@@ -78,8 +78,8 @@ def _find_position(row_ids: Sequence[str], selected_id: str | None) -> int | Non
 
 def _render_present(view: ClusterView, row: Row, selected_id: str | None) -> RenderableType:
     title = _render_row_title(row)
-    contenders = [Contender(holder, 0) for holder in row.holders]
-    contenders += [Contender(waiter, place) for place, waiter in enumerate(row.waiters, 1)]
+    contenders = [ContenderRow(holder, 0) for holder in row.holders]
+    contenders += [ContenderRow(waiter, place) for place, waiter in enumerate(row.waiters, 1)]
     if not contenders:
         return title
 
@@ -108,19 +108,19 @@ def _render_row_title(row: Row) -> RenderableType:
     return render_title(title, *facts, style=TROUBLE if row.trouble else TITLE)
 
 
-def _make_contender_columns(view: ClusterView, row: Row) -> list[Column[Contender]]:
-    def format_place(contender: Contender) -> str:
+def _make_contender_columns(view: ClusterView, row: Row) -> list[Column[ContenderRow]]:
+    def format_place(contender: ContenderRow) -> str:
         return f"{contender.place}." if contender.place else HOLDER_VERBS.get(row.kind, "holds")
 
-    def format_time(contender: Contender) -> str:
+    def format_time(contender: ContenderRow) -> str:
         if not contender.place:
             return format_hold(view, contender.owner)
         return duration(view.age(contender.owner)) if contender.owner.info else ""
 
-    def column(heading: str, cell: Callable[[Owner], str], min_screen_width: int) -> Column[Contender]:
+    def column(heading: str, cell: Callable[[Owner], str], min_screen_width: int) -> Column[ContenderRow]:
         return Column(heading, lambda contender: cell(contender.owner), None, min_screen_width, is_name=True)
 
-    columns: list[Column[Contender]] = [Column("", format_place, width=5)]
+    columns: list[Column[ContenderRow]] = [Column("", format_place, width=5)]
     if row.kind in (RecipeKind.QUEUE, RecipeKind.PARTITIONS):
         columns.append(column("part", lambda owner: owner.part_name, 0))
     return [

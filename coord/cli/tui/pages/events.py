@@ -12,7 +12,7 @@ from coord.cli.tui.data.view import ClusterEvent, ClusterView, Topic
 from coord.cli.tui.listing import list_events, locate_selection
 from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.docked import Docked
-from coord.cli.tui.widgets.names import Name
+from coord.cli.tui.widgets.names import NameCell
 from coord.cli.tui.widgets.styles import LABEL, TROUBLE
 from coord.cli.tui.widgets.table import Column, ScrollingTable
 from coord.cli.tui.widgets.text import choose_title_style, render_list_title, render_title
@@ -104,4 +104,4 @@ class Sentence:
         while max_word_width > MIN_WORD_WIDTH and cell_len(" ".join(words)) > options.max_width:
             max_word_width -= 1
             words = [truncate(word, max_word_width, is_name=True) for word in printable(self.text).split(" ")]
-        yield Name(" ".join(words))
+        yield NameCell(" ".join(words))

@@ -15,7 +15,7 @@ from coord.cli.tui.data.rows import Row, Trouble
 from coord.cli.tui.data.view import ClusterView
 from coord.cli.tui.listing import list_rows, locate_selection
 from coord.cli.tui.pages.events import render_newest_events
-from coord.cli.tui.state import Page, Sort, UiState
+from coord.cli.tui.state import PageState, Sort, UiState
 from coord.cli.tui.widgets.cluster import is_in_trouble, render_diagnosis, render_members, render_subtrees
 from coord.cli.tui.widgets.docked import Docked
 from coord.cli.tui.widgets.styles import LABEL, TROUBLE, TROUBLE_MARK, URGENT
@@ -82,7 +82,7 @@ class HolderList:
     def _render_title(self, rows: Sequence[Row]) -> RenderableType:
         view = self.view
         state = self.state
-        total = len(list_rows(view, replace(state, page=Page()))) if state.page.filter_text else len(rows)
+        total = len(list_rows(view, replace(state, page=PageState()))) if state.page.filter_text else len(rows)
         facts = []
         if troubled := [row for row in rows if row.trouble]:
             facts.append(f"{count(len(troubled))} in trouble")

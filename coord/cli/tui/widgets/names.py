@@ -23,7 +23,7 @@ WIDTH_STEP: Final = 4  # cells; a column grows in such steps, so that it rarely 
 
 
 @dataclass(frozen=True, slots=True)
-class Name:
+class NameCell:
     """A name that is cut in the middle if it is too long."""
 
     text: str

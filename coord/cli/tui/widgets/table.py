@@ -11,7 +11,7 @@ from typing import Final, Generic, TypeVar
 from rich.console import Console, ConsoleOptions, JustifyMethod, RenderableType, RenderResult
 from rich.table import Table
 
-from coord.cli.tui.widgets.names import Name
+from coord.cli.tui.widgets.names import NameCell
 from coord.cli.tui.widgets.styles import HEADING, SELECTED, SELECTED_MARK
 from coord.cli.tui.widgets.text import make_line
 
@@ -117,5 +117,5 @@ def _render_cell(column: Column[T], column_contents: Sequence[RenderableType], l
     if not isinstance(content, str):
         return content
     if column.is_name:
-        return Name(content, frozenset(map(str, column_contents)), style)
+        return NameCell(content, frozenset(map(str, column_contents)), style)
     return make_line(content, style=style)

@@ -1,7 +1,7 @@
 """One-line texts and titles.
 
 Any client can choose names, paths and data. As a plain string, such a text would be parsed as rich's markup, and its
-control characters would reach the terminal. So all texts of the screen are made by this module.
+control characters would reach the terminal, so all texts of the screen are made by this module.
 """
 
 from collections.abc import Sequence

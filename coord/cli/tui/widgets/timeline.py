@@ -20,8 +20,8 @@ from coord.cli.common.client_names import format_client
 from coord.cli.common.formatting import duration
 from coord.cli.common.znode_documents import to_epoch_ms
 from coord.cli.tui.data.events import describe_end
-from coord.cli.tui.data.view import Gap
-from coord.cli.tui.widgets.names import Name
+from coord.cli.tui.data.view import HistoryGap
+from coord.cli.tui.widgets.names import NameCell
 from coord.cli.tui.widgets.styles import FAILURE_MARK, LABEL, LEADER, TROUBLE
 from coord.cli.tui.widgets.table import MEDIUM, NARROW, USUAL, Column, ScrollingTable
 from coord.cli.tui.widgets.text import make_line
@@ -54,7 +54,7 @@ class Lane:
 
     tenures: Sequence[Tenure]
     period: Period
-    gap: Gap | None
+    gap: HistoryGap | None
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         width = options.max_width
@@ -84,7 +84,7 @@ class TenureTimeline:
     """The newest tenure comes first."""
 
     selected: int | None
-    gap: Gap | None
+    gap: HistoryGap | None
     now_ms: int
     zone: tzinfo | None
 
@@ -145,7 +145,7 @@ class TenureTimeline:
         chart.add_column(max_width=MAX_LABEL_WIDTH)
         chart.add_column(ratio=1)
         for label, lane_tenures in lanes.items():
-            chart.add_row(Name(label, frozenset(lanes)), Lane(lane_tenures, period, self.gap))
+            chart.add_row(NameCell(label, frozenset(lanes)), Lane(lane_tenures, period, self.gap))
 
         length = duration((period.last_ms - period.first_ms) / 1000)
         start = f"{format_clock(period.first_ms, self.now_ms, self.zone)} + {length}"

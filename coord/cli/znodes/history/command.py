@@ -13,7 +13,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.time_options import FORMS, TypedMoment, format_time, moment_type, resolve_moment
 from coord.cli.common.znode_paths import parse_item_name, path_argument
 from coord.cli.znodes.history.documents import report_document
-from coord.cli.znodes.history.reading import DEFAULT_MAX_ITEMS, DEFAULT_MAX_ROWS, Query, Report, read_report
+from coord.cli.znodes.history.report import DEFAULT_MAX_ITEMS, DEFAULT_MAX_ROWS, Query, Report, read_report
 from coord.cli.znodes.history.text import print_report
 from coord_client import Client
 from coord_protocol.errors import NoAuth, NoNode

@@ -10,7 +10,7 @@ from coord.admin.recognition import Recipe
 from coord.cli.common.client_names import format_client
 from coord.cli.common.znode_documents import data_document, format_id, format_iso_time, stat_document, to_epoch_ms
 from coord.cli.znodes.history.changes import Removal
-from coord.cli.znodes.history.reading import MAX_DATA_BYTES, Query, Report, describe_reason
+from coord.cli.znodes.history.report import MAX_DATA_BYTES, Query, Report, describe_reason
 from coord.cli.znodes.history.summary import Hold, LockUsage
 from coord.cli.znodes.history.text import format_change_type
 from coord_client import EventType

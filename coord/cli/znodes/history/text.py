@@ -16,7 +16,7 @@ from coord.cli.common.shortening import truncate
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.time_options import format_time
 from coord.cli.znodes.history.changes import Removal
-from coord.cli.znodes.history.reading import MAX_DATA_BYTES, Report, describe_reason
+from coord.cli.znodes.history.report import MAX_DATA_BYTES, Report, describe_reason
 from coord.cli.znodes.history.summary import Hold, LockUsage, Loss
 from coord_client import EventType
 from coord_protocol.printable import printable

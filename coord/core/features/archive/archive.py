@@ -1,7 +1,7 @@
 """Keeps the history of changes on the disk (`coord.core.state.history`).
 
 Segments are encoded in the turns after they were recorded, and are collected until they fill a file. No write waits for
-this. After a crash, applying the log again records the changes after the newest snapshot again. So the files must be
+this. After a crash, applying the log again records the changes after the newest snapshot again, so the files must be
 complete only up to that snapshot, and the snapshot writer waits for them.
 
 The disk gets one write and one read at a time. It executes them between the pieces of snapshots, and not in the log's
@@ -12,7 +12,7 @@ first. To *thin* a file is to write it again without these parts. The rule is: t
 oldest file whose large parts are worth a write. The oldest file is removed only if no file is worth thinning, or if the
 large parts are down to their share of the limit.
 
-Thinning can leave a tiny file, and each file costs memory. So thinned files are joined until they have a useful size.
+Thinning can leave a tiny file, and each file costs memory, so thinned files are joined until they have a useful size.
 """
 
 from dataclasses import dataclass, field, replace
@@ -30,7 +30,7 @@ from coord.core.replica.messages import FetchHistory, HistoryPart
 from coord.core.replica.reporting.events import HistoryShortened
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.history.change_history import MAX_ATTEMPTS, FileRead
-from coord.core.state.history.changes import Segment
+from coord.core.state.history.changes import HistorySegment
 from coord.core.state.history.files import FileHead, encode_body, encode_segment
 from coord.core.state.history.path_filter import SECRET_BYTES, build_filter
 from coord.core.status import HistoryStatus, ServerStatus
@@ -71,13 +71,13 @@ RETRY_PAUSE: Final = 0.2
 class _NextFile:
     """The segments that are encoded for the next file, and the sums of their sizes in bytes."""
 
-    segments: list[Segment] = field(default_factory=list)
+    segments: list[HistorySegment] = field(default_factory=list)
     encoded: list[bytes] = field(default_factory=list)
     size: int = 0
     large_bytes: int = 0
     memory: int = 0
 
-    def add(self, segment: Segment) -> None:
+    def add(self, segment: HistorySegment) -> None:
         raw, large_bytes = encode_segment(segment)
         self.segments.append(segment)
         self.encoded.append(raw)
@@ -276,13 +276,13 @@ class Archive(Subsystem):
 
         time = self._context.sender.cluster_time
         # A leader with a wrong clock can leave the cluster's time far in the future, where all changes would look too
-        # old. So a change is removed only if this member's wall clock also says that it is too old.
+        # old. A change is therefore removed only if this member's wall clock also says that it is too old.
         until_ms = min(time.now_ms, self._context.clock.wall_ms) - round(self._settings.max_age * 1000)
         # A clock may be wrong after a start. The age of the changes before a jump is counted from that jump.
         if not time.has_lasted(self._settings.max_age) or until_ms <= machine.jump_ms:
             return
 
-        def is_too_old(part: FileHead | Segment) -> bool:
+        def is_too_old(part: FileHead | HistorySegment) -> bool:
             return part.end_ms < until_ms or part.end.zxid <= machine.jump_zxid
 
         while history.files and is_too_old(history.files[0]):

@@ -5,7 +5,7 @@ from the other members, the newest file first. `coord member` waits for this cop
 one loses no history.
 
 A file travels in parts (`coord.core.replica.snapshots.pacing`). The sender keeps no state, and its file may change
-between two parts. So the last part has a checksum of the whole file, and the receiver begins again if that checksum
+between two parts, so the last part has a checksum of the whole file, and the receiver begins again if that checksum
 differs.
 """
 

@@ -3,7 +3,7 @@
 The purpose of a chain is that every member answers linearizable reads from memory. The price is that a write waits for
 all members of the chain, and not only for a majority.
 
-The chain keeps no data. Its znodes are ordinary znodes, and ordinary entries of the log write them. So snapshots,
+The chain keeps no data. Its znodes are ordinary znodes, and ordinary entries of the log write them, so snapshots,
 backups, quotas, ACLs and the audit log need no code for it. The chain decides three things:
 
     member    which members belong to the chain, and up to which index the log is stable
@@ -31,7 +31,7 @@ before it is stable, and holds back only what would show it: the reply, the watc
 
 Why reads are linearizable
 --------------------------
-No client sees a change before it is stable. So a read is correct if the member has applied every stable entry.
+No client sees a change before it is stable, so a read is correct if the member has applied every stable entry.
 
 * A member with a valid lease has applied these entries. The member uses the lease only after it has applied its own
   request, and so all earlier entries. No later entry becomes stable without this member until the log ends the lease.
@@ -46,9 +46,9 @@ it has caught up.
 Differences from CRAQ
 ---------------------
 In CRAQ, a znode is dirty from the moment when a member receives a write. Here, a member would have to predict the
-effect of entries that it has not applied: a session that expires deletes znodes, and a multi may fail. So an entry
-counts only when a member has applied it. That costs one more message delay for each write. In return, the zxids in a
-znode tell whether it is dirty, and every operation of the tree works in a chain.
+effect of entries that it has not applied: a session that expires deletes znodes, and a multi may fail. An entry
+therefore counts only when a member has applied it. That costs one more message delay for each write. In return, the
+zxids in a znode tell whether it is dirty, and every operation of the tree works in a chain.
 
 In CRAQ, a dirty read asks the tail for the last stable version. Here, the tail and the other holders report their
 progress without being asked, and the answer waits for those reports. A member therefore keeps no old versions.

@@ -1,8 +1,8 @@
 """One member's part in the chain: it renews its read lease, reports its progress, and finds the stable index.
 
-Reports are only an optimization: each request for a lease contains the same index. So a lost report, or a cut link
-between two followers, delays a write by at most one renewal, and no report is ever repeated. The leader also passes on
-the stable index, which saves that delay as long as the leader reaches all holders.
+Reports are only an optimization: each request for a lease contains the same index. As a result, a lost report, or a cut
+link between two followers, delays a write by at most one renewal, and no report is ever repeated. The leader also
+passes on the stable index, which saves that delay as long as the leader reaches all holders.
 """
 
 from dataclasses import replace

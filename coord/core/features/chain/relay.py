@@ -5,8 +5,8 @@ and acknowledges it directly to the leader. The relay is only a way of transport
 itself in these cases:
 
 * A relayed entry is not acknowledged in time. The relay then pauses, so that a cut link does not delay every write.
-* The log gets any other write, or a linearizable read arrives. So plain requests never wait for a link of the chain,
-  and chain writes that share a batch with plain writes are not relayed. A multi counts as its first operation.
+* The log gets any other write, or a linearizable read arrives. This way, plain requests never wait for a link of the
+  chain, and chain writes that share a batch with plain writes are not relayed. A multi counts as its first operation.
 * More entries are unacknowledged than Raft allows for one peer.
 """
 

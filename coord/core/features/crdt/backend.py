@@ -8,7 +8,7 @@ The log cannot remember the outcomes of these writes, so the SDK sends a numbere
 write's number then identifies an addition, and the writes of a maximum or a set do no harm twice. The write of a
 register could replace a later text, so it is not applied again, and its client learns that the outcome is unknown.
 
-The log never refuses a delta. So the rules of the tree apply before a write is accepted: the frontend checks sessions
+The log never refuses a delta, so the rules of the tree apply before a write is accepted: the frontend checks sessions
 and ACLs, and this module checks quotas and limits. Both decide by this member's view, which lacks the unmerged writes
 of other members.
 """
@@ -35,7 +35,7 @@ from coord.core.replica.integrity.disk_space import DiskSpace
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import DISKS_FULL, Created
-from coord.core.state.subtrees.crdt.entries import MAX_SIBLINGS, Texts, Unsupported, Value
+from coord.core.state.subtrees.crdt.entries import MAX_SIBLINGS, RegisterTexts, Unsupported, Value
 from coord.core.state.znodes.acl import CREATE, READ, WRITE, permits
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
@@ -304,7 +304,9 @@ class CrdtBackend(Backend, Subsystem):
             value = Value(value.data or b"0")
         elif not view.exists(path):
             raise RequestRefused(Code.NO_NODE)
-        return partial(reply_encoding.ok, body=CrdtResponse(value.data, _encode_seen(Texts.of(value).seen())).encode())
+        return partial(
+            reply_encoding.ok, body=CrdtResponse(value.data, _encode_seen(RegisterTexts.of(value).seen())).encode()
+        )
 
     # Rules
 
@@ -332,7 +334,7 @@ class CrdtBackend(Backend, Subsystem):
         changes = store.prepare(path, type_, data, replaced, addition)
         after = view.value(path, {changes.id: changes.entries[path][1]})
         if type_ is DataType.REGISTER:
-            self._check_siblings(Texts.of(after).all())
+            self._check_siblings(RegisterTexts.of(after).all())
         self._check_room(path, before, after, is_text=type_ is DataType.REGISTER and bool(data))
 
         assert view.exists(parent_of(path)), "a write creates at most one znode"
@@ -346,7 +348,7 @@ class CrdtBackend(Backend, Subsystem):
         """Refuse a write that a quota or the limit of the state forbids.
 
         A text must fit even if it is shorter than the texts that it replaces. Several members can replace the same
-        texts at once, and the merge keeps all new texts. So each round of such writes would multiply the usage.
+        texts at once, and the merge keeps all new texts, so each round of such writes would multiply the usage.
         """
         machine = self._machine
         view = self._store.view
@@ -382,7 +384,7 @@ class CrdtBackend(Backend, Subsystem):
 
 def _replaced_texts(path: str, value: Value, encoded: bytes | None) -> dict[str, int]:
     """Return a register's texts that a write replaces: the texts that the client has seen, by default all."""
-    current = Texts.of(value).seen()
+    current = RegisterTexts.of(value).seen()
     if not encoded:
         return current
     try:

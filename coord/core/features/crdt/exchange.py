@@ -5,8 +5,8 @@ members that it reaches.
 
 *Deltas of other processes.* Members pass on their copies until the log has merged them. A process that has ended can no
 longer propose its deltas, so the leader does. Any member may have writes that all other members lack: the disk of the
-ended process may be lost or restored from a copy, and a transfer may have been interrupted. So the leader waits until
-it has read the whole copy of each member.
+ended process may be lost or restored from a copy, and a transfer may have been interrupted. The leader therefore waits
+until it has read the whole copy of each member.
 
 *Transfer.* Each process numbers the changes of its copy of a delta (`UnmergedDelta`). A message contains changes, the
 sender's latest position in each copy, and the positions up to which the sender has read the receiver's copies. Changes
@@ -251,7 +251,7 @@ class Exchange(Subsystem):
         running = {self._store.own.writer, *(peer.writer for peer in peers)}
         proposals: list[bytes] = []
         for id_ in sorted(unmerged.keys() - self._proposed.keys()):
-            # Each member has reported the delta, and no reporting process has written it. So its writer has ended.
+            # Each member has reported the delta, and no reporting process has written it, so its writer has ended.
             if all(peer.is_read(id_) for peer in peers) and id_.writer not in running:
                 self._proposed[id_] = term
                 proposals.append(commands.encode(bodies.Merge(unmerged[id_].delta)))

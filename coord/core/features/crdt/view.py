@@ -1,7 +1,7 @@
 """The tree with the unmerged deltas, as the clients of this member see it.
 
-The view keeps an index of the znodes that only deltas contain, and of the size that deltas add to each subtree. So the
-cost of a write, a stat or a count depends on the depth of the path, and not on the number of znodes.
+The view keeps an index of the znodes that only deltas contain, and of the size that deltas add to each subtree. The
+cost of a write, a stat or a count therefore depends on the depth of the path, and not on the number of znodes.
 """
 
 from collections.abc import Iterator

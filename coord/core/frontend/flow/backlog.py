@@ -1,6 +1,6 @@
 """Requests that wait for a later turn: the order in which they are served, and the limit for their memory.
 
-Connections with few unread bytes are served first. So a flood on many connections delays the short request of another
+Connections with few unread bytes are served first, so a flood on many connections delays the short request of another
 client by one slice, and not by one slice for each of these connections.
 
 If the waiting or incomplete requests of all connections, together with the held output, take more memory than

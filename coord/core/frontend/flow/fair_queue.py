@@ -1,11 +1,11 @@
 """Admits the commands of clients to the log, so that a flood delays other clients only by a bounded amount of work.
 
-All members apply the log in its order. So a request waits for all work that was admitted before it. A server therefore
+All members apply the log in its order, so a request waits for all work that was admitted before it. A server therefore
 admits commands only while the *work* of its unapplied commands is within a window. Work is counted in bytes: the length
 of a command, plus `SLOT_BYTES` for each of its operations. The last admitted command may exceed the window.
 
 While the window is full, commands wait in their connections, and enter by weighted fair queueing (Demers, Keshav and
-Shenker, 1989). Each waiting connection gets the same share of work. So the command of a client that writes little, such
+Shenker, 1989). Each waiting connection gets the same share of work, so the command of a client that writes little, such
 as the release of a lock, is admitted first. The keep-alives of sessions and handshakes do not pass this queue.
 """
 

@@ -6,7 +6,7 @@ Bytes that cannot be served yet stay in the connection's `ClientInbox`, for one 
 * The connection is paused: see `Pause`.
 * The turn's budget is spent. The connection is then scheduled in the `Backlog`.
 
-Scheduled connections are served in rotation, each for one slice. So a client whose short requests are expensive to
+Scheduled connections are served in rotation, each for one slice, so a client whose short requests are expensive to
 serve delays no heartbeat, and delays other clients by at most one slice.
 
 While more than `MAX_UNREAD_BYTES` of a connection's requests wait, the hub reads nothing from its socket.

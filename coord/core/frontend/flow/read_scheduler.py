@@ -57,7 +57,7 @@ class ReadScheduler:
             return FAST
 
         if not queue.pending:
-            # The reply is long, and may need several turns. So a placeholder waits for the quorum round, and the read
+            # The reply is long, and may need several turns, so a placeholder waits for the quorum round, and the read
             # is then served again, as a read that needs no round.
             queue.confirmed_xid = xid
             placeholder = replies.reserve(connection, xid)

@@ -6,7 +6,7 @@ Each request that has no reply yet has a `Slot` in its connection's `RequestQueu
     the local state  for a read behind a write: it is answered after that write, and before the next write is applied
     a handler        for `sync`, snapshots and other requests: `reserve` takes the slot, and `settle` sets its reply
 
-A reply that is available too early waits for the replies before it. So a read never shows a later write of its own
+A reply that is available too early waits for the replies before it, so a read never shows a later write of its own
 connection.
 """
 

@@ -84,7 +84,7 @@ class Authentication:
         if len(frame) < REQUEST_HEADER.size:
             return False  # the dispatcher closes the connection
         xid, opcode = REQUEST_HEADER.unpack_from(frame)
-        # A ping overtakes unread requests, and a token that is being checked. So its client may have sent a login.
+        # A ping overtakes unread requests, and a token that is being checked, so its client may have sent a login.
         may_overtake_login = bool(connection.inbox.unread) or Pause.CHECKING_TOKEN in connection.pauses
         if opcode in self.handlers or (opcode == OpCode.PING and may_overtake_login):
             return False

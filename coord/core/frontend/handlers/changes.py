@@ -2,7 +2,7 @@
 
 `readChanges` reads forwards, for watches that resume from a zxid and carry values. The client pulls: it asks for the
 changes of a subtree after its position, and gets one page with its next position. When it has read all changes, the
-server sets a one-shot watch that tells it to ask again. So the server keeps nothing for a slow client, and the client
+server sets a one-shot watch that tells it to ask again, so the server keeps nothing for a slow client, and the client
 can continue at any member. A server that pushed the changes would save one round trip, but would need a queue and flow
 control for each watch.
 
@@ -25,7 +25,7 @@ from coord.core.frontend.connection import ReplySteps
 from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.limits import Limit
 from coord.core.state.history.change_history import FileRead
-from coord.core.state.history.changes import Position, RecordedChange, Segment
+from coord.core.state.history.changes import HistorySegment, Position, RecordedChange
 from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.restore import restored_at
@@ -69,7 +69,7 @@ _WORK_PER_CHANGE: Final = 40
 _CHANGES_OF_CHILDREN: Final = (EventType.CREATED, EventType.DELETED)
 """The changes of its children that a watch without recursion reports."""
 
-_Fill = Callable[[Iterable[Segment]], bytes]
+_Fill = Callable[[Iterable[HistorySegment]], bytes]
 """Returns the body of a reply from consecutive segments."""
 
 
@@ -113,7 +113,7 @@ class _Selection:
     def is_full(self) -> bool:
         return self._work >= MAX_PAGE_WORK or self.size >= MAX_PAGE_BYTES
 
-    def indexes(self, segment: Segment, start: Position, end: Position) -> list[int]:
+    def indexes(self, segment: HistorySegment, start: Position, end: Position) -> list[int]:
         """Return the indexes of a segment's changes between two positions whose paths are in the scope."""
         between = range(segment.index_of(start), segment.index_of(end))
         self._work += 1 + len(between)
@@ -132,7 +132,7 @@ class _Selection:
             return False
         return self._scope is HistoryScope.SUBTREE or "/" not in path[len(self._below) :]
 
-    def take(self, segment: Segment, index: int) -> RecordedChange:
+    def take(self, segment: HistorySegment, index: int) -> RecordedChange:
         """Decode one change, and count that work towards the page's limit."""
         self._work += _WORK_PER_CHANGE
         return segment.change(index)
@@ -215,7 +215,7 @@ class ChangesHandler:
         * The next file, which the disk must read first.
         * The segments in memory, if no file is left.
         """
-        skipped: list[Segment] = []
+        skipped: list[HistorySegment] = []
         heads = islice(files, MAX_SKIPPED_FILES)
         for head in heads:
             if not head.may_have(root):
@@ -250,7 +250,9 @@ class ChangesHandler:
         files = self._history.files_after(Position(request.after, request.skip))
         return self._reply(xid, request.path, files, partial(self._page_of_changes, caller, request))
 
-    def _page_of_changes(self, caller: Caller, request: ReadChangesRequest, segments: Iterable[Segment]) -> bytes:
+    def _page_of_changes(
+        self, caller: Caller, request: ReadChangesRequest, segments: Iterable[HistorySegment]
+    ) -> bytes:
         """Encode the next page for a watch. If the client has caught up, set the watch that it asked for.
 
         Raises `RequestRefused` if the history no longer has changes that the client may have missed.
@@ -289,8 +291,9 @@ class ChangesHandler:
     def _is_unchanged(self, caller: Caller, request: ReadChangesRequest) -> bool:
         """Return whether the zxids in the tree prove that the request's znodes have not changed since its position.
 
-        So a watch on quiet znodes survives a history that has moved on, or a server that has started from a snapshot.
-        Only znodes that the client may read can prove this, because the result tells something about their zxids.
+        A watch on quiet znodes therefore survives a history that has moved on, or a server that has started from a
+        snapshot. Only znodes that the client may read can prove this, because the result tells something about their
+        zxids.
         """
         znodes = self._machine.znodes
         paths = [request.path]
@@ -325,7 +328,7 @@ class ChangesHandler:
         return self._reply(xid, request.path, files, partial(self._page_of_history, caller, request, before))
 
     def _page_of_history(
-        self, caller: Caller, request: ReadHistoryRequest, before: Position, segments: Iterable[Segment]
+        self, caller: Caller, request: ReadHistoryRequest, before: Position, segments: Iterable[HistorySegment]
     ) -> bytes:
         """Encode one page of the changes before `before`, newest first."""
         start = self._history.start
@@ -355,7 +358,7 @@ class ChangesHandler:
 
 
 def _add_changes(
-    page: ChangesPage, selection: _Selection, request: ReadChangesRequest, segments: Iterable[Segment]
+    page: ChangesPage, selection: _Selection, request: ReadChangesRequest, segments: Iterable[HistorySegment]
 ) -> Position:
     """Add the changes after the request's position to `page`. Return the position that the page has reached."""
     position = Position(request.after, request.skip)
@@ -396,7 +399,11 @@ def _add_changes(
 
 
 def _add_history(
-    page: HistoryPage, selection: _Selection, caller: Caller, request: ReadHistoryRequest, segments: Iterable[Segment]
+    page: HistoryPage,
+    selection: _Selection,
+    caller: Caller,
+    request: ReadHistoryRequest,
+    segments: Iterable[HistorySegment],
 ) -> Position | None:
     """Add the changes before the page's position to `page`. Return the position that the page has reached, or None if
     the page has reached the request's `since_ms`."""

@@ -1,9 +1,10 @@
 """Wakes the consumers that wait for an item of a queue: one consumer for each item that becomes due.
 
 Waking all consumers would make each item cost as many claims as there are idle consumers. But a woken consumer may be
-frozen, may have stopped waiting, or may have to leave the item to others. So while an item stays due, twice as many
-consumers are woken after each `CLAIM_TIMEOUT`. Only the log decides which claim gets an item, so a consumer that is
-woken in vain loses nothing. But its claim costs an entry, so the pauses get long once all consumers were woken.
+frozen, may have stopped waiting, or may have to leave the item to others. For that reason, while an item stays due,
+twice as many consumers are woken after each `CLAIM_TIMEOUT`. Only the log decides which claim gets an item, so a
+consumer that is woken in vain loses nothing. But its claim costs an entry, so the pauses get long once all consumers
+were woken.
 """
 
 from collections import Counter, OrderedDict

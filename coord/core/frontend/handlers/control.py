@@ -119,7 +119,7 @@ class ControlRequests:
         znode = self._mounted.views[route.backend].find(path)
         if znode is None or not route.backend.has_own_data:
             return znode
-        # The zxids of a backend's own znodes do not tell whether the client has seen their last change. So the client
+        # The zxids of a backend's own znodes do not tell whether the client has seen their last change, so the client
         # always gets an event, and reads the znode again.
         return replace(znode, mzxid=_UNSEEN_ZXID, pzxid=_UNSEEN_ZXID)
 

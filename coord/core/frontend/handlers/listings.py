@@ -1,12 +1,12 @@
 """Encoded answers to getChildren, shared by all clients that ask for the same znode.
 
 After a change, all clients that watch a znode list it at once. Encoding 300,000 names takes 75 ms, which is too long
-for each change, and too long for one turn. So the names are kept encoded in chunks, and only the chunks that have
-changed are encoded again: `_update_chunks` has an example. That takes 5 ms, or 20 ms if the names are not in the
+for each change, and too long for one turn. The names are therefore kept encoded in chunks, and only the chunks that
+have changed are encoded again: `_update_chunks` has an example. That takes 5 ms, or 20 ms if the names are not in the
 CPU cache.
 
 A *pass* brings the chunks up to date with one copy of the children's paths, and may take several turns. If the children
-have changed meanwhile, another pass follows. A request is answered only by a pass that ends before the next change. So
+have changed meanwhile, another pass follows. A request is answered only by a pass that ends before the next change, so
 each pass that a request waits for lets it encode more names in a turn, until one turn suffices.
 """
 
@@ -163,7 +163,7 @@ def _update_chunks(chunks: list[_Chunk], parent: str, paths: list[str], chunk_si
     >>> update(limit=6)
     (True, ['/a/b/c', '/d/e/f', '/g'])
 
-    The tree keeps children in the order of their creation. So a deleted child shortens its own chunk, and a new child
+    The tree keeps children in the order of their creation, so a deleted child shortens its own chunk, and a new child
     joins the last chunk. A chunk is unchanged, and is kept, if its first and last path are still as far apart:
 
     >>> middle = chunks[1]

@@ -53,7 +53,7 @@ _PLAIN_MODES: Final = {OPEN_ACL_BYTES + mode.to_bytes(4, "big"): mode for mode i
 _ANCESTOR_BYTES: Final = 200
 _BYTES_PER_OPERATION: Final = 1000
 """An ensurePath counts as one more operation for so many bytes of the ancestors that it may create. Each ancestor
-counts as `_ANCESTOR_BYTES` plus the length of the path. So a short path is one operation.
+counts as `_ANCESTOR_BYTES` plus the length of the path, so a short path is one operation.
 
 Each name of a checkChildren counts in the same way, because its whole path is validated and compared with policies."""
 

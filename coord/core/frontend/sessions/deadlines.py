@@ -1,7 +1,7 @@
 """Disconnects the clients that this server cannot serve, in time for them to keep their sessions at another server.
 
 The rule does not ask for the cause. The log confirms each handshake and each heartbeat. A server that is partitioned,
-lacks entries, has a stalled disk, or is not a member gets no confirmations. So a client is disconnected when it has
+lacks entries, has a stalled disk, or is not a member gets no confirmations, so a client is disconnected when it has
 waited too long for one. With a session timeout of T, these limits apply:
 
   a handshake     waits for T/6. A client that comes from another failed server has T/3 left.

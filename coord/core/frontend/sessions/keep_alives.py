@@ -1,8 +1,8 @@
 """Tells the log which clients are alive.
 
 ZooKeeper's clients take any reply as proof that their session is alive, and give up by themselves only two thirds of
-the timeout later. So the server sends a reply only if the log has recorded a message that the client sent within the
-last third of the timeout, plus the grace period of every deadline: see `Connection.may_reply`.
+the timeout later. The server therefore sends a reply only if the log has recorded a message that the client sent within
+the last third of the timeout, plus the grace period of every deadline: see `Connection.may_reply`.
 
 A keep-alive normally counts when it is applied. While a long command is applied, the keep-alives behind it count as
 soon as they are committed, so that no session is lost to another client's multi: see `on_committed`.
@@ -123,7 +123,7 @@ class KeepAlives:
     def on_committed(self, batches: Iterable[EntryBatch]) -> None:
         """Confirm the keep-alives in batches that wait for a long command, as far as their effect is certain.
 
-        A session's deadline only grows while the session keeps its connection. So if the applied deadline is not before
+        A session's deadline only grows while the session keeps its connection, so if the applied deadline is not before
         the lease clock of a keep-alive, the session cannot expire before that keep-alive. This also limits how far the
         state of a server with clients can lag: by one session timeout. No configuration entry may wait, because the
         commands of a removed member are skipped.

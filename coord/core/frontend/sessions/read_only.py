@@ -12,7 +12,7 @@ answer therefore depends on the session:
                         its session has expired either: without a quorum, sessions do not expire. ZooKeeper refuses such
                         clients, too (ZOOKEEPER-3863). A client that prefers to read can start a new session.
   a session of a        The client never held anything. It gets another such session here, and a real session from a
-  read-only server      server with a leader. So kazoo, which presents its session there, need not report an expiry.
+  read-only server      server with a leader, so kazoo, which presents its session there, need not report an expiry.
 
 When there is a leader again, read-only connections are closed, as ZooKeeper does. The clients reconnect at once and get
 full service. Without this, kazoo might never reconnect: it looks for a better server by itself, but only asks the first

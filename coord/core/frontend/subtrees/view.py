@@ -57,7 +57,7 @@ class TreeView(View):
 class ViewWithTreeAcls(View):
     """Gives each znode of a backend the ACL that the tree has for it, or else for its nearest ancestor.
 
-    So a setACL on the root of a backend's subtree protects the whole subtree at once.
+    A setACL on the root of a backend's subtree therefore protects the whole subtree at once.
     """
 
     has_own_acls = True

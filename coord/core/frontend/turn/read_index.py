@@ -4,7 +4,7 @@ request (Ongaro's thesis, section 6.4).
 All requests of one turn share one round. Raft answers with a log index. The requests continue when this server has
 applied the log up to that index. Raft drops ReadIndex requests when the leader changes, so an unanswered round is
 followed by another round. The first answer counts: the index of a round is also valid for the requests of all earlier
-rounds. So reads also finish if a round trip takes longer than `RETRY_AFTER`.
+rounds, so reads also finish if a round trip takes longer than `RETRY_AFTER`.
 
 The index may be uncommitted (`coord.core.raft.reads`). If the leader changes before the commit, a new round is started.
 """

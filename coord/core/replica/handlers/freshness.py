@@ -91,7 +91,7 @@ class FreshnessRequests(Subsystem):
         """Return the highest index that this server knows of and that may be committed, and the time of that knowledge.
 
         A follower may acknowledge writes beyond the leader's commit index (`coord.core.raft.follower`), and a learner
-        is not told how far. So every entry that the leader has sent counts.
+        is not told how far. Every entry that the leader has sent therefore counts.
         """
         raft = self._raft
         role = raft.role

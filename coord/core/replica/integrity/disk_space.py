@@ -6,9 +6,9 @@ left: heartbeats of sessions, closing sessions, releasing locks, and deletions. 
 when a majority has room.
 
 Deleted znodes stay on the disk until two later snapshots exist, and a log that no longer grows would cause no snapshot.
-So a member without room takes two snapshots, and two more whenever its state has shrunk.
+A member without room therefore takes two snapshots, and two more whenever its state has shrunk.
 
-A backend with data of its own accepts writes without the leader. So while the leader refuses commands, it warns the
+A backend with data of its own accepts writes without the leader, so while the leader refuses commands, it warns the
 other members once per second.
 """
 

@@ -7,7 +7,7 @@
   3  One joint configuration change makes all requested members voters and takes the vote from all other members.
      A leader that would lose its own vote transfers leadership first.
 
-Step 3 cannot be reverted without a majority of the new voters. So the leader takes it only if such a majority runs, is
+Step 3 cannot be reverted without a majority of the new voters, so the leader takes it only if such a majority runs, is
 intact, and has stored the request for the change. Otherwise the leader gives the change up, even a forced change.
 
 A new member that makes no progress for `member_change_timeout` is given up, and the old members are restored. A wrong

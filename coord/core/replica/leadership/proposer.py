@@ -6,14 +6,15 @@ proposer is dropped, with all its state, when leadership ends.
 
 The lease clock advances with the local monotonic clock, but by at most `max_clock_advance` between two calls of
 `advance_time`. A leader process that was stopped, or a leader that was partitioned, therefore never advances the clock
-by more than `max_clock_advance` at once. So leases do not expire because of time in which clients could not renew them.
+by more than `max_clock_advance` at once. This way, leases do not expire because of time in which clients could not
+renew them.
 
 Group commit: blocks are held while the leader's disk writes the previous entry batch, because they would wait for that
 disk anyway. All members then sync the same batches, one after another. The hold also ends when the followers commit
 that batch without the leader, so one slow disk does not slow the cluster.
 
 Clients that one commit has woken send their next writes at almost the same time: the next holder of a lock and the
-previous holder, for example. The second write would just miss the first write's sync. So if writes have recently
+previous holder, for example. The second write would just miss the first write's sync, so if writes have recently
 overlapped, a single block waits briefly for a second block, as with PostgreSQL's `commit_delay`.
 """
 
@@ -36,7 +37,7 @@ GROUP_WAIT: Final = 0.001
 
 MAX_UNRECORDED_MS: Final = 60_000
 """Time after which the leader of an idle cluster appends an empty entry, if there are items or znodes that can expire.
-A new leader and a rebuild continue at the lease clock of the last entry. So they would add all idle time to each delay
+A new leader and a rebuild continue at the lease clock of the last entry, so they would add all idle time to each delay
 and each TTL."""
 
 

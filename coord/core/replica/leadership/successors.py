@@ -1,6 +1,6 @@
 """Keeps the leadership away from the members that avoid it (`Config.avoids_leadership`).
 
-Such a member stands for election only after the other members have tried. So it wins only if no other member can,
+Such a member stands for election only after the other members have tried, so it wins only if no other member can,
 for example because it alone has the newest log. It then leads until another voter has caught up, and hands over.
 
 Each member announces its setting in the log. A leader that stops, is removed, or has a stalled disk therefore knows

@@ -79,7 +79,7 @@ class ZnodeExpiry:
     """Searches for empty containers, and for znodes whose TTL has passed.
 
     Members check each znode again when they apply the command (`Znode.is_expired`), at the lease clock of the entry
-    batch. So a znode stays if it was written or got a child in the meantime. ZooKeeper does the same once a minute, but
+    batch, so a znode stays if it was written or got a child in the meantime. ZooKeeper does the same once a minute, but
     by the wall clock.
     """
 

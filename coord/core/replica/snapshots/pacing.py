@@ -3,8 +3,8 @@
 Two members have one connection, so heartbeats and entries wait behind the requested bytes. The member therefore has one
 request under way, and adapts its length to the time that the answers take, as LEDBAT does (RFC 6817).
 
-The round trip and the sender's disk take time too, but do not occupy the link. So some requests are short *probes*,
-and only the time beyond the latest probe counts.
+The round trip and the sender's disk take time too, but do not occupy the link. Some requests are therefore short
+*probes*, and only the time beyond the latest probe counts.
 """
 
 from typing import Final

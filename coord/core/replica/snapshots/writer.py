@@ -7,7 +7,7 @@ costs about a millisecond per turn, however large the state is. When the snapsho
 log on disk is deleted up to the older of the two kept snapshots, and the log in memory is shortened.
 
 A snapshot begins when `snapshots.log_bytes` of the log were applied since the previous snapshot. If the previous
-snapshot is larger than that, its size is the limit. So snapshots never cost more than the log itself. `request` begins
+snapshot is larger than that, its size is the limit, so snapshots never cost more than the log itself. `request` begins
 a snapshot at once.
 
 The history of changes up to the snapshot is stored first, because a restart applies only the log after the snapshot.

@@ -1,7 +1,7 @@
 """Data of /zookeeper/config: the members, in ZooKeeper's format.
 
 Curator replaces its connection string by the client addresses in this znode, and up to version 5.5 it loses its chroot
-then. So the znode follows these rules:
+then, so the znode follows these rules:
 
 * A member has a client address only if the operator has asked for that.
 * The znode has the client addresses of all voters, or no client address. With a partial list, clients would abandon the
@@ -11,7 +11,7 @@ then. So the znode follows these rules:
 
 coord's own tools do not read the znode. They find the members in the status of a server.
 
-The text is replicated state, and must be the same on all releases. So this module does not use `Address.parse`.
+The text is replicated state, and must be the same on all releases, so this module does not use `Address.parse`.
 """
 
 import re

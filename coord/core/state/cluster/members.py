@@ -248,7 +248,7 @@ class Members:
     def give_up(self, index: int, reason: str) -> None:
         """Revert the change that was requested at `index`, because the leader could not complete it.
 
-        Two successive leaders may both give up a change. So the target may already be the reverted one.
+        Two successive leaders may both give up a change, so the target may already be the reverted one.
         """
         target = self.target
         current = self.membership.configuration

@@ -1,7 +1,7 @@
 """The range of the history that this member has: the newest segments in memory, and the list of the older files.
 
 The range has no holes. Whatever removes a part of the history, such as a limit or a damaged file, also removes all
-older parts. So one position says how far the history reaches, and a missing change never looks like no change.
+older parts, so one position says how far the history reaches, and a missing change never looks like no change.
 
 Only this class changes the list of files. The archive decides when, and tells it what the disk has done.
 """
@@ -15,7 +15,7 @@ from operator import attrgetter
 from typing import Annotated, Final
 
 from coord.core.limits import Limit
-from coord.core.state.history.changes import Position, RecordedChange, RepeatedWrite, Row, Segment
+from coord.core.state.history.changes import HistorySegment, Position, RecordedChange, RepeatedWrite, Row
 from coord.core.state.history.files import FileHead
 from coord.core.state.history.large_parts import drop_large_parts
 from coord.core.state.history.last_acls import LastAcl, LastAcls, hash_path
@@ -67,7 +67,7 @@ class FileRead:
     body: bytes | None = None
     """None until the disk has read the file, and if the file is damaged."""
 
-    segments: Sequence[Segment] = ()
+    segments: Sequence[HistorySegment] = ()
 
     waiters: list[Callable[[], None]] = field(default_factory=list)
     """Functions to call when the disk has answered, or has taken too long."""
@@ -98,7 +98,7 @@ class ChangeHistory:
 
     def __init__(self, memory_bytes: int = MEMORY_BYTES) -> None:
         self.memory_bytes = memory_bytes
-        self.segments: deque[Segment] = deque()
+        self.segments: deque[HistorySegment] = deque()
         """The segments in memory, the oldest first. The last segment is open, and ends at `PRESENT`."""
         self._closed_bytes = 0
         """Memory of all segments except the open segment."""
@@ -140,7 +140,7 @@ class ChangeHistory:
         return self._oldest.start_ms
 
     @property
-    def _oldest(self) -> Segment | FileHead:
+    def _oldest(self) -> HistorySegment | FileHead:
         return self.files[0] if self.files and self.files[0].start < self.segments[0].start else self.segments[0]
 
     # Recording
@@ -251,7 +251,9 @@ class ChangeHistory:
         self._last_acls: list[LastAcl] = []
         self._segment_bytes: int = min(SEGMENT_BYTES, self.memory_bytes // 8)
         self._free_bytes = self._segment_bytes
-        self._segment = Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._rows, 0, self._last_acls)
+        self._segment = HistorySegment(
+            start, time_ms, PRESENT, 0, self._zxids, self._paths, self._rows, 0, self._last_acls
+        )
         """The open segment."""
         self.segments.append(self._segment)
 
@@ -281,7 +283,7 @@ class ChangeHistory:
             self._closed_bytes += max(segment.memory, CHANGE_BYTES)
             self._thinned_count += 1
 
-    def forget_segments(self, is_too_old: Callable[[Segment], bool] = lambda _: False) -> None:
+    def forget_segments(self, is_too_old: Callable[[HistorySegment], bool] = lambda _: False) -> None:
         """Remove the oldest segments from memory while they exceed the memory limit or are too old.
 
         A segment that still waits for the disk is removed only above `MAX_BACKLOG_BYTES`. The history then loses that
@@ -416,7 +418,7 @@ class ChangeHistory:
         self.has_work = True
         return self.reads.setdefault(head.name, FileRead(head))
 
-    def on_read(self, read: FileRead, body: bytes | None, segments: Sequence[Segment]) -> None:
+    def on_read(self, read: FileRead, body: bytes | None, segments: Sequence[HistorySegment]) -> None:
         """End a read. `body` is None if the disk could not read the file."""
         del self.reads[read.head.name]
         if body is not None and read.head.start >= self.stored_from:  # the file may have been erased meanwhile

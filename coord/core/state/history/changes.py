@@ -144,7 +144,7 @@ Row = RecordedChange | RepeatedWrite
 
 
 @dataclass(slots=True)
-class Segment:
+class HistorySegment:
     """All changes between two positions. `zxids` and `paths` allow a search that decodes no change of a file."""
 
     start: Position

@@ -3,7 +3,7 @@
 A file is written once, and read as a whole. A change is decoded only when a request needs it, because a search for
 one path leaves out nearly all changes.
 
-A segment stores its large parts (`coord.core.state.history.large_parts`) apart from its changes. So
+A segment stores its large parts (`coord.core.state.history.large_parts`) apart from its changes, so
 `merge_without_large_parts` drops these parts without decoding a change.
 """
 
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from coord.core.raft.types import Number
 from coord.core.state.history import path_filter
-from coord.core.state.history.changes import SEPARATOR, Access, Position, Row, Segment
+from coord.core.state.history.changes import SEPARATOR, Access, HistorySegment, Position, Row
 from coord.core.state.history.large_parts import LargeValue, long_acls, split_values, with_value
 from coord.core.state.history.last_acls import LastAcl
 from coord.core.state.znodes.acl import Acl, shared
@@ -86,9 +86,9 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
         """Return False only if the file has no change at `root` or below it."""
         return path_filter.may_have(self.paths, root)
 
-    def without_changes(self) -> Segment:
+    def without_changes(self) -> HistorySegment:
         """Return the file's range as an empty segment, for a query that needs none of the file's changes."""
-        return Segment(self.start, self.start_ms, self.end, self.end_ms, (), "", ())
+        return HistorySegment(self.start, self.start_ms, self.end, self.end_ms, (), "", ())
 
     def until(self, end: Position) -> Self:
         """Return the head of the file's part before `end`. Files of different members overlap."""
@@ -180,7 +180,7 @@ class _StoredRows(Sequence[Row]):
             self._values.update(((index, is_old), values[number]) for index, is_old, number in places)
 
 
-def encode_segment(segment: Segment) -> EncodedSegment:
+def encode_segment(segment: HistorySegment) -> EncodedSegment:
     """Encode a segment in the layout of `_StoredSegment`."""
     acls: list[Acl] = []
     indexes: dict[int, int] = {}  # by identity, because hashing a long ACL for each change would take too long
@@ -240,10 +240,10 @@ def encode_body(segments: Iterable[bytes]) -> bytes:
     return _encode([*map(Raw, segments)])
 
 
-def decode_body(head: FileHead, body: bytes) -> list[Segment]:
+def decode_body(head: FileHead, body: bytes) -> list[HistorySegment]:
     """Return the segments from `head.start` to `head.end`. Raises `ValueError` if the body does not have them."""
     return [
-        Segment(
+        HistorySegment(
             stored.start, stored.start_ms, stored.end, stored.end_ms, stored.zxids, stored.paths, _StoredRows(stored)
         )
         for stored in _stored_segments(head, body)

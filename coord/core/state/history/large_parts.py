@@ -13,7 +13,7 @@ from typing import Annotated, Final
 from msgspec.structs import replace
 
 from coord.core.limits import Limit
-from coord.core.state.history.changes import Access, Data, RecordedChange, Row, Segment
+from coord.core.state.history.changes import Access, Data, HistorySegment, RecordedChange, Row
 from coord.core.state.znodes.acl import Acl, count_acl_memory
 from coord_protocol.extensions import DROPPED_ACL
 
@@ -28,7 +28,7 @@ LargeValue = tuple[int, bool, bytes]
 """The index of a row, whether the row's write has replaced the value, and the value."""
 
 
-def split_values(segment: Segment) -> tuple[list[Row], list[LargeValue]]:
+def split_values(segment: HistorySegment) -> tuple[list[Row], list[LargeValue]]:
     """Return the rows of a segment in memory with lengths instead of their large values, and these values."""
     rows = list(segment.rows)
     if segment.max_data_bytes <= MAX_SMALL_BYTES:  # the search would add 2 % to a pipelined write (measured)
@@ -63,7 +63,7 @@ def long_acls(acls: Sequence[Acl], changes: int) -> dict[int, Acl]:
     return found
 
 
-def drop_large_parts(segment: Segment) -> None:
+def drop_large_parts(segment: HistorySegment) -> None:
     """Drop the large parts of a closed segment in memory, and lower its `memory`."""
     rows, values = split_values(segment)
     rows_with_acls = [(index, row) for index, row in enumerate(rows) if isinstance(row, RecordedChange) and row.access]

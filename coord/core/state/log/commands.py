@@ -5,7 +5,7 @@ A *command* is one change that a client or a member asks for. The log does not u
 so the two formats can change independently.
 
 The body (`coord.core.state.log.command_bodies`) stays encoded until the command is applied, and decoding is its check.
-Each member refuses a body that the active feature level cannot decode, and continues with the next command. So bytes
+Each member refuses a body that the active feature level cannot decode, and continues with the next command, so bytes
 that are not a valid body cannot stop a member, even if they come from another release. The leader checks only what the
 types cannot express: see `check_forwarded`.
 """

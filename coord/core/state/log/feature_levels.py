@@ -1,6 +1,6 @@
 """Feature levels let members of two releases run together. They define the log entry at which a new feature starts.
 
-All members must apply the log with the same result. So a feature of a new release stays inactive until every member
+All members must apply the log with the same result, so a feature of a new release stays inactive until every member
 runs that release, and then starts at a defined log entry:
 
     announced   each member tells every new leader the highest level that its release knows (`Announce`)
@@ -90,7 +90,7 @@ class NewerFeatureLevel(UnreadableLog):
 def may_activate(supporters: Iterable[MemberId], have_run: Iterable[MemberId], configuration: Configuration) -> bool:
     """Return whether a level may become active that only the members in `supporters` are known to support.
 
-    Any other member may stop at that level. So the supporters must be a quorum, and must include `have_run`: the
+    Any other member may stop at that level, so the supporters must be a quorum, and must include `have_run`: the
     members that have ever announced themselves in this cluster.
     """
     supporting = set(supporters)

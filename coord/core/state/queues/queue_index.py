@@ -3,7 +3,7 @@
 A claim must find its item without looking at the items that are held or delayed, so the tree updates this index with
 each change of an item or of an item's child.
 
-Within a priority, the free items are sorted by the time at which they are due. So the end of a delay changes nothing,
+Within a priority, the free items are sorted by the time at which they are due, so the end of a delay changes nothing,
 and costs nothing: a claim only compares the first item of each priority with the clock.
 
 All directories share one sorted list. A list for each directory would take more memory than an item counts for.
@@ -27,7 +27,7 @@ _PRIORITY = slice(-SEQUENCE_DIGITS - 4, -SEQUENCE_DIGITS - 1)
 _ORDER_OF_CLAIMS = attrgetter("priority", "due_ms", "zxid", "path")
 
 
-class ItemPosition(NamedTuple):
+class FreeItemPosition(NamedTuple):
     """Position of a free item. The items with the same directory, availability and priority are a *lane*."""
 
     directory: str
@@ -58,25 +58,27 @@ class ItemDirectory:
 
     __slots__ = ("_free_count", "_free_items", "_held_in_order", "held", "lanes", "path")
 
-    def __init__(self, path: str, positions: SortedList[ItemPosition], held: SortedList[tuple[str, int, str]]) -> None:
+    def __init__(
+        self, path: str, positions: SortedList[FreeItemPosition], held: SortedList[tuple[str, int, str]]
+    ) -> None:
         """`positions`: the free items of all directories. `held`: directory, `pzxid` and path of their held items."""
         self.path = path
         self._free_items = positions
         self._held_in_order = held
         self._free_count = 0
-        self.lanes: dict[tuple[int, int], ItemPosition] = {}
+        self.lanes: dict[tuple[int, int], FreeItemPosition] = {}
         """The first free item of each lane, by availability and priority. Reading 1,000 lanes takes about 0.2 ms."""
         self.held: dict[str, int] = {}
         """`pzxid` of each held item, by path. An item is held if it has a claim, or a child that a client has created
         by hand. It also counts as held while a settlement is about to remove it (`due_ms` is `NEVER_MS`)."""
 
-    def add(self, position: ItemPosition) -> None:
+    def add(self, position: FreeItemPosition) -> None:
         lane = position.availability, position.priority
         self._free_items.add(position)
         self._free_count += 1
         self.lanes[lane] = min(position, self.lanes.get(lane, position))
 
-    def remove(self, position: ItemPosition) -> None:
+    def remove(self, position: FreeItemPosition) -> None:
         lane = position.availability, position.priority
         self._free_items.remove(position)
         self._free_count -= 1
@@ -116,14 +118,16 @@ class ItemDirectory:
 
     def _between(self, availability: int, first: Position, end: Position) -> Iterator[Position]:
         positions = self._free_items.irange(
-            ItemPosition(self.path, availability, *first), ItemPosition(self.path, availability, *end), (False, False)
+            FreeItemPosition(self.path, availability, *first),
+            FreeItemPosition(self.path, availability, *end),
+            (False, False),
         )
         return (position[2:] for position in positions)
 
-    def lane(self, availability: int, priority: int) -> Iterator[ItemPosition]:
+    def lane(self, availability: int, priority: int) -> Iterator[FreeItemPosition]:
         """Yield the free items of a lane, in the order of their claims."""
         return self._free_items.irange(
-            ItemPosition(self.path, availability, priority), ItemPosition(self.path, availability, priority + 1)
+            FreeItemPosition(self.path, availability, priority), FreeItemPosition(self.path, availability, priority + 1)
         )
 
     def first_due(self, due_by_ms: Mapping[int, int]) -> str | None:
@@ -140,7 +144,7 @@ class ItemDirectory:
         index_of = self._free_items.bisect_left
         firsts = [first for first in self.lanes.values() if first.due_ms <= clock_ms]
         due = sum(
-            index_of(ItemPosition(self.path, first.availability, first.priority, clock_ms + 1)) - index_of(first)
+            index_of(FreeItemPosition(self.path, first.availability, first.priority, clock_ms + 1)) - index_of(first)
             for first in firsts
         )
         return ItemCounts(
@@ -154,9 +158,9 @@ class QueueIndex:
     def __init__(self) -> None:
         self.directories: dict[str, ItemDirectory] = {}
         """Each directory that has an item, by its path."""
-        self._free_items: SortedList[ItemPosition] = SortedList()
+        self._free_items: SortedList[FreeItemPosition] = SortedList()
         self._held: SortedList[tuple[str, int, str]] = SortedList()
-        self._position_by_path: dict[str, ItemPosition] = {}
+        self._position_by_path: dict[str, FreeItemPosition] = {}
         """The position of each free item, by its path."""
 
         self.holders_of_abandoned: set[int] = set()
@@ -233,9 +237,9 @@ class QueueIndex:
             self.holders_of_abandoned.add(claim.owner)
 
 
-def _build_position(directory: str, path: str, item: Znode) -> ItemPosition:
+def _build_position(directory: str, path: str, item: Znode) -> FreeItemPosition:
     """Return the position of a free item. An item whose holder has died keeps its position, like an item without
     attempts."""
     has_failed = item.attempts and item.availability != Availability.ABANDONED
     zxid = item.pzxid if has_failed else item.czxid
-    return ItemPosition(directory, item.availability, int(path[_PRIORITY]), item.due_ms, zxid, path)
+    return FreeItemPosition(directory, item.availability, int(path[_PRIORITY]), item.due_ms, zxid, path)

@@ -38,12 +38,12 @@ from coord_protocol.queues import (
     retry_delay_ms,
 )
 
-_MAX_SUFFIX_LENGTH: Final = f"/{item_prefix(0)}{0:010}/{CLAIM_PREFIX}{2**63}"
+_LONGEST_CLAIM_SUFFIX: Final = f"/{item_prefix(0)}{0:010}/{CLAIM_PREFIX}{2**63}"
 """The longest path of a claim below its directory. A directory without room for this suffix is refused, because its
 claims would have invalid paths."""
 
 _REMOVALS: Final = Settlement.CONSUME, Settlement.TO_DEAD, Settlement.TO_ITEMS
-"""The settlements that remove an item from its place."""
+"""The settlements that delete or move an item."""
 
 
 def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
@@ -214,7 +214,7 @@ def _due_after(tree: Tree, delay_ms: int) -> int:
 
 def _directory_refusal(tree: Tree, directory: str) -> Code | None:
     """Return the error code if this path cannot be a directory of items. Report a valid path to `note_access`."""
-    if not is_valid_path(directory + _MAX_SUFFIX_LENGTH) or not directory or is_system_path(directory):
+    if not is_valid_path(directory + _LONGEST_CLAIM_SUFFIX) or not directory or is_system_path(directory):
         return Code.BAD_ARGUMENTS
     tree.indexes.note_access(directory)
     if tree.indexes.policies is not None and tree.indexes.policies.is_crdt(directory):

@@ -9,7 +9,7 @@ The lease clock counts milliseconds; leaders write it into entry batches, and th
 is alive while deadline_ms ≥ clock. It ends when the first entry batch with a later clock is applied, on every member
 alike.
 
-Every command of a session moves its deadline, hundreds of times for each session that ever expires. So renewing a lease
+Every command of a session moves its deadline, hundreds of times for each session that ever expires, so renewing a lease
 stores one number, and does not update the heap of deadlines. A lease's entry in the heap is a lower bound of its
 deadline, and is corrected when it reaches the top of the heap: about once per TTL, in 1 µs (measured). A scan of all
 leases instead would take quadratic time when they expire one after another.
@@ -63,7 +63,7 @@ clients can leave leases behind for a year, and such leases must not prevent new
 
 SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2048
 """Memory up to which a session or lease counts as small. Larger ones, with long names or metadata, may fill only half
-of `MAX_SESSIONS_BYTES` or `MAX_LEASES_BYTES`. So a few clients cannot prevent all other clients from having sessions
+of `MAX_SESSIONS_BYTES` or `MAX_LEASES_BYTES`, so a few clients cannot prevent all other clients from having sessions
 and leases."""
 
 MAX_IDENTITIES: Final[Annotated[int, Limit(smallest=1)]] = 16

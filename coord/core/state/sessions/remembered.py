@@ -1,7 +1,7 @@
 """The outcomes of numbered writes, which a session keeps until its client has them (`coord_protocol.numbering`).
 
-An outcome is never dropped to make room, because its client could then not tell whether the write has happened. So a
-write is refused before it is applied if its outcome might not fit.
+An outcome is never dropped to make room, because its client could then not tell whether the write has happened. A
+write is therefore refused before it is applied if its outcome might not fit.
 """
 
 from collections.abc import Iterator

@@ -1,6 +1,6 @@
 """Read leases in the replicated state. Their holders form the chain (`coord.core.features.chain`).
 
-A member asks for its lease with a command, and asks again when it has applied and stored that command. So the time
+A member asks for its lease with a command, and asks again when it has applied and stored that command, so the time
 between two requests of a member measures how far the member lags. If that time is longer than the lease, the request is
 refused. A member that falls behind thus leaves the chain like a dead one, and returns when it has caught up.
 
@@ -62,7 +62,7 @@ class Chain(msgspec.Struct, array_like=True):
     def start(self, members: Iterable[int], clock_ms: int) -> None:
         """Make all members holders for a short time, because the cluster has got its first chain subtree.
 
-        A member answers reads as plain reads until it has applied the policy. So the command that sets the policy, and
+        A member answers reads as plain reads until it has applied the policy, so the command that sets the policy, and
         the writes after it, must wait for members that cannot have asked for a lease yet.
         """
         for member in members:

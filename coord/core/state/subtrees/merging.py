@@ -7,7 +7,7 @@ A new znode gets the ACL that its parent has at the merge, so that a restricted 
 that was partitioned. That ACL may be longer than the ACL for which the member has reserved memory (`acl_bytes` of the
 entry). The merge checks the difference like a setACL. If the limits refuse the difference, the znode gets `CLOSED`.
 
-A delta can only be merged while its subtrees have their policy. So a CRDT policy ends in three steps:
+A delta can only be merged while its subtrees have their policy, so a CRDT policy ends in three steps:
 
 1. A client adds `writes=off` to the policy. Each member refuses further writes as soon as it has applied that.
 2. Each member waits until the log contains all writes that it holds for the subtree, and then proposes a `HandOver`.

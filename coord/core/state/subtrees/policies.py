@@ -2,7 +2,7 @@
 
 `coord.core.state.znodes.system` decides which clients may create, change or delete a policy.
 
-The znodes of a CRDT subtree are written by `coord.core.state.subtrees.merging` only. So such a subtree begins as one
+The znodes of a CRDT subtree are written by `coord.core.state.subtrees.merging` only, so such a subtree begins as one
 empty znode, and ordinary commands that would write there are refused. For the same reason, a CRDT policy can only end
 when the subtree is closed (`writes=off`) and all members have handed over their writes.
 

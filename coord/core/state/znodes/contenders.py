@@ -3,7 +3,7 @@
 The queues are derived from the tree, so they include the contenders that other libraries have created. Each operation
 takes logarithmic time, however many contenders, permits or other children a lock has.
 
-A waiting client gets its grant at the end of an entry batch. So a contender that is deleted together with its
+A waiting client gets its grant at the end of an entry batch, so a contender that is deleted together with its
 predecessor gets no grant, even if the machine pauses between the two deletions.
 """
 

@@ -1,8 +1,8 @@
 """Statistics of the locks, for the metrics and the status. They are not replicated, and no grant depends on them.
 
 `Contenders` notes the contenders that change, and `LockStatistics.update` compares them with the tree at the end of
-each entry batch. So only net changes count: a contender that is created and deleted in one batch leaves no trace, and
-neither does a multi that fails. The work is logarithmic for each changed contender and each new holder.
+each entry batch. As a result, only net changes count: a contender that is created and deleted in one batch leaves no
+trace, and neither does a multi that fails. The work is logarithmic for each changed contender and each new holder.
 
 Elections and partitions are left out, because a long hold with waiters is their normal state.
 """

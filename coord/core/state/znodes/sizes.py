@@ -2,11 +2,11 @@
 
 `getAllChildrenNumber` and quotas need the size of a whole subtree. Counting takes time in proportion to the
 subtree, and a client could request it thousands of times a second, or make all members do it while they apply the log.
-So the sizes are maintained. A change is first recorded at the parent only, which is one addition. `propagate` later
-adds all changes below the same parent to the ancestors at once: when a size is requested, or when more than
+The sizes are therefore maintained. A change is first recorded at the parent only, which is one addition. `propagate`
+later adds all changes below the same parent to the ancestors at once: when a size is requested, or when more than
 `MAX_PENDING_PARENTS` parents have changes.
 
-Each znode with children has a sum, which holds a reference to the sum of the znode's parent. So adding to an ancestor
+Each znode with children has a sum, which holds a reference to the sum of the znode's parent, so adding to an ancestor
 costs 50 ns, however long its path is.
 
 The *memory* of a znode is its data plus its *overhead*: its path, its ACL, and a fixed amount. Quotas and the limit of

@@ -1,6 +1,6 @@
 """Rules for the system znodes: /zookeeper and everything below it.
 
-No quota applies to system znodes, and their data affects other clients. So `refusal` checks every create, write and
+No quota applies to system znodes, and their data affects other clients, so `refusal` checks every create, write and
 delete, and allows only znodes that have a meaning. For the subtree /app, these are:
 
     /zookeeper/policy/app                  its policy (`coord.core.state.subtrees.policies`), or no data

@@ -2,8 +2,8 @@
 
 The changes are made to the tree itself, and reverted in reverse order if one is refused. An overlay that is merged at
 the end was rejected: every check would have to look in two places, while reverting only puts the old immutable znodes
-back. No client can read the state in between, and watch events are sent at the end. So a refused transaction has no
-effect: no counter changes, and no watch fires.
+back. No client can read the state in between, and watch events are sent at the end. As a result, a refused transaction
+has no effect: no counter changes, and no watch fires.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -30,7 +30,7 @@ Call = tuple[Callable[..., object], tuple[Any, ...]]
 
 _BYTES_PER_CHANGE: Final = 512
 """Bytes of written data that count as one change between two pauses. A short command can move an item with long data,
-which the history records twice. So a count of the changes alone would allow a long step."""
+which the history records twice, so a count of the changes alone would allow a long step."""
 
 
 class Transaction:

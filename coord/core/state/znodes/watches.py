@@ -80,8 +80,8 @@ WATCH_BYTES: Final = 500
 
 RESERVED_WATCH_BYTES: Final = 16 * 1024
 """Memory that a connection's watches may take even when all watches together have reached their limit: about 25
-watches. So one client cannot block the locks of all other clients. An equal share for each connection would not bound
-the total, because earlier connections keep their larger shares."""
+watches. This ensures that one client cannot block the locks of all other clients. An equal share for each connection
+would not bound the total, because earlier connections keep their larger shares."""
 
 MAX_PURGED: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Maximum number of watches of closed connections that one call of `purge_closed` removes: a millisecond of work."""

@@ -140,7 +140,7 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
 
     siblings: bytes | None = None
     """For a CRDT register: the write that each line of the data comes from
-    (`coord.core.state.subtrees.crdt.entries.Texts`). Clients never see it. After the policy has ended, the next
+    (`coord.core.state.subtrees.crdt.entries.RegisterTexts`). Clients never see it. After the policy has ended, the next
     set_data drops it."""
 
     @classmethod

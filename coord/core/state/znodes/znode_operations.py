@@ -4,7 +4,7 @@ Each function returns an error `Code` (see `outcomes`), or the result. A refused
 order of the checks is part of the protocol, because it decides which of two errors a client gets. The order is the same
 as in ZooKeeper. Operations are checked here, when the command is applied, so that they see all earlier changes.
 
-A path that names an existing znode is valid, because only valid paths can be created. So the syntax of a path is
+A path that names an existing znode is valid, because only valid paths can be created, so the syntax of a path is
 checked only if the znode does not exist.
 
 Each operation reports its path to `Indexes.note_access`. A change below /zookeeper must pass `system.refusal`. A change

@@ -3,9 +3,10 @@
 Tasks take no time. When all of them wait, trio asks its clock how long to sleep. `Scheduler`, which is that clock,
 does not sleep: it runs the timeline, and with it the servers and the network, until a task can continue.
 
-Trio orders runnable tasks at random, and has no public way to change that, or to change the clock of a run. So this
-module uses private attributes: `Task._counter`, and `clock`, `runq`, `waiting_for_idle` of `GLOBAL_RUN_CONTEXT.runner`.
-Trio's own switch for hypothesis is not used, because it applies to all threads, and cannot pause a task.
+Trio orders runnable tasks at random, and has no public way to change that, or to change the clock of a run. This
+module therefore uses private attributes: `Task._counter`, and `clock`, `runq`, `waiting_for_idle` of
+`GLOBAL_RUN_CONTEXT.runner`. Trio's own switch for hypothesis is not used, because it applies to all threads, and cannot
+pause a task.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

@@ -39,8 +39,8 @@ def is_serving(world: World, member: MemberId) -> bool:
     return chain.is_serving
 
 
-def cut_off(world: World, member: MemberId) -> None:
-    world.cut_off.add(member)
+def partition_member(world: World, member: MemberId) -> None:
+    world.partitioned.add(member)
 
 
 def stop_disk(world: World, member: MemberId) -> None:
@@ -58,7 +58,7 @@ def lose_entries(world: World, member: MemberId) -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("fault", [cut_off, stop_disk, lose_entries])
+@pytest.mark.parametrize("fault", [partition_member, stop_disk, lose_entries])
 @pytest.mark.parametrize("place", [1, 2], ids=["middle", "tail"])
 def test_member_that_falls_behind_stops_serving_before_the_chain_goes_on(
     fault: Callable[[World, MemberId], None], place: int
@@ -141,7 +141,7 @@ def test_policy_that_is_set_again_waits_for_a_member_whose_old_lease_has_ended()
     world.pass_time(0.6)
     assert head.ask(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))[0] == Code.OK
     world.pass_time(0.7)
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(OpCode.CREATE, CreateRequest(policy_path("/c"), b"kind=chain", OPEN, 0))
     world.pass_time(0.5)
@@ -151,7 +151,7 @@ def test_policy_that_is_set_again_waits_for_a_member_whose_old_lease_has_ended()
 
 def test_member_that_returns_joins_as_the_tail() -> None:
     world, (head, middle, tail) = start()
-    world.cut_off.add(middle.member)
+    world.partitioned.add(middle.member)
     world.pass_time(LEASE_ENDS)
 
     heal(world)
@@ -184,7 +184,7 @@ def test_member_that_installs_a_snapshot_gets_a_lease_again() -> None:
 @pytest.mark.ci
 def test_new_leader_honours_the_lease_of_the_old_leader() -> None:
     world, (head, middle, _) = start()
-    world.cut_off.add(head.member)
+    world.partitioned.add(head.member)
 
     send_set(middle, b"new")
     for _ in range(300):
@@ -208,12 +208,12 @@ def test_write_is_answered_without_any_report() -> None:
 @pytest.mark.parametrize("opcode", [OpCode.WHO_AM_I, OpCode.CLOSE_SESSION])
 def test_client_that_waits_for_the_chain_is_disconnected_without_a_quorum(opcode: OpCode) -> None:
     world, (head, middle, tail) = start()
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     send_set(head, b"new")
     head.request(opcode)
     world.settle()
 
-    world.cut_off.add(middle.member)
+    world.partitioned.add(middle.member)
     world.pass_time(TIMEOUT_MS / 1000, step=0.05)
 
     assert (head.is_closed, head.frames) == (True, [])
@@ -222,7 +222,7 @@ def test_client_that_waits_for_the_chain_is_disconnected_without_a_quorum(opcode
 def test_close_of_a_session_does_not_wait_for_ever_at_a_member_that_gets_only_heartbeats() -> None:
     world, (_, middle, tail) = start()
     create(middle, "/c/ephemeral", mode=CreateMode.EPHEMERAL)
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     middle.request(OpCode.CLOSE_SESSION)
     world.settle()
 

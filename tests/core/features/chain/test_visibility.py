@@ -95,7 +95,7 @@ def test_write_is_visible_at_every_member_when_it_is_answered(size: int) -> None
 def test_committed_write_is_answered_only_when_the_tail_has_it(write: Request) -> None:
     world, (head, _, tail) = start()
     applied = world.leader.machine.applied_index
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(*write)
     world.pass_time(0.2)
@@ -126,7 +126,7 @@ def test_wake_up_is_sent_only_when_the_tail_has_its_cause(wait: Request, write: 
     world, (head, waiting, tail) = start()
     create(head, "/c/a/first__lock__", mode=CreateMode.EPHEMERAL_SEQUENTIAL)
     assert waiting.ask(*wait)[0] == Code.OK
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(*write)
     head.request(*SET_PLAIN)  # the event gets the zxid of this write, which the chain does not pass on
@@ -141,7 +141,7 @@ def test_wake_up_is_sent_only_when_the_tail_has_its_cause(wait: Request, write: 
 def test_failed_write_waits_like_a_read() -> None:
     """BadVersion tells that another client's write has happened."""
     world, (head, middle, tail) = start()
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     head.request(*SET)
     world.settle()
 
@@ -172,7 +172,7 @@ def test_failed_write_waits_like_a_read() -> None:
 def test_dirty_read_waits_for_the_tail(write: Request, dirty_read: Request) -> None:
     world, (head, middle, tail) = start()
     create_subtree(head, "/l", b"reads=linearizable")
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     head.request(*write)
     world.settle()
 
@@ -189,11 +189,11 @@ def test_dirty_read_waits_for_the_tail(write: Request, dirty_read: Request) -> N
 def test_clean_read_needs_no_message_while_another_znode_is_dirty() -> None:
     world, (head, middle, tail) = start()
     create(head, "/c/b", b"clean")
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     head.request(*SET)
     world.settle()
 
-    world.cut_off.add(middle.member)
+    world.partitioned.add(middle.member)
 
     assert [read(client, "/c/b") for client in (middle, tail)] == [b"clean"] * 2
 
@@ -201,7 +201,7 @@ def test_clean_read_needs_no_message_while_another_znode_is_dirty() -> None:
 def test_plain_requests_of_other_connections_do_not_wait() -> None:
     world, (head, middle, tail) = start()
     others = [joined(world, client.member) for client in (head, middle)]
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     for client in head, middle:
         client.request(*SET)
     world.settle()
@@ -214,7 +214,7 @@ def test_plain_requests_of_other_connections_do_not_wait() -> None:
 
 def test_plain_part_of_a_mixed_multi_is_visible_before_its_reply() -> None:
     world, (head, middle, tail) = start()
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(*multi(SET_PLAIN, SET))
     world.pass_time(0.2)
@@ -224,7 +224,7 @@ def test_plain_part_of_a_mixed_multi_is_visible_before_its_reply() -> None:
 
 def test_replies_before_a_dirty_one_are_sent_and_later_ones_keep_their_order() -> None:
     world, (head, _, tail) = start()
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     for xid, request in enumerate((SET_PLAIN, SET, GET, SET_PLAIN), 1):
         head.request(*request, xid=xid)
@@ -252,7 +252,7 @@ def test_reads_of_a_znode_that_is_always_dirty_are_answered() -> None:
 def test_watch_event_waits_for_the_tail() -> None:
     world, (head, middle, tail) = start()
     assert middle.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))[0] == Code.OK
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(*SET_PLAIN)
     head.request(*SET)
@@ -279,7 +279,7 @@ def test_ping_is_answered_while_a_reply_waits(version: int) -> None:
     world, (head, _, tail) = start()
     client = world.client(head.member)
     client.connect(version=version)
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     client.request(*SET)
     world.settle()
 
@@ -294,7 +294,7 @@ def test_ping_is_answered_while_a_reply_waits(version: int) -> None:
 def test_missed_event_waits_for_the_tail_beside_a_crdt_subtree() -> None:
     world, (head, middle, tail) = start()
     create_subtree(head, "/m", b"kind=crdt type=counter")
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     head.request(*SET)
     world.settle()
 
@@ -309,10 +309,10 @@ def test_missed_event_waits_for_the_tail_beside_a_crdt_subtree() -> None:
 def test_read_only_connection_does_not_wait_for_the_chain() -> None:
     world, (head, middle, tail) = start()
     create_subtree(head, "/any", b"reads=any")
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     head.request(*SET)
     world.settle()
-    world.cut_off.add(middle.member)
+    world.partitioned.add(middle.member)
     world.pass_time(4.0, step=0.05)
     client = world.client(middle.member)
     assert client.connect(read_only=True).read_only
@@ -325,7 +325,7 @@ def test_reads_of_plain_ancestors_do_not_wait() -> None:
     world, (head, middle, tail) = start()
     count = OpCode.GET_ALL_CHILDREN_NUMBER, GetAllChildrenNumberRequest("/")
     before = middle.ask(*count)
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     head.request(*CREATE)
     world.settle()
 
@@ -334,7 +334,7 @@ def test_reads_of_plain_ancestors_do_not_wait() -> None:
 
 def test_closed_connection_gets_no_output_that_has_waited() -> None:
     world, (head, _, tail) = start()
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(*SET)
     world.settle()
@@ -347,7 +347,7 @@ def test_closed_connection_gets_no_output_that_has_waited() -> None:
 def test_close_of_a_session_with_an_ephemeral_znode_waits_for_the_tail() -> None:
     world, (head, middle, tail) = start()
     create(head, "/c/lock", mode=CreateMode.EPHEMERAL)
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(OpCode.CLOSE_SESSION)
     world.pass_time(0.2)
@@ -366,7 +366,7 @@ def test_expiry_of_a_session_makes_its_ephemeral_znode_dirty() -> None:
     world.pass_time(TIMEOUT_MS / 1000, step=0.05)
     reader = joined(world, head.member)
     world.pass_time(0.3)
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     assert "/c/lock" in world.leader.machine.znodes
 
     world.pass_time(0.4)
@@ -381,7 +381,7 @@ def test_expiry_of_a_session_makes_its_ephemeral_znode_dirty() -> None:
 
 def test_audited_write_waits_for_the_tail() -> None:
     world, (head, _, tail) = start(audit=True)
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(*SET)
     world.pass_time(0.2)
@@ -394,7 +394,7 @@ def test_audited_write_waits_for_the_tail() -> None:
 def test_write_that_was_sent_before_the_policy_was_known_waits_for_the_tail() -> None:
     world, (head, middle, tail) = start()
     create(head, "/d")
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(OpCode.CREATE, CreateRequest(policy_path("/d"), b"kind=chain", OPEN, 0))
     send_set(middle, b"new", "/d")
@@ -407,7 +407,7 @@ def test_first_policy_is_answered_when_every_member_has_it() -> None:
     world = World(3)
     world.pass_time(0.1)
     client = joined(world, world.leader.member)
-    world.cut_off.add(MemberId(client.member % 3 + 1))
+    world.partitioned.add(MemberId(client.member % 3 + 1))
 
     client.request(OpCode.CREATE, CreateRequest(policy_path("/c"), b"kind=chain", OPEN, 0))
     world.pass_time(0.3)
@@ -421,7 +421,7 @@ def test_first_policy_is_answered_when_every_member_has_it() -> None:
 def test_read_that_was_sent_before_the_policy_was_known_waits_for_the_tail(earlier_policy: bytes) -> None:
     world, (head, middle, tail) = start()
     create_subtree(head, "/d", earlier_policy)
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
 
     head.request(OpCode.SET_DATA, SetDataRequest(policy_path("/d"), b"kind=chain", -1))
     send_set(head, b"new", "/d")
@@ -451,7 +451,7 @@ def test_policy_is_set_and_cleared_on_a_subtree_with_data() -> None:
 
 def test_reads_are_plain_before_the_policy_is_reported_as_cleared() -> None:
     world, (head, middle, tail) = start()
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     head.request(*SET)
     head.request(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))
     world.settle()
@@ -461,7 +461,7 @@ def test_reads_are_plain_before_the_policy_is_reported_as_cleared() -> None:
 
 def test_write_that_waits_is_answered_after_the_policy_is_cleared() -> None:
     world, (head, middle, tail) = start()
-    world.cut_off.add(tail.member)
+    world.partitioned.add(tail.member)
     head.request(*SET)
     world.settle()
 

@@ -98,4 +98,4 @@ def lose(world: World, is_lost: Callable[[MemberId, MemberId, PeerMessage], bool
 
 def heal(world: World) -> None:
     intercept(world, lambda member, item: item)
-    world.cut_off.clear()
+    world.partitioned.clear()

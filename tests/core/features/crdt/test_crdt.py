@@ -36,7 +36,17 @@ from coord_protocol.requests import (
     ReconfigRequest,
     SetDataRequest,
 )
-from tests.core.crdt_subtrees import ADD_ONE, agreed, crdt_world, cut_off, joined, names, read, reconnected, write
+from tests.core.crdt_subtrees import (
+    ADD_ONE,
+    agreed,
+    crdt_world,
+    joined,
+    names,
+    partition_member,
+    read,
+    reconnected,
+    write,
+)
 from tests.core.membership import operator
 from tests.core.state import make
 from tests.core.world import Client, World
@@ -56,7 +66,7 @@ def test_counter_has_all_additions_of_all_servers() -> None:
 @pytest.mark.ci
 def test_servers_without_a_quorum_accept_writes() -> None:
     world = crdt_world("counter")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     assert write(alone, b"+5") == write(other, b"+7") == Code.OK
     assert write(alone, b"-2") == Code.OK
     assert (read(alone), read(other)) == (b"3", b"7")
@@ -67,10 +77,10 @@ def test_servers_without_a_quorum_accept_writes() -> None:
 @pytest.mark.ci
 def test_members_agree_within_three_exchanges_after_a_partition() -> None:
     world = crdt_world("counter")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     assert write(alone, b"+5") == write(other, b"+7") == Code.OK
 
-    world.cut_off.clear()
+    world.partitioned.clear()
     world.pass_time(3 * INTERVAL)
 
     assert agreed(world) == {b"12"}
@@ -99,7 +109,7 @@ def test_members_without_a_leader_exchange_their_writes() -> None:
 def test_addition_that_is_sent_again_counts_once() -> None:
     """The client did not get the reply of the server that it lost, and asks another one."""
     world = crdt_world("counter")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     again = CrdtRequest("/m", b"+5", b"client 1", 1, 1, None)
     assert alone.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
     assert alone.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
@@ -132,7 +142,7 @@ def test_member_that_is_removed_hands_over_its_writes() -> None:
 def test_reconfig_removes_a_member_only_after_it_has_handed_over_its_writes(seconds: float) -> None:
     world = crdt_world("counter")
     alone, manager = joined(world, 3), operator(world, 2)
-    world.cut_off.add(MemberId(3))
+    world.partitioned.add(MemberId(3))
     assert alone.ask(OpCode.SET_DATA, ADD_ONE)[0] == Code.OK
     world.pass_time(seconds)
 
@@ -157,7 +167,7 @@ def test_delta_of_another_type_is_not_shown() -> None:
 @pytest.mark.ci
 def test_register_keeps_texts_written_at_the_same_time() -> None:
     world = crdt_world("register")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     assert write(alone, b"red") == write(alone, b"blue") == write(other, b"green") == Code.OK
     reconnected(world)
     client = joined(world, 1)
@@ -185,14 +195,14 @@ def test_addition_to_a_register_is_refused() -> None:
 @pytest.mark.ci
 def test_maximum_and_set() -> None:
     world = crdt_world("max")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     assert write(alone, b"7") == write(other, b"12") == write(alone, b"3") == Code.OK
     assert (read(alone), read(other)) == (b"7", b"12")
     reconnected(world)
     assert agreed(world) == {b"12"}
 
     world = crdt_world("set")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     for client, name in ((alone, "red"), (other, "blue"), (other, "red")):
         assert client.ask(OpCode.CREATE, CreateRequest(f"/m/{name}", b"", OPEN, 0))[0] == Code.OK
     assert alone.ask(OpCode.CREATE, CreateRequest("/m/red", b"", OPEN, 0))[0] == Code.NODE_EXISTS
@@ -266,7 +276,7 @@ def test_operations_that_cannot_be_merged_are_refused(
 @pytest.mark.parametrize("writes", [10_000, pytest.param(100_000, marks=pytest.mark.slow)])
 def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
     world = crdt_world("counter")
-    alone, _ = cut_off(world)
+    alone, _ = partition_member(world)
     sizes = []
     for count in (10, writes):
         for _ in range(count):
@@ -283,7 +293,7 @@ def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
 def test_policy_ends_only_after_the_subtree_was_closed() -> None:
     """Another member may have accepted writes, and nothing could merge them without the policy."""
     world = crdt_world("counter")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     assert write(alone, b"+5") == write(other, b"+7") == Code.OK
     world.pass_time(0.1)
     policy = f"{POLICY_PATH}/m"
@@ -330,7 +340,7 @@ def test_closed_subtree_can_be_opened_again() -> None:
 def test_policy_of_an_empty_subtree_ends_only_when_it_accepts_no_writes() -> None:
     """Another server may have accepted writes that are not merged yet."""
     world = crdt_world("counter")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     assert write(alone, b"+1") == Code.OK
     assert other.ask(OpCode.DELETE, DeleteRequest(f"{POLICY_PATH}/m", -1))[0] == Code.NOT_EMPTY
     reconnected(world)
@@ -340,7 +350,7 @@ def test_policy_of_an_empty_subtree_ends_only_when_it_accepts_no_writes() -> Non
 @pytest.mark.ci
 def test_delta_is_never_too_long_for_the_log() -> None:
     world = crdt_world("register")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     codes = []
     for number in range(40):
         codes.append(alone.ask(OpCode.CREATE, CreateRequest(f"/m/{number}", b"x" * 1_000_000, OPEN, 0))[0])
@@ -368,7 +378,7 @@ def test_reports_of_an_ended_process_do_not_count() -> None:
     leader = world.leader.raft.member
     third, ended = (member for member in world.replicas if member != leader)
     id_ = DeltaId(ended, 1, 1)
-    world.cut_off.add(ended)
+    world.partitioned.add(ended)
     for member in (leader, third):  # what they have heard from the process
         part = DeltaPart(0, 1, DeltaChanges(id_, {"/m": (1, Sum(1, 1, 0))}, {}))
         world.give(member, FromPeer(ended, [Deltas(id_.writer, [part], [(id_, 1)], "", [])]))

@@ -12,7 +12,7 @@ from coord.core.state.znodes.sizes import Size
 from coord_protocol.errors import Code
 from coord_protocol.records import ACL
 from coord_protocol.requests import CreateRequest, OpCode, SetACLRequest
-from tests.core.crdt_subtrees import crdt_world, cut_off, joined, reconnected, write
+from tests.core.crdt_subtrees import crdt_world, joined, partition_member, reconnected, write
 from tests.core.world import Client, World
 
 pytestmark = pytest.mark.ci
@@ -51,7 +51,7 @@ def acls(world: World) -> list[Acl]:
 @pytest.mark.parametrize("is_quota", [True, False], ids=["quota", "limit of the state"])
 def test_longer_acl_is_inherited_only_as_far_as_the_limits_allow(is_quota: bool) -> None:
     world = limited_world("set", LIMITS) if is_quota else crdt_world("set", max_state_bytes=ALLOWANCE)
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     assert {create(alone, f"/m/{number}") for number in range(50)} == {Code.OK}
     set_acl(other, LONG)
 
@@ -64,7 +64,7 @@ def test_longer_acl_is_inherited_only_as_far_as_the_limits_allow(is_quota: bool)
 def test_checked_acl_is_inherited_although_other_members_have_used_the_room() -> None:
     world = limited_world("set", LIMITS)
     set_acl(joined(world, 1), LONG)
-    for client in cut_off(world):
+    for client in partition_member(world):
         assert Code.QUOTA_EXCEEDED in [create(client, f"/m/{client.member}-{number}") for number in range(6)]
 
     reconnected(world)
@@ -77,7 +77,7 @@ def test_checked_acl_is_inherited_although_other_members_have_used_the_room() ->
 def test_later_write_does_not_raise_the_memory_that_unmerged_znodes_have_reserved(creates_child: bool) -> None:
     """The znodes belong to an ended process. A later write is merged first, and that merge creates them."""
     world = limited_world("set", LIMITS)
-    world.cut_off.add(next(member for member in world.replicas if member != world.leader.member))
+    world.partitioned.add(next(member for member in world.replicas if member != world.leader.member))
     paths = ["/m" + "/a" * depth for depth in range(1, 31)]
     store, client = world.parts[world.leader.member].deltas, joined(world, world.leader.member)
     store.add(DeltaChanges(DeltaId(9, 1, 1), {path: (1, Element(1)) for path in paths}, {}))
@@ -96,7 +96,7 @@ def test_concurrent_texts_cannot_multiply_the_usage_again_and_again() -> None:
     world.pass_time(0.1)
 
     for length in (100, 200):
-        for client in cut_off(world):
+        for client in partition_member(world):
             code = write(client, b"%d" % client.member * length)
             assert code == (Code.OK if length == 100 else Code.QUOTA_EXCEEDED)
         reconnected(world)
@@ -116,7 +116,7 @@ def test_register_above_its_quota_accepts_the_empty_text() -> None:
 
 def test_write_is_merged_although_its_permission_was_revoked_meanwhile() -> None:
     world = crdt_world("counter")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     set_acl(other, CLOSED)
 
     assert write(alone, b"+1") == Code.OK

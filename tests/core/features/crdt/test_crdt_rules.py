@@ -36,7 +36,7 @@ from coord_protocol.requests import (
     SetDataRequest,
 )
 from tests.core.crdt.building import world_of
-from tests.core.crdt_subtrees import agreed, crdt_world, cut_off, joined, names, read, reconnected, write
+from tests.core.crdt_subtrees import agreed, crdt_world, joined, names, partition_member, read, reconnected, write
 from tests.core.state import make
 from tests.core.world import Client, World
 
@@ -102,7 +102,7 @@ def test_hand_over_does_not_count_after_the_subtree_was_opened_again() -> None:
     assert write(client, CLOSED_COUNTER, POLICY) == Code.OK
     world.pass_time(0.5)
     assert write(client, OPEN_COUNTER, POLICY) == Code.OK
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     assert write(alone, b"+5") == Code.OK
 
     at_once = [
@@ -142,7 +142,7 @@ def test_restarted_member_waits_for_the_state_that_its_disk_had() -> None:
 
 def test_member_that_has_lost_data_accepts_no_writes_without_a_quorum() -> None:
     world = crdt_world("counter")
-    alone, _ = cut_off(world)
+    alone, _ = partition_member(world)
     replica = world.replicas[MemberId(alone.member)]
     replica.raft.lose_data(Integrity.LOST, replica.now)
     assert write(alone, b"+5") == Code.CONNECTION_LOSS
@@ -265,7 +265,7 @@ def test_unwritten_counter_reads_as_zero() -> None:
 def test_hard_quota_counts_unmerged_writes(limits: bytes, accepted: int) -> None:
     world = crdt_world("register")
     set_quota(joined(world, 1), limits)
-    alone, _ = cut_off(world)
+    alone, _ = partition_member(world)
     codes = [create(alone, f"/m/{number}", b"text") for number in range(5)]
     assert codes == [Code.OK] * accepted + [Code.QUOTA_EXCEEDED] * (5 - accepted)
 
@@ -276,7 +276,7 @@ def test_unmerged_shrinking_leaves_room_for_the_merged_size() -> None:
     set_quota(client, b"byteHardLimit=4")
     assert write(client, b"four") == Code.OK
     world.pass_time(0.1)
-    alone, _ = cut_off(world)
+    alone, _ = partition_member(world)
     assert [write(alone, text) for text in (b"1", b"four", b"five!")] == [Code.OK, Code.OK, Code.QUOTA_EXCEEDED]
 
 
@@ -284,7 +284,7 @@ def test_unmerged_shrinking_leaves_room_for_the_merged_size() -> None:
 def test_each_side_of_a_partition_can_use_the_rest_of_a_quota() -> None:
     world = crdt_world("set")
     set_quota(joined(world, 1), b"countHardLimit=4")
-    alone, other = cut_off(world)
+    alone, other = partition_member(world)
     for client in (alone, other):
         assert [create(client, f"/m/{client.member}-{number}") for number in range(5)].count(Code.OK) == 3
     reconnected(world)
@@ -294,7 +294,7 @@ def test_each_side_of_a_partition_can_use_the_rest_of_a_quota() -> None:
 
 def test_limit_of_the_state_counts_unmerged_writes() -> None:
     world = crdt_world("register")
-    alone, _ = cut_off(world)
+    alone, _ = partition_member(world)
     machine = world.replicas[MemberId(alone.member)].machine
     machine.tree.max_bytes = machine.state_bytes + 25_000
     codes = [create(alone, f"/m/{number}", b"x" * 10_000) for number in range(3)]
@@ -315,7 +315,7 @@ def test_count_of_descendants_includes_unmerged_znodes() -> None:
     world = crdt_world("set")
     assert create(joined(world, 1), "/m/a") == Code.OK
     world.pass_time(0.1)
-    alone, _ = cut_off(world)
+    alone, _ = partition_member(world)
     assert create(alone, "/m/a/b") == create(alone, "/m/c") == create(alone, "/m/c/d") == Code.OK
     counts = [
         alone.call(OpCode.GET_ALL_CHILDREN_NUMBER, GetAllChildrenNumberRequest(path), GetAllChildrenNumberResponse)

@@ -35,7 +35,7 @@ def with_unmerged(*elements: str, size: int = 3) -> tuple[World, MemberId]:
     world = crdt_world("set", size)
     world.pass_time(0.1)
     holder, down, *_ = (member for member in world.replicas if member != world.leader.member)
-    world.cut_off.add(down)
+    world.partitioned.add(down)
     entries = {f"/m/{name}": (version, Element(1)) for version, name in enumerate(elements, 1)}
     world.parts[holder].deltas.add(DeltaChanges(DeltaId(holder, 77, 1), {**entries}, {}))
     world.pass_time(0.5, step=0.05)
@@ -76,12 +76,12 @@ def test_read_that_waits_while_its_policy_begins_is_answered_as_a_crdt_read() ->
     writer, reader = joined(world, world.leader.member), joined(world, holder)
     create(writer, "/count")
     with_policy = CreateRequest(policy_path("/count"), b"kind=crdt type=counter", OPEN, 0)
-    world.cut_off.add(holder)
+    world.partitioned.add(holder)
     reader.request(OpCode.CREATE, with_policy)
     reader.request(OpCode.CREATE, CreateRequest("/later", b"", OPEN, 0))
     reader.request(OpCode.GET_DATA, GetDataRequest("/count", False))
 
-    world.cut_off.remove(holder)
+    world.partitioned.remove(holder)
     world.pass_time(1.0, step=0.05)
 
     assert [reader.take()[2] for _ in range(2)] == [Code.OK, Code.OK]
@@ -148,7 +148,7 @@ def test_open_additions_of_a_delta_are_limited(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(deltas, "MAX_ADDITIONS", 3)
     world = crdt_world("counter")
     client = joined(world, world.leader.member % 3 + 1)
-    world.cut_off.add(client.member)
+    world.partitioned.add(client.member)
 
     def add(number: int, first: int) -> int:
         return client.ask(OpCode.CRDT, CrdtRequest("/m", b"+1", b"client", number, first, None))[0]
@@ -258,7 +258,7 @@ def test_report_from_before_the_first_message_of_a_process_does_not_count() -> N
     """The previous process of `restarted` may have sent more writes to `silent`, and never a message to the leader."""
     world = crdt_world("set")
     silent, restarted = (member for member in world.replicas if member != world.leader.member)
-    world.cut_off.add(silent)
+    world.partitioned.add(silent)
     id_ = DeltaId(restarted, 77, 1)
     report = Deltas(
         f"{silent}.1", [DeltaPart(0, 1, DeltaChanges(id_, {"/m/a": (1, Element(1))}, {}))], [(id_, 1)], "", []

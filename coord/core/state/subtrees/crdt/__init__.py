@@ -15,8 +15,8 @@ A write goes through these steps:
 
 A delta holds the *totals* of one process since its previous delta. Its size depends on the number of znodes that were
 written, not on the number of writes. Only one process ever changes a delta. A process never continues the delta of an
-earlier process, because its disk may be an old copy. So a newer entry for a znode contains the writes of each older
-entry of the same delta, and two copies of a delta are united by taking the newer entry for each znode.
+earlier process, because its disk may be an old copy. A newer entry for a znode therefore contains the writes of each
+older entry of the same delta, and two copies of a delta are united by taking the newer entry for each znode.
 
 References: Shapiro et al., "A comprehensive study of convergent and commutative replicated data types" (INRIA RR-7506);
 Almeida et al., "Delta state replicated data types" (arXiv:1603.01529).

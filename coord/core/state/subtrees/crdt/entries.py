@@ -62,11 +62,11 @@ class Value(NamedTuple):
     data: bytes | None
     """The znode's data, in the form in which clients read it, so that it needs no conversion when the policy ends."""
     siblings: bytes | None = None
-    """For a register: the write that each line of `data` comes from (`Texts`)."""
+    """For a register: the write that each line of `data` comes from (`RegisterTexts`)."""
 
 
 @dataclass(slots=True)
-class Texts:
+class RegisterTexts:
     """The decoded value of a register."""
 
     current: dict[str, dict[int, bytes]]
@@ -76,7 +76,7 @@ class Texts:
     are merged, so that a late merge does not bring them back."""
 
     @classmethod
-    def of(cls, value: Value) -> "Texts":
+    def of(cls, value: Value) -> "RegisterTexts":
         """Decode a register."""
         if value.siblings is None:
             return cls({}, {})
@@ -195,7 +195,7 @@ class Text(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         )
 
     def merge(self, value: Value, is_merged: IsMerged) -> Value:
-        register = Texts.of(value)
+        register = RegisterTexts.of(value)
 
         # Remove the texts that this entry replaces.
         for writer, last in self.replaced.items():
@@ -252,7 +252,7 @@ def is_value_of(type_: DataType, value: Value) -> bool:
     """
     if type_ is DataType.REGISTER and value.siblings is not None:
         try:
-            return all(Texts.of(value).current.values())
+            return all(RegisterTexts.of(value).current.values())
         except (msgspec.MsgspecError, UnicodeDecodeError, IndexError):
             return False
     is_number = type_ in (DataType.COUNTER, DataType.MAXIMUM)

@@ -68,7 +68,7 @@ EXPECTED: dict[Ending, tuple[list[str], list[str]]] = {
     Ending.LOSS_WHILE_STOPPING: (REFUSED, REFUSED),
     Ending.END_OF_GRACE: (SAVED, SAVED),
 }
-PLANNED = (Ending.END_OF_SCOPE, Ending.CANCELLATION, Ending.SIGTERM, Ending.REBALANCE)
+GRACEFUL = (Ending.END_OF_SCOPE, Ending.CANCELLATION, Ending.SIGTERM, Ending.REBALANCE)
 OUTLASTING = (Ending.LOSS, Ending.LOSS_WHILE_STOPPING, Ending.END_OF_GRACE)
 """Endings for which the function does not end by itself."""
 
@@ -253,8 +253,8 @@ RUNTIMES: dict[str, Callable[[Case], None]] = {
 def cells() -> Iterator[Any]:
     for ending in Ending:
         for kind in KINDS:
-            for asks in (True, False) if ending in PLANNED and kind != "job" else (True,):
-                is_quick = kind == "job" or (kind == "partition" and ending in PLANNED)
+            for asks in (True, False) if ending in GRACEFUL and kind != "job" else (True,):
+                is_quick = kind == "job" or (kind == "partition" and ending in GRACEFUL)
                 name = f"{kind}-{ending.name.lower()}{'' if asks else '-interrupted'}"
                 yield pytest.param(kind, ending, asks, id=name, marks=() if is_quick else pytest.mark.ci)
 
