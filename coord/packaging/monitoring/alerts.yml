@@ -166,7 +166,7 @@ groups:
         annotations:
           summary: "A znode at {{ $labels.instance }} has used half of its numbers"
           description: The log names it. Move its clients to another znode.
-          runbook_url: coord/docs/guides/troubleshooting.md#a-znode-runs-out-of-numbers
+          runbook_url: coord/docs/guides/troubleshooting.md#sequence-numbers-or-versions-overflow
 
       - alert: CoordAuditFailing
         expr: coord_audit_failing == 1
