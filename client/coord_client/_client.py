@@ -134,9 +134,10 @@ class Client(BaseClient):
         - `timeout`: seconds to wait for the lock; 0 for a try-lock. The default, None, waits until it is granted.
         - `max_hold`: seconds after which the lock is lost and freed, even if its holder hangs. `Held.renew` restarts
           this timer. The default, None, sets no limit.
-        - `margin`: seconds before the lock's deadline at which the block is stopped, for work that takes time to stop.
-          The client reserves at least 5 % of the session timeout, or one second if that is less. The maximum is a fifth
-          of the session timeout (with the default `drift`), because otherwise one silent server would end the lock.
+        - `margin`: seconds that the block gets for its cleanup if no server answers. The block is interrupted this long
+          before `held.deadline`. With a session timeout of 10 s, the margin is between 0.5 s and 2 s. A shorter
+          margin is raised to 5 % of the session timeout, but not above 1 s. The maximum, by default 20 % of the session
+          timeout, leaves the client enough time to fail over from an unresponsive server without losing the lock.
         - `grace_period`: seconds that the work may continue after a graceful shutdown has begun. The default, None,
           means 0 s for a `with` block, and 20 s for a function passed to `run` or `running`.
         - `layout`: the naming of the znodes, which decides what other library can use the same lock: "kazoo" for

@@ -6,14 +6,20 @@ Two things end the work under a grant:
     a graceful shutdown  `should_stop` becomes true, and the work is cancelled after its grace period. The grant stays
                          valid during the work's cleanup. In the names of this package, it is called a "stop".
 
-A grant has *ended* when it is lost or released. *Cleanup* is what the work does after its cancellation, such as a
-rollback. It gets `CLEANUP_AFTER_STOP` (5 s) in a graceful shutdown, and about `CLEANUP_AFTER_LOSS` (1 s) after a loss.
+A grant has *ended* when it is either *lost* or *released* by its holder. The public `Grant.lost` is set in both cases,
+because the work must not continue in either; `Grant._loss_reason` is set only by a loss. *Freeing* a lock is a separate
+step, which deletes its znode and admits the next waiter. A release frees the lock at once, but a lost lock is freed
+only after the cleanup.
+
+*Cleanup* is what the work does after its cancellation, such as a rollback. It gets `CLEANUP_AFTER_STOP` (5 s) in a
+graceful shutdown, and about `CLEANUP_AFTER_LOSS` (1 s) after a loss.
+
 A grant has at most one `with` block, so a variable named `blocks` lists the enclosing blocks by their grants.
 
 The modules:
 
     grant          the class `Grant`: its deadline, its graceful shutdown, and the cancellation of its work
-    life_cycle     decides the phase of a grant
+    life_cycle     decides the phase of a grant, and explains the grant's times
     cancellation   cancels work on asyncio, where code can swallow a cancellation
     blocks         the `with` block of a grant, and the refusal of its writes after a loss
     registry       all grants of one client, and the graceful shutdown of that client

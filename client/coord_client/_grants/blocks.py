@@ -1,4 +1,4 @@
-"""The `with` block of a grant, such as a lock or a lease, and what stops it when the grant is lost.
+"""The `with` block of a grant, such as a lock or a lease, and what interrupts it when the grant is lost.
 
 The rule has two parts. When a grant is lost, its block is cancelled: by a cancel scope on trio, repeatedly on asyncio
 (`coord_client._grants.cancellation`), and at each blocking call to a client in a thread. Until the block has ended,

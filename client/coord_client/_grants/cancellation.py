@@ -1,7 +1,7 @@
 """The cancellation of a block on asyncio, where code can swallow a cancellation by accident.
 
 An error in a `finally` clause replaces a cancellation, and `asyncio.wait_for` of Python 3.11 drops a cancellation that
-arrives together with a result. A block is therefore stopped in several stages: see `Stage`.
+arrives together with a result. A block is therefore cancelled in several stages: see `Stage`.
 
 A *survivor* is a task of the block that was cancelled, but still runs after the end of the block. `asyncio.gather` and
 `wait_for` can leave such tasks behind. The stages continue for the survivors, and for no other task.
@@ -100,7 +100,7 @@ class AsyncioScope:
     # The end of the grant.
 
     def cancel(self) -> None:
-        """Begin to stop the block. Later calls do nothing."""
+        """Begin to cancel the block. Later calls do nothing."""
         if self.stage >= Stage.CANCELLED:
             return
         self.stage = Stage.CANCELLED

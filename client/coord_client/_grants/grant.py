@@ -1,6 +1,7 @@
 """The class `Grant`: the life cycle of a grant on an event loop, with its timers and the cancellation of its work.
 
 Members whose names begin with an underscore are hidden from applications, but other modules of the client use them.
+`coord_client._grants.life_cycle` explains how the deadline, the margin and the other times relate.
 """
 
 from __future__ import annotations
@@ -81,10 +82,10 @@ class Grant:
         while not held.should_stop():
             ...  # do one step
 
-    A *loss* stops the work at once. Async code is cancelled. A thread cannot be cancelled, and stops at its next
-    blocking call to the client, or when it calls `check`.
+    A *loss* interrupts the work at once. Async code is cancelled. A thread cannot be cancelled, and is interrupted at
+    its next blocking call to the client, or when it calls `check`.
 
-    A *graceful shutdown* first makes `should_stop` return True, and stops the work only after the recipe's
+    A *graceful shutdown* first makes `should_stop` return True, and interrupts the work only after the recipe's
     `grace_period`. The grant then stays valid for up to 5 s, for the work's cleanup. If the work holds further grants,
     such as the item of a running job, it also gets their grace periods.
 
@@ -274,7 +275,7 @@ class Grant:
 
     @property
     def _grace_ends_at(self) -> float:
-        """Time from which a graceful shutdown may cancel the work; inf if none has begun."""
+        """End of the grace period, extended by those of the inner grants; inf until a graceful shutdown begins."""
         ends_at = self._life.grace_ends_at
         for inner in self._inner_grants:
             ends_at = max(ends_at, inner._life.grace_ends_at)
@@ -339,7 +340,7 @@ class Grant:
         self._on_transition()
 
     def _lose(self, reason: str) -> None:
-        """Report that the grant is lost, and cancel the work."""
+        """Report a loss by an event, and cancel the work. A loss by a time limit bypasses this: see `_set_timer`."""
         self._life.lose(reason, self._now())
         self._on_transition()
 
@@ -356,14 +357,21 @@ class Grant:
     def _on_transition(self, timer_due_at: float = -inf) -> None:
         """Act on the current phase: cancel the work if that is due, and notify the observers.
 
-        Every loss, release and graceful shutdown leads here. A timer passes `timer_due_at`, because asyncio may run it
-        a little early.
+        Every loss, release and graceful shutdown leads here:
+
+            HELD               The work continues.
+            STOPPING           The work is cancelled at the end of the grace period, and the grant stays valid.
+            LOST or RELEASED   The work is cancelled at once.
+
+        A timer passes `timer_due_at`, because asyncio may run it a little early.
         """
         life = self._life
         now = max(self._now(), timer_due_at)
+
+        # Loss: check the time limits. `_lose` has already recorded any other loss.
         life.record_due_loss(now)
 
-        # A graceful shutdown moves on to its cleanup when the grace period is over, or when the grant ends earlier.
+        # Graceful shutdown: move on to the cleanup when the grace period is over, or when the grant ends earlier.
         is_in_grace_period = self._stop_cancels_work and not life.is_cancelled_by_stop
         if is_in_grace_period and (self._has_ended or now >= self._grace_ends_at):
             life.begin_stop_cleanup(now)
@@ -377,11 +385,19 @@ class Grant:
             elif life.is_cancelled_by_stop:
                 _cancel_after_grace_period(scope)
 
+        # The observers wake calls such as `wait_lost`, and interrupt the blocking calls of threads.
         for callback in self._observers.copy():
             callback()
 
     def _set_timer(self) -> None:
-        """Schedule the next transition of the running work, if there is any such work."""
+        """Arrange for the running work to be cancelled when a time limit passes, or when the grace period ends.
+
+        The timer does not decide a loss: `lost` and `check` read the clock, so they are right even if it is late.
+
+            asyncio    A timer of the event loop calls `_on_transition`.
+            trio       The deadline of the cancel scope cancels the work, and `_run_trio_timer` calls `_on_transition`.
+            no block   There is no work to cancel, and no timer. `_wait_until` wakes up at the time limit by itself.
+        """
         if isinstance(self._cancel_scope, AsyncioScope):
             self._cancel_scope.call_at(self._next_transition_at, self._on_transition)
         elif self._cancel_scope is not None:

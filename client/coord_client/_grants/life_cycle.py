@@ -9,6 +9,28 @@ period, in which the work can finish a step and save its state, and during the c
 Kafka's consumers distinguish revoked from lost partitions in the same way (KIP-429).
 
 A grant that is released without a graceful shutdown skips STOPPING.
+
+A grant's times are all on the clock of `anyio.current_time()`. For example, take a session timeout of 10 s, the default
+`drift` of 5 %, and the minimum margin of 0.5 s:
+
+     0.0 s                      The client sends the last ping that a server answers.
+     9.0 s   confirmed_until    The grant is lost, and its work is cancelled. The work has the margin for its cleanup.
+     9.5 s   Grant.deadline     The work must have ended. The remaining 0.5 s allow for clock drift.
+    10.0 s                      The servers may expire the session, and give the grant to another client.
+
+`confirmed_until` is one of three time limits. The grant is lost at the earliest of them, which is `lost_at`:
+
+    limit                   value                                        set by
+    confirmed_until         the session's or lease's deadline - margin   each answered ping or keep-alive
+    hold_ends_at            now + `max_hold`                             the acquisition, and each `Held.renew`
+    stop_cleanup_ends_at    now + `CLEANUP_AFTER_STOP`                   the cancellation in a graceful shutdown
+
+The public `Grant.deadline` is the earlier of the first two limits, plus the margin.
+
+`grace_ends_at` is not such a limit, because the grant stays valid after it:
+
+    shutdown begins ── grace period ──► grace_ends_at ── cleanup ──► stop_cleanup_ends_at
+    `should_stop` is true               the work is cancelled        the grant is lost
 """
 
 from dataclasses import dataclass
@@ -58,21 +80,21 @@ class LifeCycle:
     """
 
     confirmed_until: float
-    """Time at which the grant is lost, unless a server confirms it first."""
+    """The session's or lease's deadline minus the margin. The grant is lost then, unless a server confirms it first."""
     unconfirmed_reason: str
     """Reason for that loss."""
     grace_ends_at: float = inf
-    """Time from which a graceful shutdown may cancel the work; inf if none has begun."""
+    """End of the grace period; inf until a graceful shutdown begins."""
     stop_cleanup_ends_at: float = inf
-    """Time at which a graceful shutdown becomes a loss; inf until the shutdown has cancelled the work."""
+    """End of a graceful shutdown's cleanup time; inf until the shutdown has cancelled the work."""
     hold_ends_at: float = inf
-    """Time at which the grant is lost, unless its holder renews it first; inf without `max_hold`."""
+    """Expiry of the `max_hold` timer; inf without `max_hold`."""
     _end: _End | None = None
     """Final phase and its reason, if they are recorded."""
 
     @property
     def lost_at(self) -> float:
-        """Time at which the grant is lost if nothing else happens."""
+        """The earliest of the three time limits. A loss that is reported through `lose` does not change it."""
         return min(self.confirmed_until, self.stop_cleanup_ends_at, self.hold_ends_at)
 
     @property

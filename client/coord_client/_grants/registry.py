@@ -88,8 +88,8 @@ class Grants:
         if self.stop_applies_to(blocks):
             grant._stop(cancels_work=False)
 
-    def remove(self, grant: Grant) -> None:
-        """Unregister a grant, and mark it as released unless it is already lost."""
+    def release(self, grant: Grant) -> None:
+        """Mark a grant as released, unless it is already lost, and unregister it."""
         grant._mark_released()
         self.detach(grant)
         del self.held[grant]

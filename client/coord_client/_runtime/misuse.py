@@ -67,7 +67,7 @@ def made_by(call: str) -> Callable[[C], C]:
 
 
 def refuse_construction(kind: type) -> NoReturn:
-    """Raise the `TypeError` for an application that calls a class of the API."""
+    """Raise the `TypeError` for an application that instantiates a class of the API directly."""
     if kind in _factory_calls:
         remedy = f"call `{_factory_calls[kind]}`"
     else:

@@ -36,7 +36,7 @@ class WatchRegistration:
         self._last_restore: Request | None = None
         """Last setWatches2 request of the latest connection; None if there were no watches to restore."""
         self._watched_zxid = 0
-        """Highest zxid up to which the one-shot watches have missed no event."""
+        """The one-shot watches have received all their events up to this zxid."""
 
     def restore(self, max_request_bytes: int) -> list[Request]:
         """Return the requests that set all watches on a new connection."""

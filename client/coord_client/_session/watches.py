@@ -134,7 +134,7 @@ class Watch:
         if self._failure is not None:
             raise self._failure
         if self._event is None:
-            raise RuntimeError("this watch was cancelled, and gets no event; read the znode with a new watch")
+            raise RuntimeError("this watch was cancelled, and will never fire; read the znode with a new watch")
         return self._event
 
     @property

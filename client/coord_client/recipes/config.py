@@ -147,7 +147,7 @@ class ConfigCache(Generic[T]):
 
     @property
     def is_live(self) -> bool:
-        """Whether `value` is following the znode's changes, because the znode was read on the current connection.
+        """Whether `value` is following the znode's changes. It does once the znode was read on the current connection.
 
         This is also False after the process was paused for so long that the session may have expired.
         """

@@ -186,7 +186,7 @@ class Lease(Grant):
         return self._confirmed_at + self.ttl / KEEP_ALIVES_PER_TTL
 
     def _batchable_at(self) -> float:
-        """Return the time from which this lease is renewed early, together with another lease that is due."""
+        """Return the earliest time for renewing this lease together with another lease that is due."""
         return self._confirmed_at + self.ttl / KEEP_ALIVES_PER_TTL / 2
 
     def _on_keep_alive(self, sent_at: float, remaining_ms: int) -> None:
@@ -241,7 +241,7 @@ class LeaseKeeper:
                 yield lease
             loss_reason = lease._loss_reason
         finally:
-            self._session.grants.remove(lease)
+            self._session.grants.release(lease)
             if lease in self._held:
                 self._held.remove(lease)
             if not lease._is_detached:
@@ -274,7 +274,7 @@ class LeaseKeeper:
                 answer = await self._session.call_extension(Request(OpCode.LEASE_GRANT, body))
             except NoAuth:
                 needed = "it needs CREATE on the root, on a child of the root, or on a subtree with a quota"
-                raise NoAuth(detail=needed, summary="this client gets no lease") from None
+                raise NoAuth(detail=needed, summary="this client may not create a lease") from None
             granted = LeaseGrantResponse.decode(answer.frame, ANSWER_OFFSET)
             key = LeaseKey(granted.lease_id, granted.secret or b"")
 

@@ -36,11 +36,18 @@ number of permits, so the number can change while the lock is in use, and the lo
 #   wait      First behind the other tasks and threads that use this object: `LocalQueue` (_common/local_queue.py).
 #             Then behind the other contenders on the servers: `OwnContender.wait_until_granted` (_common/contender.py).
 #   hold      `Held._enter_block` (holding.py) runs the `with` block in a cancel scope (_grants/blocks.py).
-#   loss      1. The deadline passes, the session expires, or another client changes the znode.
-#             2. `Grant._on_transition` (_grants/grant.py) cancels the block.
+#   loss      1. The lock is lost in one of three ways:
+#                - Time runs out, because no server answers or `max_hold` has passed. No call reports this loss:
+#                  `LifeCycle` derives it from the clock (_grants/life_cycle.py, which explains all of a grant's times).
+#                - The session ends: `Grants.on_session_ended` (_grants/registry.py) calls `Grant._lose`.
+#                - Another client deletes or changes the znode: `Held._on_znode_changed` calls `Grant._lose`.
+#             2. `_lose`, or the timer of `Grant._set_timer`, cancels the block: see `Grant._on_transition`
+#                (_grants/grant.py). On asyncio, this is repeated until the block ends (_grants/cancellation.py).
 #             3. `Held._exit_block` swallows that cancellation, releases the lock as below, and raises `LockLost`.
+#             After `acquire()`, there is no block, so `Held._free_after_loss` replaces steps 2 and 3. With `max_hold`,
+#             that task also frees the lock of a block that hangs.
 #   release   The end of the block, or `await lock.release()`, calls `Held._release_and_wait`, which has two steps:
-#             1. `Held._free_locally` leaves the `LocalQueue`, which admits the next task or thread.
+#             1. `Held._free_locally` ends the grant and leaves the `LocalQueue`, which admits the next task or thread.
 #             2. `OwnContender.delete_znode` leaves the servers' queue, which admits the next contender.
 #             `held.release()` does not wait: it asks the block to end, or else runs step 2 in the background.
 

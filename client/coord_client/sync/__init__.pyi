@@ -358,9 +358,10 @@ class Client(_BaseClient):
         - `timeout`: seconds to wait for the lock; 0 for a try-lock. The default, None, waits until it is granted.
         - `max_hold`: seconds after which the lock is lost and freed, even if its holder hangs. `Held.renew` restarts
           this timer. The default, None, sets no limit.
-        - `margin`: seconds before the lock's deadline at which the block is stopped, for work that takes time to stop.
-          The client reserves at least 5 % of the session timeout, or one second if that is less. The maximum is a fifth
-          of the session timeout (with the default `drift`), because otherwise one silent server would end the lock.
+        - `margin`: seconds that the block gets for its cleanup if no server answers. The block is interrupted this long
+          before `held.deadline`. With a session timeout of 10 s, the margin is between 0.5 s and 2 s. A shorter
+          margin is raised to 5 % of the session timeout, but not above 1 s. The maximum, by default 20 % of the session
+          timeout, leaves the client enough time to fail over from an unresponsive server without losing the lock.
         - `grace_period`: seconds that the work may continue after a graceful shutdown has begun. The default, None,
           means 0 s for a `with` block, and 20 s for a function passed to `run` or `running`.
         - `layout`: the naming of the znodes, which decides what other library can use the same lock: "kazoo" for
@@ -594,7 +595,7 @@ class ConfigCache(Generic[T]):
 
     @property
     def is_live(self) -> bool:
-        """Whether `value` is following the znode's changes, because the znode was read on the current connection.
+        """Whether `value` is following the znode's changes. It does once the znode was read on the current connection.
 
         This is also False after the process was paused for so long that the session may have expired."""
 
@@ -699,10 +700,10 @@ class Grant:
         while not held.should_stop():
             ...  # do one step
 
-    A *loss* stops the work at once. Async code is cancelled. A thread cannot be cancelled, and stops at its next
-    blocking call to the client, or when it calls `check`.
+    A *loss* interrupts the work at once. Async code is cancelled. A thread cannot be cancelled, and is interrupted at
+    its next blocking call to the client, or when it calls `check`.
 
-    A *graceful shutdown* first makes `should_stop` return True, and stops the work only after the recipe's
+    A *graceful shutdown* first makes `should_stop` return True, and interrupts the work only after the recipe's
     `grace_period`. The grant then stays valid for up to 5 s, for the work's cleanup. If the work holds further grants,
     such as the item of a running job, it also gets their grace periods.
 

@@ -158,7 +158,7 @@ def test_client_that_gets_no_lease_is_told_which_permission_it_needs() -> None:
     with coord.embedded() as server, connect(server.address) as client:
         client.set_acl("/", [ACL(1, "world", "anyone")])
 
-        with pytest.raises(NoAuth, match="gets no lease: it needs CREATE on the root"), client.lease():
+        with pytest.raises(NoAuth, match="create a lease: it needs CREATE on the root"), client.lease():
             pass
 
 

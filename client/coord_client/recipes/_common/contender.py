@@ -152,7 +152,13 @@ class OwnContender:
 
         # What the client knows about the znode.
         self.path = ""
-        """Path of the znode; "" until the client knows it."""
+        """Path of the znode, or "". Together with `_may_exist`, it tells three states apart:
+
+            path   _may_exist
+            ""     False        There is no znode.
+            ""     True         A request may have created a znode. `_find_znode` asks the server for its path.
+            set    True         The server has reported the znode.
+        """
         self.session_id = NO_SESSION
         """Session that owns the znode at `path`."""
         self.token = 0
@@ -315,7 +321,7 @@ class OwnContender:
     async def try_delete_znode(self, delete: Deletion | None = None) -> None:
         """Make one attempt to delete the znode, if it exists. Raises the error of any request that fails."""
         self.changed.cancel()
-        while self._may_exist and not self.path:
+        while self._may_exist and not self.path:  # the outcome of a CONTEND is unknown
             await self._find_znode()
 
         # A znode of an earlier session was deleted with that session.

@@ -52,7 +52,7 @@ class Update:
     """Number of commits that have failed because another client had changed a record that the function has read."""
 
     paused_until: float = -inf
-    """Time before which the function does not run again."""
+    """Earliest time for the function's next run."""
 
     is_suspect: bool = False
     """Whether the update may have caused the refusal of a shared commit. It then gets a commit of its own."""
