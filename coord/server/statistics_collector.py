@@ -81,7 +81,7 @@ class StatisticsCollector:
         self._elections = Durations()
         """Lengths of the past periods without a known leader."""
         self._searching_since: float | None = replica.now
-        """Time since which no leader is known; None while a leader is known."""
+        """Start of the current period without a known leader; None while a leader is known."""
         self._expired = {"session": 0, "lease": 0}
 
     def on_event(self, event: Event) -> None:

@@ -73,7 +73,7 @@ class Fields:
         try:
             return (self.buffer() or b"").decode()
         except UnicodeDecodeError as error:
-            raise MalformedFile(begin, f"no UTF-8: {error}") from None
+            raise MalformedFile(begin, f"invalid UTF-8: {error}") from None
 
     def texts(self) -> list[str]:
         return [self.text() for _ in range(max(0, self.int32()))]

@@ -141,7 +141,9 @@ def _has_complete_entry(content: bytes, offset: int) -> bool:
 
     # Look for a later entry. Each entry begins with four zero bytes: the upper half of its checksum field.
     candidate = offset
-    while (candidate := content.find(b"\0\0\0\0", candidate + 1)) >= 0 and candidate + _MIN_ENTRY_BYTES <= len(content):
+    while (candidate := content.find(b"\0\0\0\0", candidate + 1)) >= 0:
+        if candidate + _MIN_ENTRY_BYTES > len(content):
+            break  # no entry fits into the rest of the file
         checksum, length = ENTRY_HEAD.unpack_from(content, candidate)
         end = candidate + ENTRY_HEAD.size + length
         looks_like_entry = checksum and length > 0 and content[end : end + 1] == END

@@ -143,7 +143,7 @@ def _read_znodes(fields: Fields, acls: dict[int, Acl], tree: OldTree) -> None:
             raise MalformedFile(begin, f"{path} appears twice, or before its parent")
         begin = fields.offset
     if "/" not in tree.znodes:
-        raise MalformedFile(fields.offset, "there is no root")
+        raise MalformedFile(fields.offset, "the root znode is missing")
 
 
 def _check_seal(fields: Fields) -> None:

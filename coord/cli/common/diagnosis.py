@@ -42,7 +42,12 @@ class Diagnosis:
     """Observations about single members and links."""
 
     remedies: tuple[str, ...] = ()
-    """What to do next, in this order; empty if the cluster is healthy."""
+    """What to do next, in this order; empty if the cluster is healthy, and never empty without a leader."""
+
+    @property
+    def headline(self) -> str:
+        """The part of `summary` before its colon, such as "quorum lost" or "no leader"."""
+        return self.summary.partition(":")[0]
 
     def lines(self) -> list[str]:
         """Return the diagnosis as lines of text; no lines if there is nothing to do."""

@@ -208,13 +208,13 @@ async def _read_from_zookeeper(client: Client) -> QuotaListing:
             names = {f"/{name}" for name in await client.get_children(directory)}
             directories += [directory + name for name in names - {LIMITS, STATS}]
             if LIMITS not in names or directory == QUOTA_PATH:
-                continue
+                continue  # this directory only leads to deeper quotas
             limits_data, _ = await client.get(directory + LIMITS)
             stats_data = None
             if STATS in names:
                 stats_data, _ = await client.get(directory + STATS)
         except NoNode:
-            continue
+            continue  # the quota was deleted during the walk
         except NoAuth:
             is_filtered = True
             continue

@@ -147,8 +147,9 @@ async def _follow(
         click.echo(f"watching {path} after zxid {start}", err=True)
 
         if initial:
+            # The initial event carries the current data. Otherwise a COMMAND such as `cat > file` would empty its file.
             znode = None
-            with suppress(NoNode):  # without the data, a COMMAND that copies its stdin would empty its copy
+            with suppress(NoNode):
                 znode = await client.get(path)
             now_ms = time.time_ns() // 1_000_000
             await report(_Event("INITIAL", path, start, znode, lineage.position(start), now_ms))

@@ -31,17 +31,17 @@ MAX_LARGE_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 1024
 megabyte. If all requests of one packet were answered in the same turn, the replies could take gigabytes."""
 
 SMALL_BYTES: Final[Annotated[int, Limit(smallest=64)]] = 512
-"""Length up to which a reply does not count as large. The small replies to one packet take a megabyte or two."""
+"""Maximum length of a small reply. The small replies to one packet take a megabyte or two."""
 
 MAX_QUEUED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 1024 * 1024
 """Limit for the total weight of a connection's requests that wait for earlier replies: see `Slot.weight`."""
 
 MAX_UNSENT_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 32 * 1024 * 1024
-"""Bytes of large replies that a client has not read, above which the client is disconnected. Only reads behind a write
+"""A client is disconnected if it has more unread bytes of large replies than this limit. Only reads behind a write
 can reach this limit, if other clients enlarge the znodes while the reads wait: these reads cannot be postponed."""
 
 MAX_ANSWERED_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 4 * 1024 * 1024
-"""Bytes of the replies to the reads behind a single write, above which the client is disconnected."""
+"""Limit for the replies to the reads behind a single write, in bytes. A client that exceeds it is disconnected."""
 
 LONG_WRITE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 4096
 """Length in bytes above which a write counts as long. The reads behind a long write are weighed as if they returned the

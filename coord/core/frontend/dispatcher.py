@@ -60,7 +60,7 @@ from coord_protocol.frames import LENGTH, REQUEST_HEADER
 from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, WriteNumber, split_numbered
 
 LONG_MULTI_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024
-"""Length in bytes above which a multi is decoded in steps. Decoding a shorter multi takes up to 5 ms."""
+"""A multi with more bytes than this is decoded in steps. Decoding a shorter multi takes up to 5 ms."""
 
 
 _unpack_header = REQUEST_HEADER.unpack_from  # see `_unpack_length` in `coord.core.frontend.flow.intake`

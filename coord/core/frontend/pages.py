@@ -35,6 +35,9 @@ MAX_PAGE_CHARACTERS: Final[Annotated[int, Limit(smallest=1)]] = 128 * 1024
 """Total length of names, metadata and paths at which a page ends. With four bytes for each character and one more
 lease, a page is still shorter than the 1 MiB that all clients accept."""
 
+_END_OF_LIST: Final = 0
+"""The value of `before` that asks for the first page, which has the newest paths."""
+
 
 class Page:
     """One reply to a client. The page ends at a limit, but has at least one item unless the list is empty."""
@@ -53,7 +56,7 @@ class Page:
         for lease in self._machine.leases.after(after, kind):
             if found and self._is_full:
                 return LeaseListResponse(found, has_more=True)
-            found.append(self.lease(lease, 0, with_znodes=with_znodes))
+            found.append(self.lease(lease, before=_END_OF_LIST, with_znodes=with_znodes))
         return LeaseListResponse(found, has_more=False)
 
     def lease(self, lease: Lease, before: int, *, with_znodes: bool) -> LeaseInfo:
@@ -139,5 +142,5 @@ def page_by_name(
 
 
 def _position(paths: dict[str, Any], before: int) -> int:
-    """Return the position that a client has asked for. 0 stands for the end."""
+    """Return the position that a client has asked for. `_END_OF_LIST` and invalid positions stand for the end."""
     return before if 0 < before < len(paths) else len(paths)

@@ -25,7 +25,7 @@ goes backwards. The driver reads it after the inputs of the turn have arrived.
     snapshot_saved(log_id)                a snapshot of this member's own state is durable
     compact(index)                        remove from memory the log entries that a snapshot contains
     install(log_id, membership)           continue from a leader's snapshot
-    lose_data(integrity, now)             this member has lost votes or entries that it acknowledged
+    on_data_lost(integrity, now)          this member has lost votes or entries that it acknowledged
 
 What the driver does with a `Ready`
 -----------------------------------

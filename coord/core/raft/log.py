@@ -90,7 +90,7 @@ class Log:
         self._are_values_due = False
         """Whether `_values` must be written in this turn, even if there are no new entries."""
         self._committed_due_at = 0.0
-        """Time from which the next Persist contains the commit index."""
+        """Due time for saving the commit index. The first Persist after this time includes it."""
         self._unconfirmed: deque[tuple[int, Index]] = deque()
         """Token and last index of each Persist that the disk has not confirmed. A confirmation names only the token,
         and this list gives the new `durable_index`."""
@@ -212,15 +212,17 @@ class Log:
         conflict with the message (Raft paper, section 5.3, and figure 2, AppendEntries, step 3).
         """
         if batches[0].first > self.last_index:
-            return batches
+            return batches  # the usual case: no overlap with our log
+
+        # Skip the batches that our log already has.
         position = bisect_left(self._last_indexes, batches[0].first)
         for skip, batch in enumerate(batches):
             if batch.first > self.last_index:
-                return batches[skip:]
+                return batches[skip:]  # our log ends here
             ours = self.batches[position + skip]
             assert ours.first == batch.first, "logs diverge only between entry batches"
             if ours.term != batch.term:
-                return batches[skip:]
+                return batches[skip:]  # the first conflict
             assert ours.count == batch.count, (
                 f"two entry batches of term {batch.term} at {batch.first}: there were two leaders"
             )

@@ -7,8 +7,8 @@ term. (Alagappan et al., Protocol-Aware Recovery for Consensus-Based Storage, FA
 failures.)
 
     detected    by the member itself when it reads its disk (`Stored.integrity`), or when its log is empty and a
-                candidate's log is not; by a peer that knows a later state of the member (`Raft.lose_data`); or by the
-                leader, if the member rejects an entry that it has acknowledged (`SetIntegrity`)
+                candidate's log is not; by a peer that knows a later state of the member (`Raft.on_data_lost`); or by
+                the leader, if the member rejects an entry that it has acknowledged (`SetIntegrity`)
     recovering  The member follows the leader as usual, but its replies say that it recovers (`RecoveringReply`). They
                 do not count for a majority (`quorum`). The leader forgets what the member acknowledged before.
     intact      when the leader says so (`SetIntegrity`)

@@ -258,16 +258,20 @@ class Raft:
                 assert_never(message)
 
     def _on_set_integrity(self, leader: MemberId, message: SetIntegrity, now: float) -> None:
-        """Apply the leader's statement that this member has lost data, or is intact again (`recovery`)."""
+        """Apply the leader's statement that this member has lost data, or is intact again (`recovery`).
+
+        Believing an outdated report of a loss is safe. INTACT, however, must be meant for this incarnation, because the
+        member may have restarted and lost more data since the leader sent it.
+        """
         if message.integrity is not Integrity.INTACT:
-            self.lose_data(message.integrity, now)
+            self.on_data_lost(message.integrity, now)
         elif self.integrity is not Integrity.INTACT and message.incarnation == self.config.incarnation:
             # This member may have forgotten a vote in this term. Voting for the leader rules out another vote.
             if self.voted_for is None:
                 self._set_hard_state(self.term, leader)
             self._set_integrity(Integrity.INTACT)
 
-    def lose_data(self, integrity: Integrity, now: float) -> None:
+    def on_data_lost(self, integrity: Integrity, now: float) -> None:
         """Report that this member has, or may have, lost votes or entries that it acknowledged. It recovers from the
         leader's log (`recovery`)."""
         if integrity > self.integrity:
@@ -480,7 +484,7 @@ class Raft:
         """Become unsure if the cluster exists, but this member has no entries. Its disk may have been emptied, and a
         candidate that lags behind may not know its former data directory."""
         if self.is_founding and candidate_last_index > BEFORE_FIRST:
-            self.lose_data(Integrity.UNSURE, now)
+            self.on_data_lost(Integrity.UNSURE, now)
 
     def _on_request_pre_vote(self, sender: MemberId, message: RequestPreVote, now: float) -> None:
         """Tell the sender whether this member would vote for it. This changes neither the term nor the vote."""
@@ -625,7 +629,8 @@ class Raft:
 
     def unsaved_token(self) -> int:
         """Return the token of the Persist that makes the current state durable."""
-        return self._last_token + 1 if self._hard_state_changed or self.log.has_unsaved() else self._last_token
+        needs_next_persist = self._hard_state_changed or self.log.has_unsaved()
+        return self._last_token + 1 if needs_next_persist else self._last_token
 
     def disk_silence(self, now: float) -> float:
         """Return how many seconds the disk has not confirmed anything, although writes are pending."""

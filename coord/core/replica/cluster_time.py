@@ -88,11 +88,16 @@ class LeaderTime:
         self._jump_at = inf
         """Time of the next jump; infinite while the wall clock agrees."""
         self._logged_ms = logged_ms
-        self._unsure_until = clock.now + JUMP_DELAY if logged_ms and not estimate.is_known else -inf
-        """Time until which a wall clock that is set back causes a jump at once. Machines often start with a wrong
-        clock, and correct it soon."""
         self.has_jumped = False
         """Whether a jump is still to be marked in the log. The proposer resets this flag."""
+        self._correction_window_ends_at = -inf
+        """Until this time, the leader follows a backward correction of its wall clock without waiting `JUMP_DELAY`."""
+
+        # After all members were down, the time comes from this machine's wall clock. Machines often boot with a wrong
+        # clock, and correct it soon.
+        is_new_cluster = logged_ms == 0
+        if not is_new_cluster and not estimate.is_known:
+            self._correction_window_ends_at = clock.now + JUMP_DELAY
 
     @property
     def now_ms(self) -> int:
@@ -109,11 +114,11 @@ class LeaderTime:
             # The clocks roughly agree: follow the wall clock, at half speed if it is behind.
             self._ms = max(wall_ms, self._ms + elapsed_ms / 2)
             self._jump_at = inf
-        elif now >= self._jump_at or (now < self._unsure_until and self._logged_ms <= wall_ms < self._ms):
+        elif now >= self._jump_at or (now < self._correction_window_ends_at and self._logged_ms <= wall_ms < self._ms):
             # The difference has lasted, or the wall clock was corrected soon after a start: jump.
             self._ms = wall_ms
             self._jump_at = inf
-            self._unsure_until = -inf
+            self._correction_window_ends_at = -inf
             self.has_jumped = True
         else:
             # Ignore the wall clock for now.

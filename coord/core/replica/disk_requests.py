@@ -172,7 +172,7 @@ class SnapshotAbandoned(msgspec.Struct, frozen=True, gc=False):
 
     log_id: LogId
     keeps_from: LogId
-    """Log position before which the disk keeps no snapshot and needs no log; BEGINNING if the log must stay."""
+    """The disk keeps no snapshot and needs no log before this position; BEGINNING if the log must stay."""
 
 
 class ChunkRead(msgspec.Struct, frozen=True, gc=False):

@@ -188,7 +188,7 @@ class Replica:
             case TransferLeadership():
                 self.raft.transfer_leadership(self.now)
             case DataLost():
-                self.raft.lose_data(Integrity.LOST, self.now)
+                self.raft.on_data_lost(Integrity.LOST, self.now)
             case Removed():
                 self._is_removal_reported = True
             case DiskSpaceChanged() | HistoryWritten() | HistoryRead():

@@ -82,33 +82,36 @@ class Outbox:
 
 
 class Schedule:
-    """The time of the next ticks of the background subsystems."""
+    """Decides when the background subsystems get their next ticks.
+
+    A busy server has turns anyway, and runs the ticks in its first turn after `due_at`. An idle server sleeps through
+    `due_at`, and wakes up only for `deadline`. The order is always `_min_pause_ends_at <= due_at <= deadline`.
+    """
 
     def __init__(self, clock: TurnClock) -> None:
         self._clock = clock
         self.due_at = clock.now
-        """Time from which any turn runs the ticks."""
+        """`MAX_PAUSE` after the previous ticks, or `deadline` if that is earlier."""
         self.deadline = clock.now
-        """Time at which there must be a turn for the ticks, even without input."""
-        self._earliest = clock.now
-        """Earliest time of the next ticks, `MIN_PAUSE` after the previous ticks. Without this bound, a busy server
-        would run the ticks in each turn."""
+        """The earliest wake-up that was requested through `wake`; inf if there is none."""
+        self._min_pause_ends_at = clock.now
+        """`MIN_PAUSE` after the previous ticks. Without this bound, a busy server would run the ticks in each turn."""
 
     def begin_pause(self) -> None:
         """Record that the ticks run in this turn."""
         now = self._clock.now
-        self._earliest = now + MIN_PAUSE
+        self._min_pause_ends_at = now + MIN_PAUSE
         self.due_at = now + MAX_PAUSE
         self.deadline = inf
 
     def wake(self, at: float = -inf) -> None:
         """Run the ticks at the given time, but not before the shortest pause has ended."""
-        self.deadline = min(self.deadline, max(at, self._earliest))
+        self.deadline = min(self.deadline, max(at, self._min_pause_ends_at))
         self.due_at = min(self.due_at, self.deadline)
 
     def wake_now(self) -> None:
         """Run the ticks in the next turn, without a pause."""
-        self._earliest = self.due_at = self.deadline = self._clock.now
+        self._min_pause_ends_at = self.due_at = self.deadline = self._clock.now
 
 
 class Subsystems:

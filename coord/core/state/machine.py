@@ -370,7 +370,8 @@ class Machine:
                 if not command.session:
                     outcome = self._apply_without_session(command, zxid)
                 elif (session := sessions.get(command.session)) is None or session.epoch != command.epoch:
-                    outcome = Code.SESSION_MOVED if session is not None and session.epoch else Code.SESSION_EXPIRED
+                    is_live_session = session is not None and session.epoch != 0  # a plain lease has epoch 0
+                    outcome = Code.SESSION_MOVED if is_live_session else Code.SESSION_EXPIRED
                 else:
                     session.deadline_ms = self.clock_ms + session.span_ms  # each command is also a keep-alive
                     if command.numbers is not None:

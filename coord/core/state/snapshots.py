@@ -368,7 +368,7 @@ class Loader:
                 f"{self._expected_counts[1]}"
             )
         if not self._znodes.keys() >= SYSTEM_PATHS:
-            raise DamagedState(f"there is no {min(SYSTEM_PATHS - self._znodes.keys())}")
+            raise DamagedState(f"the system znode {min(SYSTEM_PATHS - self._znodes.keys())} is missing")
 
         # Attach the children to their parents.
         for _ in range(min(MAX_PARENTS, len(self._children))):

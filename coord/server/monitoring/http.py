@@ -64,7 +64,7 @@ class _SubtreeMetrics:
         self._counting = trio.Lock()
         self._latest = b""
         self._next_count_at = 0.0
-        """Time before which no new count begins, so that continuous scrapes use little of the server's time."""
+        """Earliest time for the next count, so that continuous scrapes use little of the server's time."""
 
     async def refresh(self) -> bytes:
         """Count for up to `MAX_COUNTING_WAIT` if a count is due or unfinished. Return the latest complete result."""

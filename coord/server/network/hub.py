@@ -90,7 +90,7 @@ class SocketHub:
         self._poll.add(self.clients.poll.poller, self._gate)
         self._poll.add(inputs.signal, inputs)
         self._busy_until = 0.0
-        """Time until which the hub lingers: see `LINGER`."""
+        """End of the hub's linger period: see `LINGER`."""
         self._yielded_at = 0.0
         """Time at which other trio tasks last had a chance to run."""
 

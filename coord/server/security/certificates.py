@@ -32,8 +32,11 @@ def load_certificates(settings: TlsSettings, peer_tls: PeerTls) -> Certificates:
 def create_context(
     settings: TlsSettings | PeerTls, table: str = "tls", protocol: int = ssl.PROTOCOL_TLS_SERVER
 ) -> ssl.SSLContext:
-    """Create a TLS context from the current files. Raises `ConfigError`, which names the unusable file as a key of
-    `table`."""
+    """Create a TLS context from the current files.
+
+    Raises `ConfigError` if a file is unusable. The error names the file's setting, such as `tls.cert`, and `table` is
+    the first part of that name.
+    """
     cert = settings.cert
     key = settings.key
     ca = settings.ca

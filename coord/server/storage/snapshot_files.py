@@ -86,7 +86,7 @@ class _Unfinished:
     offset: int = 0
     """Number of written bytes."""
     synced: int = 0
-    """Offset up to which the file was synced."""
+    """Length of the synced part of the file, in bytes."""
     checked: int = 0
     """Number of bytes in complete pieces that were checked."""
     pieces: int = 0

@@ -72,22 +72,29 @@ class Store:
     ) -> None:
         """Used by `open`."""
         self.incarnation_before = incarnation_before
-        """Latest incarnation of this member whose acknowledged data is all in this directory. It is the incarnation of
-        the previous start, or 0 for a new directory. When the member has restored lost data, it is the current
-        incarnation."""
+        """The directory has all data that this member acknowledged up to this incarnation.
+
+        It is normally the incarnation of the previous start, or 0 for a new directory. A peer that has seen a later
+        incarnation concludes that the directory has lost data. Once the member has restored that data, this field
+        advances to the current incarnation, so that peers do not report the same loss again.
+        """
         self._files = files
         self._identity = identity
         self._wal = wal
         self._is_consistent = True
         """False while a change of the disk is in progress, and after a change has failed."""
         self._is_marked = True
-        """Whether the log ends with a MARK record."""
+        """Whether the WAL ends with a MARK record."""
         self._failure: DiskFailed | None = None
         self.snapshots = snapshots
         """Snapshot files. Their work is done by a separate thread."""
+
         newest = snapshots.newest
         log_id = BEGINNING if newest is None else newest.log_id
-        self.history = HistoryFiles(files, log_id.index, identity.cluster or (0 if newest is None else newest.cluster))
+        cluster_id = identity.cluster
+        if not cluster_id and newest is not None:  # the identity file does not name the cluster yet
+            cluster_id = newest.cluster
+        self.history = HistoryFiles(files, log_id.index, cluster_id)
         """Files of the history of changes. The snapshot thread does their work too."""
         self.stored = Stored(
             found.hard_state,
@@ -97,14 +104,14 @@ class Store:
             integrity=Integrity(identity.integrity),
             values=dict(found.values),
         )
-        """Content of the log when it was opened. `take_stored` removes the entry batches and the values."""
+        """Content of the WAL when it was opened. `take_stored` removes the entry batches and the values."""
         self.torn: TornBatch | None = found.torn
-        """Torn batch that recovery has truncated, for the server's log."""
+        """Torn batch that recovery has truncated. The server reports it at startup."""
         self.has_diverged = False
-        """Whether `close` renames the log and the snapshots as damaged, because the state differs from the other
-        members' state."""
+        """Whether this member's state differs from the other members' state. If so, `close` renames the WAL and the
+        snapshots as damaged."""
         self.damage = ""
-        """Description of the damage that was repaired, for the server's log."""
+        """Description of the damage that was repaired. The server reports it at startup."""
 
     @classmethod
     def open(

@@ -27,7 +27,7 @@ def free_ports(count: int) -> list[int]:
     with _one_thread:
         ports = list(islice(_ports, count))
     if len(ports) < count:
-        raise NoFreePorts(f"no {count} free ports between {LOWEST_PORT} and {HIGHEST_PORT}")
+        raise NoFreePorts(f"fewer than {count} ports are free between {LOWEST_PORT} and {HIGHEST_PORT}")
     return ports
 
 

@@ -82,7 +82,7 @@ def test_follower_ignores_the_disk_of_a_rejected_append() -> None:
 def test_follower_that_has_lost_data_waits_for_the_commit_index() -> None:
     """It may have forgotten its vote for a later leader, and this leader does not know that yet."""
     raft = follower("1/1")
-    raft.lose_data(Integrity.LOST, 0.0)
+    raft.on_data_lost(Integrity.LOST, 0.0)
 
     raft.step(ONE, append("1/1", durable=1), 0.0)
     save_and_take_messages(raft)

@@ -348,6 +348,6 @@ def test_member_that_lost_data_ignores_a_transfer_of_leadership() -> None:
 def test_leader_that_lost_data_steps_down() -> None:
     raft = leader()
 
-    raft.lose_data(LOST, 0.0)
+    raft.on_data_lost(LOST, 0.0)
 
     assert not raft.is_leader

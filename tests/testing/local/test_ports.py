@@ -29,7 +29,7 @@ def test_concurrent_processes_get_different_ports() -> None:
 def test_error_names_range_when_ports_run_out() -> None:
     program = "from coord.testing.local.ports import free_ports; free_ports(12_000)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
-    assert "NoFreePorts: no 12000 free ports between 20000 and 32000" in done.stderr
+    assert "NoFreePorts: fewer than 12000 ports are free between 20000 and 32000" in done.stderr
 
 
 def test_process_ends_without_a_warning_about_open_sockets() -> None:

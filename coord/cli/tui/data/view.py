@@ -62,7 +62,7 @@ class Sample:
     """The ephemeral znodes by path, as far as they have been read."""
 
     is_cut_short: bool = False
-    """Whether `leases` lacks leases or znodes, because reading all of them would have taken too long."""
+    """Whether `leases` is incomplete. This happens if reading all leases and their znodes would take too long."""
 
     is_filtered: bool = False
     """Whether ACLs have hidden a part of a session or lease."""
@@ -109,7 +109,7 @@ class ClusterEvent(NamedTuple):
 
 
 class HistoryGap(NamedTuple):
-    """The time before which the past is missing, and the reason."""
+    """The start of the available history, and the reason why older changes are missing."""
 
     at_ms: int
     why: str

@@ -54,8 +54,9 @@ class Header:
             text = f"no answer {silence}" if is_narrow else f"no server answers for {silence}; retrying"
             return make_line((f"{FAILURE_MARK} {text}", TROUBLE))
 
-        if view.leader is None and view.diagnosis is not None:
-            line = make_line((f"{FAILURE_MARK} {view.diagnosis.summary.partition(':')[0]}", TROUBLE))
+        if view.leader is None:
+            problem = "no leader" if view.diagnosis is None else view.diagnosis.headline
+            line = make_line((f"{FAILURE_MARK} {problem}", TROUBLE))
         elif is_narrow:
             line = make_line((f"{LEADER_MARK} {view.leader} leads", LEADER))
         else:

@@ -112,17 +112,23 @@ def _is_later(first: int | datetime | None, second: int | datetime | None) -> bo
 
 
 async def _require_known(client: Client, path: str) -> None:
-    """Raise `NoNode` if a znode neither exists nor has a change in any period. Its path is probably mistyped."""
+    """Raise `NoNode` if a znode does not exist and appears nowhere in the history. Its path is probably mistyped."""
+    # A queue item that has become a dead letter still exists, but under another path.
     item = split_item(path)
     if item is not None and await client.exists(join(join(item.queue, DEAD), item.name)):
         return
     if await client.exists(path):
         return
 
-    latest_change = await Admin(client).history.changes(path, limit=1, max_data_bytes=0)
-    if not latest_change.items and not latest_change.is_filtered:
-        reach = f", nor in the history since {format_time(latest_change.gap.time)}" if latest_change.gap else ""
-        raise NoNode(path, summary=f"no such znode{reach}")
+    # Search the whole history, not only the period that the user has asked for.
+    page = await Admin(client).history.changes(path, limit=1, max_data_bytes=0)
+    if page.items or page.is_filtered:
+        return
+
+    summary = "no such znode"
+    if page.gap:
+        summary += f", nor in the history since {format_time(page.gap.time)}"
+    raise NoNode(path, summary=summary)
 
 
 async def _omits_children(client: Client, query: Query, report: Report) -> bool:

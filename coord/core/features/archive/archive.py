@@ -118,7 +118,7 @@ class Archive(Subsystem):
         """Time of the first disk error, by the name of a file that could not be read since."""
         self._check_at = self._flushed_at = context.clock.now
         self._retry_at = context.clock.now
-        """Time before which no file is written. It is in the future only after a failed write."""
+        """Earliest time for writing the next file. It is in the future only after a failed write."""
         self._wake_readers_at: float | None = None
         """Time at which the waiting clients get empty pages; None if no client waits."""
         self._backfill = Backfill(context)
@@ -214,7 +214,9 @@ class Archive(Subsystem):
                 break
 
         # The last segment before `flush_until` may have been encoded before the flush.
-        return self._take_file() if file.segments and file.segments[-1].end == history.flush_until else None
+        if file.segments and file.segments[-1].end == history.flush_until:
+            return self._take_file()
+        return None
 
     def _take_file(self) -> HistoryFile:
         """Assemble the encoded segments into a file, and start collecting the next file."""

@@ -31,7 +31,7 @@ FULL_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 16 * 1024 * 1024
 be longer than its request, so no record is made while the unwritten records alone exceed this limit."""
 
 STEPWISE_BYTES: Final = 8192
-"""Length in bytes above which the records of a multi are made in steps. A shorter multi takes up to 3 ms."""
+"""A multi with more bytes than this is recorded in steps. A shorter multi takes up to 3 ms."""
 
 SHORT_BYTES: Final = 1024
 """Length in bytes up to which a request is recorded at once, even if the turn's time is spent. This keeps the records

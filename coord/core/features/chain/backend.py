@@ -28,7 +28,7 @@ class ChainBackend(Backend, OutputBarrier):
         self.view = TreeView(machine)
         self.stable_index = 0
         self.lease_until = -inf
-        """Time until which this server may answer reads without a quorum round."""
+        """Expiry of this server's read lease. Until then, it may answer reads without a quorum round."""
         self.is_disk_stalled = False
         """Whether this server's disk does not respond, and the leader has therefore stopped sending entries to this
         server. A quorum round would not end."""

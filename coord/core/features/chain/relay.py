@@ -66,7 +66,7 @@ class Relay:
         self._oldest_since = 0.0
         """Time at which the first item of `_in_flight` became the oldest unacknowledged Append."""
         self._paused_until = -inf
-        """Time until which the leader relays nothing, because a relayed Append was late."""
+        """End of the pause in relaying. The leader pauses when a relayed Append was late."""
 
     def receive(self, sender: MemberId, message: RelayedAppend) -> None:
         """Keep a message until the end of the turn. It may continue an Append that arrives from the leader in the same

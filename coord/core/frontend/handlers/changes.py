@@ -91,7 +91,11 @@ class _Period(NamedTuple):
 
 
 class _Selection:
-    """The changes that one page shows to its client, and the page's limits."""
+    """The filter and the budget of one page.
+
+    `indexes` and `may_see` select the changes that the client gets. Selecting takes time even if it finds nothing, so
+    these methods also count their work. `is_full` tells when the page has used up its work or its bytes.
+    """
 
     def __init__(self, machine: Machine, caller: Caller, root: str, scope: HistoryScope) -> None:
         self._machine = machine
@@ -367,8 +371,11 @@ def _add_changes(
             continue
         for index in selection.indexes(segment, position, segment.end):
             # A full page ends only after it has advanced the position, so that the client makes progress.
-            if selection.is_full and (reached := segment.position_before(index)) > (request.after, request.skip):
-                return reached
+            if selection.is_full:
+                next_page_start = segment.position_before(index)
+                if next_page_start > (request.after, request.skip):
+                    return next_page_start
+
             change = selection.take(segment, index)
             if not request.is_recursive and change.path != request.path and change.type not in _CHANGES_OF_CHILDREN:
                 continue
@@ -405,31 +412,46 @@ def _add_history(
     request: ReadHistoryRequest,
     segments: Iterable[HistorySegment],
 ) -> Position | None:
-    """Add the changes before the page's position to `page`. Return the position that the page has reached, or None if
-    the page has reached the request's `since_ms`."""
-    position = first = Position(page.before, page.skip)
-    since = Position(request.since_zxid)
+    """Add the changes before the page's position to `page`, newest first.
+
+    Return the position where the search has stopped, and where a next page would continue. Return None if the search
+    has reached the request's `since_ms`, so that no next page is needed.
+    """
+    # `position` moves backwards, one segment at a time, from `page_start` towards `oldest_requested`.
+    page_start = Position(page.before, page.skip)
+    oldest_requested = Position(request.since_zxid)
     period = _Period.of(request)
+    position = page_start
+
     for segment in reversed([*segments]):
         if segment.start >= position:
-            continue
-        for index in reversed(selection.indexes(segment, since, min(position, segment.end))):
-            if selection.is_full and (reached := segment.position_after(index)) < first:
-                return reached
+            continue  # the whole segment is too new
+
+        indexes = selection.indexes(segment, oldest_requested, min(position, segment.end))
+        for index in reversed(indexes):
+            # A full page ends only after it has moved the position, or the client would ask for the same page forever.
+            if selection.is_full:
+                next_page_start = segment.position_after(index)
+                if next_page_start < page_start:
+                    return next_page_start
+
             change = selection.take(segment, index)
             if period.begins_after(change.time_ms):
-                return None
-            if period.ends_before(change.time_ms) or (request.only_ephemeral and change.owner is None):
+                return None  # this change and all remaining changes are too old
+
+            is_too_new = period.ends_before(change.time_ms)
+            if is_too_new or (request.only_ephemeral and change.owner is None):
                 continue
             if selection.may_see(change):
                 page.changes.append(_build_record(change, selection, caller, request.max_data_bytes))
             else:
                 page.is_filtered = True
 
+        # Check the limits here too, because a segment may have no changes in the request's scope.
         position = segment.start
         if period.begins_after(segment.start_ms):
             return None
-        if selection.is_full or position <= since:
+        if selection.is_full or position <= oldest_requested:
             break
     return position
 
@@ -438,7 +460,9 @@ def _build_record(change: RecordedChange, selection: _Selection, caller: Caller,
     """Convert a change into its wire record, and add the record's size to `selection.size`."""
 
     def truncate_version(znode: ZnodeVersion) -> list[ZnodeVersion]:
-        data = znode.data if znode.data is None or max_data_bytes < 0 else znode.data[:max_data_bytes]
+        data = znode.data
+        if data is not None and max_data_bytes >= 0:  # a negative value means no limit
+            data = data[:max_data_bytes]
         selection.size += len(data or b"")
         return [ZnodeVersion(data, znode.stat)]
 

@@ -108,5 +108,6 @@ class ConsumerWakeups:
 
             if directory in self._checks and self._checks[directory].skips:
                 del self._checks[directory]  # a new item must not wait for the long pause
-            skips = SKIPPED_CHECKS if count == MAX_WOKEN and not self._watches.has_consumers(directory) else 0
+            has_woken_all = count == MAX_WOKEN and not self._watches.has_consumers(directory)
+            skips = SKIPPED_CHECKS if has_woken_all else 0
             self._checks.setdefault(directory, _Check(self._clock.now + CLAIM_TIMEOUT, 2 * count, skips))

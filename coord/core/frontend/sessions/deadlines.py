@@ -61,7 +61,7 @@ class ClientDeadlines:
         self.outage_at = clock.now + self._outage_delay
         """Time at which the outage begins, or has begun; infinity while a leader is known."""
         self._blocked_since = inf
-        """Time since which no turn could serve requests; infinity if the last turn could."""
+        """Time when the server became unable to serve requests; infinity if the last turn could serve them."""
         self._check_handshakes_at = self._check_sessions_at = inf
         """Earliest times at which a handshake, or a client with a session, may have waited too long. The connections
         are not scanned before these times."""
@@ -191,7 +191,7 @@ class ClientDeadlines:
 
 
 def _waiting_since(connection: Connection) -> float:
-    """Return the time since which the client waits for a confirmation or a reply; infinity if it does not wait."""
+    """Return when the client began to wait for a confirmation or a reply; infinity if it does not wait."""
     liveness = connection.liveness
     pending = connection.queue.pending
     if Pause.ENDING in connection.pauses and not pending:

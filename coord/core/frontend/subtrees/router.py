@@ -23,7 +23,7 @@ MAX_CACHED_REQUEST_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 256
 """Length of the longest read whose route is cached under the request's own bytes."""
 
 LONG_READ_BYTES: Final[Annotated[int, Limit(smallest=256)]] = 32 * 1024
-"""Length in bytes above which a read is routed in steps. A shorter multiRead takes up to 8 ms."""
+"""A read with more bytes than this is routed in steps. A shorter multiRead takes up to 8 ms."""
 
 _OPCODE: Final = BODY - 4
 """Offset of the opcode in a request. The bytes from there on are the same each time that a client repeats a read."""

@@ -95,7 +95,8 @@ class Proposer:
     def held_until(self, now: float) -> float:
         """Return the time of the turn that must propose the held blocks; infinity if none are held."""
         # Raft commits at the end of a turn, after `propose`. The blocks then need one more turn.
-        return now if self._has_waited_for_disk and not self._is_writing() else self._held_until
+        is_disk_wait_over = self._has_waited_for_disk and not self._is_writing()
+        return now if is_disk_wait_over else self._held_until
 
     def lease_deadline(self, now: float) -> float:
         """Return the time at which an entry is needed so that a lease or a delay ends on time, or so that the log

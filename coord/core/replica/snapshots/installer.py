@@ -64,7 +64,7 @@ class SnapshotInstaller:
         self._arrived = 0
         """Contiguous bytes that have arrived, from the beginning of the file."""
         self._requested = 0
-        """Offset in the file up to which chunks were requested."""
+        """File offset of the end of the last requested chunk."""
         self._pace = Pace(CHUNKS_UNDER_WAY * self._chunk_bytes)
         self._requested_from = 0
         """Offset in the file at which the latest request begins."""

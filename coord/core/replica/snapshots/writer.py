@@ -106,7 +106,7 @@ class SnapshotWriter:
         self._is_ending = False
         """Whether all pieces are encoded, and the writer waits for `SnapshotSaved`."""
         self._retry_at = -inf
-        """Time before which no snapshot begins, because the disk was full."""
+        """Earliest time for the next snapshot, after an attempt has found the disk full."""
         self._compact_until = newest.index
         """Index up to which entries may be removed from the log in memory; BEFORE_FIRST if there is nothing to remove.
         The log that was loaded from the disk begins before the newest snapshot."""

@@ -108,9 +108,9 @@ class ChangeHistory:
         self.files: deque[FileHead] = deque()
         """The files on the disk, the oldest first. The last file ends at `stored_until`."""
         self.stored_until = PRESENT
-        """Position up to which no segment waits for the disk; `PRESENT` if the history is kept only in memory."""
+        """Only segments after this position wait for the disk; `PRESENT` if the history is kept only in memory."""
         self.flush_until = Position(0)
-        """Position up to which segments are to be stored at once, even in a small file."""
+        """Target of a flush: the segments up to this position are stored at once, even in a small file."""
         self.failed_writes = 0
         """Number of failed writes of files since the last successful write."""
         self._obsolete: list[FileHead] = []
@@ -141,7 +141,10 @@ class ChangeHistory:
 
     @property
     def _oldest(self) -> HistorySegment | FileHead:
-        return self.files[0] if self.files and self.files[0].start < self.segments[0].start else self.segments[0]
+        oldest_in_memory = self.segments[0]
+        if self.files and self.files[0].start < oldest_in_memory.start:
+            return self.files[0]
+        return oldest_in_memory
 
     # Recording
 

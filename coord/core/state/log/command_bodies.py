@@ -252,7 +252,7 @@ class NameSession(Body, frozen=True, tag=8):
 
 
 class Recall(Body, frozen=True, tag=17):
-    """The number below which the client has the outcomes of its writes."""
+    """The client's acknowledgement that it has the outcomes of all its writes below a number."""
 
     acknowledged: Int64
 

@@ -62,7 +62,7 @@ MAX_LEASES_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 10
 clients can leave leases behind for a year, and such leases must not prevent new sessions."""
 
 SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2048
-"""Memory up to which a session or lease counts as small. Larger ones, with long names or metadata, may fill only half
+"""Maximum memory of a small session or lease, in bytes. Larger ones, with long names or metadata, may fill only half
 of `MAX_SESSIONS_BYTES` or `MAX_LEASES_BYTES`, so a few clients cannot prevent all other clients from having sessions
 and leases."""
 

@@ -95,7 +95,10 @@ class Policies:
         is_item_or_its_child = any(map(is_item_name, subtree.split("/")[-2:]))
         if not self._may_nest(subtree, policy) or is_item_or_its_child:
             return Code.BAD_ARGUMENTS
-        return None if _is_empty(root) and not root.owner and not root.expiry else Code.NOT_EMPTY
+        is_persistent = not root.owner and not root.expiry
+        if not _is_empty(root) or not is_persistent:
+            return Code.NOT_EMPTY
+        return None
 
     def _may_nest(self, subtree: str, policy: Policy) -> bool:
         """Return whether the policies above and below a subtree allow it to have `policy` (`Policy.may_contain`)."""

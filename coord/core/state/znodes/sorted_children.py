@@ -16,7 +16,7 @@ from sortedcontainers import SortedList
 from coord.core.limits import Limit
 
 MAX_UNINDEXED: Final[Annotated[int, Limit(smallest=1)]] = 64
-"""Number of children up to which a znode gets no index, because each request can sort them quickly. An index is dropped
+"""A znode with at most this many children has no index, because each request can sort them quickly. An index is dropped
 only at half of this number, so that it is not built again after each change."""
 
 MAX_SORTED: Final[Annotated[int, Limit(smallest=1)]] = 1000

@@ -144,7 +144,7 @@ def test_member_that_has_lost_data_accepts_no_writes_without_a_quorum() -> None:
     world = crdt_world("counter")
     alone, _ = partition_member(world)
     replica = world.replicas[MemberId(alone.member)]
-    replica.raft.lose_data(Integrity.LOST, replica.now)
+    replica.raft.on_data_lost(Integrity.LOST, replica.now)
     assert write(alone, b"+5") == Code.CONNECTION_LOSS
 
 
