@@ -147,7 +147,12 @@ class Grants:
     @property
     def max_shutdown_time(self) -> float:
         """Seconds that a stop may take from now on: the rest of the grace periods, the cleanup, and the release."""
-        max_remaining = max((grant._remaining_grace_period for grant in self.held), default=0)
+        max_remaining = 0.0
+        for grant, blocks in self.held.copy().items():  # at the interpreter's exit, another thread reads this property
+            is_outer_stopping = any(outer._grace_period and outer._phase is GrantPhase.STOPPING for outer in blocks)
+            shares_outer_grace_period = is_outer_stopping and not grant.should_stop()
+            if not shares_outer_grace_period:
+                max_remaining = max(max_remaining, grant._remaining_grace_period)
         return max_remaining + CLEANUP_AFTER_STOP + RELEASE_TIME
 
     @property

@@ -4,7 +4,7 @@ grants."""
 import asyncio
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 
@@ -81,16 +81,23 @@ async def test_default_grace_period_ends_the_worker_within_30_seconds() -> None:
 
 
 @on_both_backends
-async def test_close_after_a_signal_gives_a_hung_job_no_second_grace_period() -> None:
-    async def hang() -> None:
+async def test_close_after_a_signal_gives_hung_jobs_no_second_grace_period() -> None:
+    async def hang(_: Grant) -> None:
+        await anyio.sleep(3600)
+
+    async def hang_under_lock(_: Grant) -> None:
+        await client.lock("/lock").run(hang)
+
+    async def consume(work: Callable[[Grant], Awaitable[None]]) -> None:
         with pytest.raises(LockLost):
-            async with client.queue("/jobs").take():
-                await anyio.sleep(3600)
+            async with client.queue("/jobs").take() as item:
+                await work(item)
 
     interrupted = anyio.Event()
     async with anyio.create_task_group() as tasks, client_of(InlineServer()) as client:
-        await client.queue("/jobs").put(b"")
-        tasks.start_soon(hang)
+        await client.queue("/jobs").put_all([b"a", b"b"])
+        tasks.start_soon(consume, hang)
+        tasks.start_soon(consume, hang_under_lock)
         await anyio.sleep(1)
 
         signalled_at = anyio.current_time()
