@@ -18,6 +18,7 @@ import pytest
 import trio
 
 import coord_client
+from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP
 from coord_client.sync import Client, Create, Item, Leadership, connect, stop_on_signals
 from tests.waiting import WAIT_TIMEOUT, until
 
@@ -292,6 +293,23 @@ def test_close_after_a_signal_waits_for_the_lock_of_another_thread(client: Clien
 
     with ThreadPoolExecutor() as pool, connect(coord_address) as worker, stop_on_signals(worker):
         request = pool.submit(serve_request)
+        time.sleep(WAIT_TIMEOUT)
+
+    request.result()
+    assert client.exists("/saved")
+
+
+@pytest.mark.ci
+def test_queued_request_finishes_if_its_thread_is_joined_after_the_block(client: Client, coord_address: str) -> None:
+    def serve_request() -> None:
+        with worker.lock("/order", timeout=WAIT_TIMEOUT) as held:
+            worker.transaction(held.fence(), Create("/saved"))
+
+    rival = client.lock("/order").acquire()
+    with connect(coord_address) as worker, ThreadPoolExecutor() as pool, stop_on_signals(worker):
+        request = pool.submit(serve_request)
+        threading.Timer(CLEANUP_AFTER_STOP + 1, rival.release).start()
+        send(signal.SIGTERM)
         time.sleep(WAIT_TIMEOUT)
 
     request.result()

@@ -22,7 +22,7 @@ from coord.cli.tui.widgets.names import shorten_names
 from coord.cli.tui.widgets.styles import TROUBLE, URGENT
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.locks import Mark
-from tests.cli.tui.rendering import render, render_segments
+from tests.cli.tui.rendering import after, render, render_segments
 from tests.cli.tui.scene import ADDRESSES, NOON_MS, candidate, kazoo, lease_info, status
 
 DAY_MS = 86_400_000
@@ -56,6 +56,17 @@ def test_healthy_screen_has_no_loud_colour_and_two_lines_for_the_cluster() -> No
     colours = {segment.style.color for line in lines for segment in line if segment.style}
     assert not colours & {Style.parse(TROUBLE).color, Style.parse(URGENT).color}
     assert render(model, UiState(), (80, 24)).split("\n")[2].startswith("HELD 2 ─")
+
+
+def test_details_of_a_deadlocked_lock_name_the_other_lock() -> None:
+    model = seen(
+        lease_info(1, "pay-1", kazoo("/ann", 1), kazoo("/bob", 2)),
+        lease_info(2, "pay-2", kazoo("/bob", 1), kazoo("/ann", 2)),
+    )
+
+    details_of_ann = render(model, after("enter", seen=model), (80, 24))
+
+    assert "it also waits for /bob" in details_of_ann
 
 
 def test_trouble_comes_first_and_names_its_holder() -> None:
