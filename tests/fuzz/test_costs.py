@@ -102,7 +102,7 @@ class Planted(NamedTuple):
     probe: str
 
 
-_IN_POLICY = Planted(Policies, "conflict", _scan_policies, "policies reads=any", 2000, "switches of a policy")
+_IN_POLICY = Planted(Policies, "find_conflict", _scan_policies, "policies reads=any", 2000, "switches of a policy")
 _IN_UNDO = Planted(Tree, "undo_add", _copy_siblings, "children", HUGE, "undone multi of creates and deletes")
 
 
