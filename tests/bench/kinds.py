@@ -61,8 +61,8 @@ class ZooKeeperRelease(NamedTuple):
 
 
 def find_zookeeper_release() -> ZooKeeperRelease:
-    """Return the release whose jars are in the directory `$ZOOKEEPER_JARS`, or else Debian's release."""
-    directory = os.environ.get("ZOOKEEPER_JARS")
+    """Return the release whose jars are in the directory `$BENCH_ZK_JARS`, or else Debian's release."""
+    directory = os.environ.get("BENCH_ZK_JARS")
     if not directory:
         return ZooKeeperRelease("3.8", f"/etc/zookeeper/conf:{ZOOKEEPER_JAR}")
 
@@ -71,7 +71,7 @@ def find_zookeeper_release() -> ZooKeeperRelease:
     for jar in jars:
         if found := re.fullmatch(r"zookeeper-(\d+\.\d+)\.\d+\.jar", jar.name):
             return ZooKeeperRelease(found[1], ":".join(map(str, jars)))
-    raise LoadError(f"ZOOKEEPER_JARS: {directory} has no zookeeper-VERSION.jar; name the directory of a release's jars")
+    raise LoadError(f"BENCH_ZK_JARS: {directory} has no zookeeper-VERSION.jar; name the directory of a release's jars")
 
 
 ZOOKEEPER_RELEASE = find_zookeeper_release()

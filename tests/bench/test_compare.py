@@ -261,7 +261,7 @@ def test_server_that_exits_at_start_is_reported_with_its_output() -> None:
 
 
 def test_release_of_zookeeper_is_named_by_its_jars(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("ZOOKEEPER_JARS", str(tmp_path))
+    monkeypatch.setenv("BENCH_ZK_JARS", str(tmp_path))
     (tmp_path / "spark-core_2.13-4.1.2.jar").touch()
     with pytest.raises(LoadError, match="has no zookeeper-VERSION"):
         find_zookeeper_release()
