@@ -265,12 +265,13 @@ class App:
                     case "SIGTSTP":
                         self._terminal.restore()
                         os.kill(os.getpid(), signal.SIGSTOP)  # as Ctrl-Z does by default
+                    case "SIGCONT" if self._state.is_done:
+                        pass  # it follows SIGHUP when the window is closed, and SIGTERM when a stopped job is killed
                     case "SIGCONT" if self._terminal.is_in_foreground:
                         self._terminal.take()
                         self._changed.set()
                     case "SIGCONT":  # after `bg`, stop again: `fg` sends no signal to a running process
-                        if not self._state.is_done:
-                            os.kill(os.getpid(), signal.SIGSTOP)
+                        os.kill(os.getpid(), signal.SIGSTOP)
                     case _:
                         self._set_state(replace(self._state, is_done=True))
 

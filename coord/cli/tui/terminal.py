@@ -64,7 +64,10 @@ class Terminal:
     @property
     def is_in_foreground(self) -> bool:
         """Whether the shell has given the terminal to this process. Only for Unix."""
-        return os.tcgetpgrp(self._descriptor) == os.getpgrp()
+        try:
+            return os.tcgetpgrp(self._descriptor) == os.getpgrp()
+        except OSError:
+            return True  # it is not this process's controlling terminal, so there is no job control
 
     @property
     def size(self) -> ConsoleDimensions:

@@ -58,6 +58,10 @@ def test_terminal_is_restored_after_exception(window: Window) -> None:
     assert written.index("\x1b[?25l") < written.index("\x1b[?25h"), "with a cursor"
 
 
+def test_terminal_without_job_control_counts_as_the_foreground(window: Window) -> None:
+    assert window.terminal.is_in_foreground
+
+
 def test_second_take_keeps_original_settings(window: Window) -> None:
     """After SIGCONT the terminal is taken again, because the shell may have changed its settings."""
     before = window.settings()
