@@ -10,7 +10,6 @@ Click's own bash script inserts names unquoted, and Enter would then execute the
 bash does so only for names of local files, and may then evaluate them, so candidates for bash are quoted in Python.
 """
 
-import os.path
 import shlex
 from collections.abc import Sequence
 from itertools import pairwise
@@ -168,11 +167,21 @@ def format_for_bash(candidates: list[str], line: str, replaced: str) -> list[str
 
     # bash inserts the common prefix of all candidates, which must not end in the middle of an escape sequence. An
     # additional, shorter candidate prevents that.
-    common_prefix = os.path.commonprefix(quoted)  # noqa: RUF071 - characters are compared, not path components
+    common_prefix = _find_common_prefix(quoted)
     trailing_backslashes = len(common_prefix) - len(common_prefix.rstrip("\\"))
     if not quote and trailing_backslashes % 2 == 1:
         quoted.append(common_prefix[:-1])
     return quoted
+
+
+def _find_common_prefix(texts: list[str]) -> str:
+    """Return the longest prefix of all texts. `os.path.commonprefix` is deprecated since Python 3.15."""
+    prefix = ""
+    for characters in zip(*texts, strict=False):
+        if len(set(characters)) > 1:
+            break
+        prefix += characters[0]
+    return prefix
 
 
 def split_line(line: str) -> tuple[list[str], str]:
