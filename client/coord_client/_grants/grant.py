@@ -372,6 +372,7 @@ class Grant:
         life.record_due_loss(now)
 
         # Graceful shutdown: move on to the cleanup when the grace period is over, or when the grant ends earlier.
+        # A lost grant stays lost. It needs the cleanup time only to limit the shutdown's wait for a thread that hangs.
         is_in_grace_period = self._stop_cancels_work and not life.is_cancelled_by_stop
         if is_in_grace_period and (self._has_ended or now >= self._grace_ends_at):
             life.begin_stop_cleanup(now)

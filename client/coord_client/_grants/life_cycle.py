@@ -99,7 +99,11 @@ class LifeCycle:
 
     @property
     def is_cancelled_by_stop(self) -> bool:
-        """Whether a graceful shutdown has cancelled the work. A loss cancels the work too, but does not set this."""
+        """Whether a graceful shutdown has moved on from its grace period to the cancellation of the work.
+
+        That happens when the grace period is over, or earlier if the grant ends. A loss outside a graceful shutdown
+        cancels the work too, but does not set this.
+        """
         return self.stop_cleanup_ends_at != inf
 
     def phase(self, now: float) -> GrantPhase:

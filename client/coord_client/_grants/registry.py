@@ -88,7 +88,7 @@ class Grants:
         if self.stop_applies_to(blocks):
             grant._stop(cancels_work=False)
 
-    def release(self, grant: Grant) -> None:
+    def end_and_unregister(self, grant: Grant) -> None:
         """Mark a grant as released, unless it is already lost, and unregister it."""
         grant._mark_released()
         self.detach(grant)

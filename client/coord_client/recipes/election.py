@@ -13,8 +13,8 @@
 Fairness: candidates wait in a queue, as for a `Lock` (`coord_protocol.locks`). kazoo's `Election` uses the same layout,
 so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector` can take part.
 
-Loss: if the session is lost, the block is cancelled before another candidate can lead, and the `with` statement raises
-`LockLost`. A thread cannot be cancelled, and stops at its next blocking call to the client
+Loss: if no server answers, the block is cancelled before another candidate can lead, and the `with` statement raises
+`LockLost`. A thread, a paused process or a revoked leader may stop too late, so important writes need the fencing token
 (`coord_client.recipes.holding`).
 
 `hand_over` has a cost for the candidates that it skips: they lose their positions and rejoin at the end of the queue,

@@ -241,7 +241,7 @@ class LeaseKeeper:
                 yield lease
             loss_reason = lease._loss_reason
         finally:
-            self._session.grants.release(lease)
+            self._session.grants.end_and_unregister(lease)
             if lease in self._held:
                 self._held.remove(lease)
             if not lease._is_detached:

@@ -1,4 +1,4 @@
-"""A distributed lock. Its holder is stopped before another client can get the lock.
+"""A distributed lock, which interrupts its holder if the lock is lost.
 
     async with client.lock("/locks/report", name="worker 7", timeout=30) as held:
         print(held.token)                                   # the only holder
@@ -19,9 +19,9 @@ has `shared=True`, waits for the writers ahead of it. Every other client is a *w
 of it. Readers that arrive after a waiting writer wait for that writer, so writers do not starve. A writer's token is
 higher than the tokens of all earlier holders.
 
-Loss: if the session is lost, the block is cancelled before another client can get the lock, and the `with` statement
-raises `LockLost`. A thread cannot be cancelled, and stops at its next blocking call to the client
-(`coord_client.recipes.holding`).
+Loss: if no server answers, the block is cancelled before another client can get the lock, and the `with` statement
+raises `LockLost`. A thread, a paused process or a revoked holder may stop too late, so important writes need the
+fencing token (`coord_client.recipes.holding`).
 
 Giving up: a client that stops waiting deletes its znode. If it has no connection at that time, it deletes the znode in
 the background after reconnecting.
@@ -36,7 +36,7 @@ number of permits, so the number can change while the lock is in use, and the lo
 #   wait      First behind the other tasks and threads that use this object: `LocalQueue` (_common/local_queue.py).
 #             Then behind the other contenders on the servers: `OwnContender.wait_until_granted` (_common/contender.py).
 #   hold      `Held._enter_block` (holding.py) runs the `with` block in a cancel scope (_grants/blocks.py).
-#   loss      1. The lock is lost in one of three ways:
+#   loss      1. Apart from a graceful shutdown that is cut short, the lock is lost in one of three ways:
 #                - Time runs out, because no server answers or `max_hold` has passed. No call reports this loss:
 #                  `LifeCycle` derives it from the clock (_grants/life_cycle.py, which explains all of a grant's times).
 #                - The session ends: `Grants.on_session_ended` (_grants/registry.py) calls `Grant._lose`.
@@ -44,8 +44,8 @@ number of permits, so the number can change while the lock is in use, and the lo
 #             2. `_lose`, or the timer of `Grant._set_timer`, cancels the block: see `Grant._on_transition`
 #                (_grants/grant.py). On asyncio, this is repeated until the block ends (_grants/cancellation.py).
 #             3. `Held._exit_block` swallows that cancellation, releases the lock as below, and raises `LockLost`.
-#             After `acquire()`, there is no block, so `Held._free_after_loss` replaces steps 2 and 3. With `max_hold`,
-#             that task also frees the lock of a block that hangs.
+#             After `acquire()`, there is no block to cancel, and `held.check()` or `lock.release()` raises `LockLost`.
+#             The background task `Held._free_after_loss` frees such a lock, as it does for a block with `max_hold`.
 #   release   The end of the block, or `await lock.release()`, calls `Held._release_and_wait`, which has two steps:
 #             1. `Held._free_locally` ends the grant and leaves the `LocalQueue`, which admits the next task or thread.
 #             2. `OwnContender.delete_znode` leaves the servers' queue, which admits the next contender.

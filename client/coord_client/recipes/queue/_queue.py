@@ -307,7 +307,7 @@ class Queue(Generic[V]):
         finally:
             # End the grant. An item that was not settled returns to the queue, or becomes a dead letter.
             is_lost = item._loss_reason is not None or item._has_outlasted_grace_period
-            grants.release(item)
+            grants.end_and_unregister(item)
             claim.watch.cancel()
             if item._state is ItemState.SETTLED:
                 self._claims.health.on_success()
