@@ -289,8 +289,8 @@ class Client(BaseClient):
         Raises:
 
         - `WaitTimeout`: with `wait`, this worker got no period until the timeout.
-        - `OperationTimeout`: no server answered within `timeout` or the client's `retry_timeout`. If this worker was
-          just claiming a period, that period is skipped.
+        - `OperationTimeout`: no server answered within `timeout` or, without `wait`, within the client's
+          `retry_timeout`. If this worker was just claiming a period, that period is skipped.
         - `LockLost`: the job's lock was lost during the block.
         """
         return once_per(self, path, interval, wait=wait, timeout=timeout, grace_period=grace_period)

@@ -62,7 +62,7 @@ class Name:
     def __init__(self, host: str) -> None:
         self._host = host
         self.answer = LookupResult((), f"cannot resolve {host}: the name server has not answered yet")
-        self.is_new = True
+        self.is_first_lookup_pending = True
         """Whether the first lookup has not finished yet."""
         self._began_at = -inf
         self._ended_at = -inf
@@ -72,7 +72,7 @@ class Name:
         with suppress(ValueError):
             ip_address(host)  # an IP address needs no lookup
             self.answer = LookupResult((host,))
-            self.is_new = False
+            self.is_first_lookup_pending = False
             self._ended_at = inf
 
     def refresh(self) -> None:
@@ -123,7 +123,7 @@ class Name:
             self._nonexistent_since = inf
         finally:
             ended_at = time.monotonic()  # read first, so that no other thread runs between the two assignments
-            self.is_new = False
+            self.is_first_lookup_pending = False
             self._ended_at = ended_at
 
 

@@ -89,7 +89,7 @@ async def _wait_for_name_look_ups(session: Session) -> None:
     """Wait up to `look_up_timeout` for the first look-up of each server's name. A connection ends the wait early."""
     names = session.connector.start_look_ups()
     give_up_at = anyio.current_time() + session.options.look_up_timeout
-    while any(name.is_new for name in names):
+    while any(name.is_first_lookup_pending for name in names):
         if session.connections or anyio.current_time() >= give_up_at:
             return
         with anyio.move_on_after(POLL):

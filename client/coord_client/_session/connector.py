@@ -204,7 +204,7 @@ class Connector:
         """Reason why the last connection has ended; None until a connection ends."""
         self._failures: dict[Address, dict[str, _Failure]] = {}
         """Latest failure at each IP address of each server that was tried since the last connection has ended."""
-        self._new_names: dict[Address, Name] = {}
+        self._awaiting_dns: dict[Address, Name] = {}
         """Servers that are skipped until the first look-up of their name has finished."""
         self._log_level = logging.WARNING
         """Level of failed attempts. Before the first connection they are warnings, because an address may be wrong."""
@@ -237,8 +237,8 @@ class Connector:
         """Look up the names of all servers at the same time. Return the names whose first look-up is not finished."""
         if self._options.dial is dial_tcp:
             names = {address: look_up(address.host) for address in self.host_provider.addresses}
-            self._new_names = {address: name for address, name in names.items() if name.is_new}
-        return list(self._new_names.values())
+            self._awaiting_dns = {address: name for address, name in names.items() if name.is_first_lookup_pending}
+        return list(self._awaiting_dns.values())
 
     async def connect(
         self, do_handshake: _Handshake, round_timeout: float, next_deadline: Callable[[float], float]
@@ -301,13 +301,17 @@ class Connector:
         self._log_level = logging.WARNING
 
     async def _next_server(self, max_pause: float) -> Address:
-        """Pause, and return the server to try. If the first look-up of a name finishes, return that server at once."""
+        """Pause, and return the server to try.
+
+        A server is skipped while its first DNS lookup is pending. If such a lookup finishes during the pause, return
+        that server at once instead.
+        """
         pause, address = self.host_provider.next_attempt(max_pause)
         end = anyio.current_time() + pause
-        while self._new_names and anyio.current_time() < end:
-            for skipped_address, name in self._new_names.items():
-                if not name.is_new:
-                    del self._new_names[skipped_address]
+        while self._awaiting_dns and anyio.current_time() < end:
+            for skipped_address, name in self._awaiting_dns.items():
+                if not name.is_first_lookup_pending:
+                    del self._awaiting_dns[skipped_address]
                     return skipped_address
             await anyio.sleep(POLL)
             pause = max(0.0, end - anyio.current_time())

@@ -150,7 +150,10 @@ class _Worker:
         return not self._client.session.grants.admits_job(current_blocks())
 
     async def win_period(self, until: float) -> bool:
-        """Acquire the lock and claim a period. Return False if this call gets no run before the time `until`."""
+        """Acquire the lock and claim a period. Return whether that has succeeded.
+
+        With `wait`, keep trying until the time `until`. Otherwise, try again only if the session expires during a try.
+        """
         if self._waits:
             with self._client.session.grants.waiting_for_work():
                 return await retry_forever(partial(self._wait_for_period, until))
@@ -165,7 +168,8 @@ class _Worker:
                 if lifetime.expiries == expiries_before:
                     return False
             except SessionExpired as error:
-                if not error.definite or isinstance(error, ClusterReset):
+                may_have_claimed = not error.definite
+                if may_have_claimed or isinstance(error, ClusterReset):
                     raise
             await self.contender.try_delete_znode()
 

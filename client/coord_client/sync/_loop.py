@@ -130,7 +130,8 @@ class AsyncioLoop:
     def _run(self, created: Future[asyncio.AbstractEventLoop], report_start: Callable[[], None]) -> None:
         """Create the event loop and run it. This is the main function of the loop's thread."""
         self._thread = threading.get_native_id()
-        runner = asyncio.Runner(loop_factory=_RealTimeLoop)  # in this thread, to which gevent binds its selector
+        # The loop is created here, because gevent binds a selector to the thread that creates it.
+        runner = asyncio.Runner(loop_factory=_RealTimeLoop)
         try:
             created.set_result(runner.get_loop())
         except Exception as error:  # for example, the process has too many open files

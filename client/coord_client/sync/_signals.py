@@ -46,7 +46,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
 
     def on_signal(number: signal.Signals) -> None:
         nonlocal interruption
-        if interruption is _Interruption.PENDING:
+        if interruption is _Interruption.PENDING:  # `interrupt_main_thread` has sent a signal to end the block
             interruption = _Interruption.RAISED
             raise SystemExit
         portal.post(partial(shutdown.on_signal, number))

@@ -24,7 +24,7 @@ class Difference(NamedTuple):
     new: Content | None
     """None if the znode is deleted."""
 
-    creates: int | None = None
+    new_create_count: int | None = None
     """Value to which the znode's count of created children is raised; None if the count stays."""
 
     is_crdt: bool = False
@@ -76,7 +76,7 @@ class Difference(NamedTuple):
             return False
         if self.old is None or self.new is None:
             return True
-        return self.old.data != self.new.data or self.creates is not None
+        return self.old.data != self.new.data or self.new_create_count is not None
 
 
 def _expand_permissions(acl: Sequence[ACL]) -> set[tuple[str, str, str]]:
@@ -127,7 +127,7 @@ def format_change(change: Difference, *, with_details: bool) -> Iterator[str]:
             yield f"  acl: {new_acl}"
         else:
             yield f"  acl: {_format_entries(change.old.acl or ())} -> {new_acl}"
-    if change.new and change.creates is not None:
+    if change.new and change.new_create_count is not None:
         yield f"  next_sequence: {change.new.next_sequence}"
     for line in diff_lines(change.old_data, change.new_data):
         yield f"  {line}"

@@ -34,7 +34,7 @@ def add_crdt_writes(
             remedy = "correct the file, or run `coord policy clear` for the subtree"
             raise Failure(f"{change.path}: {error}; {remedy}", ExitCode.NO) from None
         if write is not None or change.new_acl:
-            yield change._replace(creates=None, is_crdt=True, crdt_write=write)
+            yield change._replace(new_create_count=None, is_crdt=True, crdt_write=write)
 
 
 def _find_type(path: str, types: Mapping[str, DataType]) -> DataType | None:

@@ -168,8 +168,8 @@ def _build_writes(client: Client, change: Difference) -> Iterator[_Write]:
         data_operations = [set_data]
 
     sequence_operations: list[Operation] = []
-    if change.creates:
-        sequence_operations = [(OpCode.RAISE_SEQUENCE, RaiseSequenceRequest(server_path, change.creates))]
+    if change.new_create_count:
+        sequence_operations = [(OpCode.RAISE_SEQUENCE, RaiseSequenceRequest(server_path, change.new_create_count))]
 
     whole = _Write(path, data_operations + sequence_operations)
     if whole.size <= client.session.max_request_bytes:

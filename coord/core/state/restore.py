@@ -100,7 +100,7 @@ def restore_cluster(
     machine.chain = Chain()  # the holders of its leases belong to the old cluster
     near_overflow = [] if is_final else _raise_sequences(machine)
 
-    # Imported sessions get their whole timeout again. All other sessions and leases end.
+    # If `is_final`, imported sessions get their whole timeout again. All other sessions and leases end.
     leases = machine.leases
     kept_sessions = set(leases.imported) if is_final else set()
     ending_leases = [lease for lease in leases.table.values() if lease.id not in kept_sessions]

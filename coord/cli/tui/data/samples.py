@@ -200,7 +200,7 @@ class Samples:
         numbers = find_member_ids(statuses)
         round_trips = _round_trips(answers)
 
-        # str
+        # The key is the member's id, or its address while the id is unknown.
         members: dict[int | str, MemberView] = {}
         for answer in sorted(answers, key=lambda answer: bool(answer.why_silent)):
             number = numbers.get(answer.address)

@@ -150,7 +150,7 @@ class Archive(Subsystem):
         self._check_at = min(self._check_at, self._backfill.tick(now))
         self._start_read(now)
         if self._writing is None:
-            self._start_write(now, measures_space=is_check_due and self._settings.max_bytes > 0)
+            self._start_write(now, is_space_check_due=is_check_due and self._settings.max_bytes > 0)
 
     def on_installed(self) -> None:
         self._backfill.begin()
@@ -173,7 +173,7 @@ class Archive(Subsystem):
 
     # Writing
 
-    def _start_write(self, now: float, *, measures_space: bool) -> None:
+    def _start_write(self, now: float, *, is_space_check_due: bool) -> None:
         """Give the disk its next work. Thinning comes before new files, so that the size limit holds."""
         to_thin = self._to_thin
         self._to_thin = []
@@ -185,7 +185,8 @@ class Archive(Subsystem):
             file = self._encode_next_file() or self._backfill.take_file()
 
         obsolete = self._history.take_obsolete()
-        if file is not None or to_thin or obsolete or measures_space:
+        # Every `WriteHistory` also measures the free space, so an empty one serves as the check.
+        if file is not None or to_thin or obsolete or is_space_check_due:
             self._writing = WriteHistory(obsolete, file, to_thin)
             self._context.outbox.disk_work.append(self._writing)
 

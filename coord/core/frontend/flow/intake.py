@@ -155,7 +155,7 @@ class Intake:
     def _add_to_inbox(self, connection: Connection, data: bytes) -> None:
         """Append bytes to a connection's inbox, and serve or schedule its requests if a frame is now complete.
 
-        A ping among the bytes is served at once, ahead of the waiting requests.
+        On an open connection, a ping among the bytes may overtake up to `MAX_OVERTAKEN` waiting requests.
         """
         inbox = connection.inbox
         inbox.unread += data

@@ -6,8 +6,8 @@ have changed are encoded again: `_update_chunks` has an example. That takes 5 ms
 CPU cache.
 
 A *pass* brings the chunks up to date with one copy of the children's paths, and may take several turns. If the children
-have changed meanwhile, another pass follows. A request is answered only by a pass that ends before the next change, so
-each pass that a request waits for lets it encode more names in a turn, until one turn suffices.
+have changed meanwhile, another pass follows. Frequent changes could therefore starve a request. To prevent that, the
+request may encode more names per turn after each pass, until a whole pass fits into one turn.
 """
 
 from collections.abc import Iterable, Sequence
@@ -57,9 +57,8 @@ class Listing:
         self.path = path
         self.chunks: list[_Chunk] = []
         self.state: _State | None = None
-        """State of the znode at the time for which `chunks` contains all its children; None if the listing is
-        incomplete."""
-        self._paths: tuple[_State, list[str]] | None = None
+        """The state of the znode that `chunks` reflects; None before the first pass and during a pass."""
+        self._current_pass: tuple[_State, list[str]] | None = None
         """State of the znode and paths of its children at the start of the current pass; None if no pass is in
         progress."""
         self.passes = 0
@@ -89,14 +88,15 @@ class Listing:
 
         self.state = None
         self._encoded = b""
-        if self._paths is None:  # the paths are copied once per pass: a copy in each step would take quadratic time
-            self._paths = state, list(znode.children or ())
-        state_at_copy, paths = self._paths
+        if self._current_pass is None:
+            # The paths are copied once per pass, because a copy in each step would take quadratic time.
+            self._current_pass = state, list(znode.children or ())
+        state_at_copy, paths = self._current_pass
         if not _update_chunks(self.chunks, self.path, paths, CHUNK, limit):
             return False
 
         self.state = state_at_copy
-        self._paths = None
+        self._current_pass = None
         self.passes += 1
         return state_at_copy == state
 

@@ -91,6 +91,8 @@ def configuration_text(membership: Membership, announced: Mapping[MemberId, Addr
     infos = _collect_infos(membership, announced)
     for info in infos:
         own = announced.get(info.member, NOTHING_ANNOUNCED)
+        # A wildcard or missing peer host is replaced by the first of these that exists: the host that the other members
+        # share (only after a `reconfig`), the host of this member's client address, or `NO_HOST`.
         peer = _on_common_host(info, infos) or info.address or f":{NO_PEER_PORT}"
         peers[info.member] = without_wildcard(peer, own.client) or without_wildcard(peer, f"{NO_HOST}:")
         clients[info.member] = without_wildcard(_requested_client(info, own), peer)

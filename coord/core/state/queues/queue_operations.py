@@ -84,7 +84,7 @@ def claim(transaction: Transaction, request: Claim) -> Claimed | Code | None:
     due_ms = _due_after(tree, retry_delay_ms(request.retry_delay_ms, attempt)) if item.attempts else item.due_ms
     transaction.set_queue_fields(path, attempt, due_ms, Availability.ABANDONED.value)
 
-    # A consumer without READ permission gets the claim, but neither the data nor the last error.
+    # A consumer that may not read the item or its last error gets the claim, but neither the data nor the error.
     error = tree.znodes.get(f"{path}/{ERROR}")
     if not _may(transaction, READ, item) or (error is not None and not _may(transaction, READ, error)):
         return Claimed(claim_path, attempt, None, "")
@@ -104,8 +104,10 @@ def _choose(transaction: Transaction, request: Claim) -> str | None:
     due_by_ms: dict[int, int] = {Availability.OPEN: clock_ms}
     if request.health is Health.HEALTHY:
         due_by_ms[Availability.RESERVED] = clock_ms
-    elif request.health is Health.SUSPECT or not items.held:
+    elif request.health is Health.SUSPECT or not items.held:  # a FAILING consumer also waits until no item is held
         due_by_ms[Availability.RESERVED] = clock_ms - min(RESERVATION_MS, request.retry_delay_ms)
+
+    # An abandoned item may have crashed its holder, so a session takes only one of them at a time.
     if transaction.session.id not in queues.holders_of_abandoned:
         due_by_ms[Availability.ABANDONED] = clock_ms
     return items.first_due(due_by_ms)

@@ -172,8 +172,8 @@ class Lease:
     def take_znodes(self) -> Generator[None, None, Iterator[str]]:
         """Return an iterator over the paths of the lease's znodes, in the order of their creation.
 
-        This generator yields for pauses while it sorts the paths. The iterator removes each path from `znodes` as it
-        produces the path.
+        Call it as `paths = yield from lease.take_znodes()`: it yields for pauses while it sorts the paths. The iterator
+        removes each path from `znodes` as it produces the path.
         """
         paths = list(self.znodes)
         if not self.is_shuffled:
