@@ -146,6 +146,16 @@ def test_search_finds_the_home_of_a_topic_first(site: Path, browser: Any, query:
     assert urlsplit(first).path.endswith(f"/{page}.html")
 
 
+def test_search_for_partitioned_finds_both_meanings_first(site: Path, browser: Any) -> None:
+    """The search compares stems, so it cannot tell a partitioned server from the partitions of a worker pool."""
+    show(browser, site / "index.html")
+
+    browser.find_element("css selector", "input.sidebar-search").send_keys("partitioned\n")
+
+    assert browser.find_element("css selector", "ul.search li:nth-child(1) a[href^='guides/partitions.html']")
+    assert browser.find_element("css selector", "ul.search li:nth-child(2) a[href^='concepts/raft.html']")
+
+
 def test_sidebar_is_short_enough_to_read(site: Path, browser: Any) -> None:
     show(browser, site / "index.html")
 
