@@ -6,6 +6,7 @@ from itertools import accumulate, islice
 from typing import Final
 
 from coord.admin import PastChange, PastZnode
+from coord.cli.common.formatting import quantity
 from coord_client import EventType
 
 MAX_COMPARISONS: Final = 1_000_000
@@ -51,7 +52,7 @@ def format_diff(change: PastChange, max_bytes: int, max_lines: int) -> Iterator[
     yield from islice(lines, max_lines)
     omitted_count = sum(1 for _ in lines)
     if omitted_count:
-        yield f"… {omitted_count:,} more lines"
+        yield f"… {quantity(omitted_count, 'more line')}"
 
 
 def _data_or_empty(znode: PastZnode | None) -> bytes:

@@ -10,6 +10,19 @@ def count(number: int) -> str:
     return f"{number:,}"
 
 
+def quantity(number: int, singular: str, plural: str | None = None) -> str:
+    """Format a number of things. The default plural adds an "s".
+
+    >>> quantity(1, "znode"), quantity(1200, "znode"), quantity(0, "child", "children")
+    ('1 znode', '1,200 znodes', '0 children')
+    """
+    if number == 1:
+        return f"1 {singular}"
+    if plural is None:
+        plural = f"{singular}s"
+    return f"{count(number)} {plural}"
+
+
 def duration(seconds: float) -> str:
     """Format a duration with one or two units.
 

@@ -9,6 +9,7 @@ import click
 from coord.admin.policies import find_crdt_subtrees
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.formatting import quantity
 from coord.cli.common.lines import print_lines
 from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.common.time_options import TypedMoment, at_option, did_not_exist, resolve_moment
@@ -144,7 +145,7 @@ def import_(
 
     _print_changes(comparison, as_json=as_json, with_details=dry_run)
     if comparison.extra_count and not prune and not live:
-        click.echo(f"note: {comparison.extra_count:,} znodes are not in the file; --prune deletes them", err=True)
+        click.echo(f"note: the file lacks {quantity(comparison.extra_count, 'znode')}, which --prune deletes", err=True)
 
 
 class _Comparison(NamedTuple):

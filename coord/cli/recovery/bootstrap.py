@@ -19,6 +19,7 @@ from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor
 from coord.backup.validation import DroppedItem, validate
 from coord.cli.common.cluster import json_option
+from coord.cli.common.formatting import quantity
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.progress import progress_bar
 from coord.cli.setup.hosts import HOSTS, Hosts, peer_address
@@ -214,8 +215,9 @@ def _size_warnings(machine: Machine) -> list[str]:
     warnings = []
     large = [path for path, znode in machine.znodes.items() if len(znode.data or b"") > MAX_FRAME_BYTES]
     if large:
+        znodes_have = quantity(len(large), "znode has", "znodes have")
         warnings.append(
-            f"{len(large):,} znodes have more than {MAX_FRAME_BYTES:,} bytes of data, such as {printable(min(large))}:"
+            f"{znodes_have} more than {MAX_FRAME_BYTES:,} bytes of data, such as {printable(min(large))}:"
             " raise limits.max_frame_bytes, and jute.maxbuffer in Java clients"
         )
     if machine.state_bytes > machine.tree.max_bytes:

@@ -16,6 +16,7 @@ from coord.backup.zookeeper_import.ensemble import Ensemble
 from coord.backup.zookeeper_import.files import LoadedTree
 from coord.backup.zookeeper_import.running import find_running_signs
 from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.formatting import quantity
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options
 from coord.core.state.machine import Machine
@@ -215,7 +216,7 @@ def _warn_of_policies(machine: Machine) -> None:
 
 
 def _format_summary(found: LoadedTree, machine: Machine, *, digest_matches: bool) -> str:
-    source = f"{found.transactions:,} transactions"
+    source = quantity(found.transactions, "transaction")
     if found.snapshot is not None:
         source = f"{found.snapshot} and {source} after it"
 
@@ -225,4 +226,5 @@ def _format_summary(found: LoadedTree, machine: Machine, *, digest_matches: bool
         tree += "; ZooKeeper's digest of it is the same"
 
     sessions = len(machine.leases.imported)
-    return f"read {source}, up to ZooKeeper's zxid {found.zxid:#x}: {tree}; {sessions:,} sessions continue"
+    continuing = quantity(sessions, "session continues", "sessions continue")
+    return f"read {source}, up to ZooKeeper's zxid {found.zxid:#x}: {tree}; {continuing}"

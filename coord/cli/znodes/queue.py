@@ -28,7 +28,7 @@ from coord.admin.recognition import split_item
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import AS_SUPERUSER, ExitCode, Failure
-from coord.cli.common.formatting import count
+from coord.cli.common.formatting import count, quantity
 from coord.cli.common.queue_items import ITEM_HEADINGS, format_item_cells, format_item_counts
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document
@@ -99,8 +99,8 @@ def list_items(
     listed = Counter(item.state for item in listing.items)
     for state in truncated:
         number = listing.counts[state]
-        left_out = f"{count(number - listed[state])} {state} items are left out"
-        click.echo(f"MORE: {left_out}; --state {state} --max {number} lists all")
+        left_out = quantity(number - listed[state], f"{state} item is", f"{state} items are")
+        click.echo(f"MORE: {left_out} left out; --state {state} --max {number} lists all")
 
 
 def _choose_limits(states: Sequence[str], max_items: int | None) -> dict[Section, int]:
@@ -230,7 +230,7 @@ def drop(
     require_terminal_or_yes(yes)
     choice = _choose_items(cluster, path, items, dead=dead)
     if choice.names and not yes:  # the user may take long to answer, so the session that deletes is opened afterwards
-        what = _format_count(choice.names, "dead letter" if dead else "item")
+        what = quantity(len(choice.names), "dead letter" if dead else "item")
         click.confirm(printable(f"Drop {what} of {choice.queue}?"), abort=True, err=True)
     _settle(cluster, choice, Settlement.CONSUME, force=force, as_json=as_json)
 
@@ -278,7 +278,7 @@ def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force:
         document = {"path": choice.queue, verb: settled, "held": held, "missing": missing, "former_holders": holders}
         click.echo(json.dumps(document))
     else:
-        click.echo(printable(f"{choice.queue}: {verb} {_format_count(settled, 'item')}"))
+        click.echo(printable(f"{choice.queue}: {verb} {quantity(len(settled), 'item')}"))
         for name, holder in holders.items():
             remedy = "restart that worker if its job hangs in a thread, which keeps running and keeps its locks"
             click.echo(printable(f"{name}: taken away from {holder or 'a worker without a name'}; {remedy}"))
@@ -319,9 +319,3 @@ async def _settle_all(
     allowed = [item for item in existing if force or not item.claims]
     settled = await settle_items(client, allowed, how)
     return found, {split(item.path)[1] for item in settled}
-
-
-def _format_count(names: Sequence[str], noun: str) -> str:
-    if len(names) != 1:
-        noun += "s"
-    return f"{count(len(names))} {noun}"

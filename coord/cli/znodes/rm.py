@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.formatting import quantity
 from coord.cli.common.parameters import VERSION
 from coord.cli.common.progress import progress_bar
 from coord.cli.common.znode_paths import znode_path
@@ -53,7 +54,7 @@ def rm(
     shows_progress = recursive and sys.stderr.isatty()
     total = _count_znodes(cluster, paths) if needs_confirmation or shows_progress else 0
     if needs_confirmation:  # the user may take long to answer, so the session that deletes is opened afterwards
-        click.confirm(f"Remove {total:,} znodes?", abort=True, err=True)
+        click.confirm(f"Remove {quantity(total, 'znode')}?", abort=True, err=True)
 
     expected_version = ANY_VERSION if version is None else version
     removed: list[str] = []

@@ -87,7 +87,7 @@ def test_import_contains_everything_clients_can_see(left: Left, tmp_path: Path) 
     done = moved(left.directory, tmp_path / "data")
 
     assert "ZooKeeper's digest of it is the same" in done.text
-    assert "1 sessions continue" in done.text
+    assert "1 session continues" in done.text
     warnings = [line for line in done.stderr.splitlines() if line.startswith("Warning")]
     assert all("was not finished" in line for line in warnings), "it may have been killed while it wrote a snapshot"
     compare(served(tmp_path / "data"), left.tree)

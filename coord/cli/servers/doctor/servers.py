@@ -13,6 +13,7 @@ from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.diagnosis import MAX_LAG, compute_lag, diagnose, find_leader_status, max_silence_ms
 from coord.cli.common.exit_codes import AUTH_PLACES
+from coord.cli.common.formatting import quantity
 from coord.cli.common.survey import (
     LOGIN_NEEDED,
     NO_MEMBER,
@@ -404,7 +405,7 @@ def _check_lag(statuses: Sequence[ServerStatus]) -> Finding:
             f"member {slowest} is {max_lag:,} entries behind",
             "it is catching up after a start, or its disk or processor is too slow for the load",
         )
-    return ok("lag", f"at most {max_lag} entries")
+    return ok("lag", f"at most {quantity(max_lag, 'entry', 'entries')}")
 
 
 def _check_state(status: ServerStatus) -> Finding:

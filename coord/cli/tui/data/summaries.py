@@ -14,7 +14,7 @@ from coord.admin.queues import read_queue
 from coord.admin.quotas import read_quotas
 from coord.admin.recognition import Recipe
 from coord.cli.common.chroot import within_chroot
-from coord.cli.common.formatting import count, duration
+from coord.cli.common.formatting import count, duration, quantity
 from coord.cli.tui.data.rows import Row, Summary
 from coord.cli.tui.data.view import ClusterView
 from coord_client import Client
@@ -107,7 +107,7 @@ async def _summarize_queue(client: Client, path: str) -> Summary:
         queue = await read_queue(client, path, {})
     except NoNode:  # the items of kazoo's queue are its children
         _, stat = await client.get(path)
-        return Summary(_format_number(stat.num_children, "item"))
+        return Summary(quantity(stat.num_children, "item"))
     numbers = [f"{count(number)} {state}" for state, number in queue.counts.items() if number]
     return Summary(", ".join(numbers) or "empty", queue.counts["dead"], (queue.oldest_due_ms or 0) / 1000)
 
@@ -120,7 +120,7 @@ async def _summarize_partitions(client: Client, path: str, holders: int) -> Summ
     total = sum(len(partitions) for partitions in assignment.values())
     stat = await client.exists(join(path, "workers"))
     workers = 0 if stat is None else stat.num_children
-    return Summary(f"{count(holders)} of {count(total)} owned, {_format_number(workers, 'worker')}")
+    return Summary(f"{count(holders)} of {count(total)} owned, {quantity(workers, 'worker')}")
 
 
 async def _summarize_job(client: Client, path: str, now_ms: int) -> Summary:
@@ -136,7 +136,3 @@ def _decode_json(data: bytes, shape: type[T]) -> T | None:
         return msgspec.convert(json.loads(data), shape)
     except (ValueError, RecursionError, msgspec.ValidationError):
         return None
-
-
-def _format_number(number: int, noun: str) -> str:
-    return f"1 {noun}" if number == 1 else f"{count(number)} {noun}s"

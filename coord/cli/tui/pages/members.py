@@ -2,7 +2,7 @@
 
 from rich.console import Group, RenderableType
 
-from coord.cli.common.formatting import count
+from coord.cli.common.formatting import count, quantity
 from coord.cli.common.subtree_rows import list_subtrees
 from coord.cli.tui.data.view import ClusterView
 from coord.cli.tui.state import UiState
@@ -15,8 +15,8 @@ def render_members_page(view: ClusterView, _: UiState) -> RenderableType:
     cluster = f"cluster {view.cluster_id}, version {view.version}" if view.cluster_id else ""
     former = [make_line(f"   {address} is not a member's address", style=LABEL) for address in view.former_addresses]
     totals = (
-        f"{count(view.sessions)} sessions, {count(view.leases)} leases, {count(view.znodes)} znodes"
-        f" ({count(view.ephemerals)} ephemeral), {count(view.watches)} watches"
+        f"{quantity(view.sessions, 'session')}, {quantity(view.leases, 'lease')}, {count(view.znodes)} znodes"
+        f" ({count(view.ephemerals)} ephemeral), {quantity(view.watches, 'watch', 'watches')}"
     )
     return Group(
         render_title("MEMBERS", cluster),

@@ -8,7 +8,7 @@ from rich.layout import Layout
 
 from coord.admin import RecipeKind
 from coord.admin.recognition import KINDS_WITH_CONTENDERS
-from coord.cli.common.formatting import count, duration
+from coord.cli.common.formatting import count, duration, quantity
 from coord.cli.common.subtree_rows import list_subtrees
 from coord.cli.tui.data.rows import Row
 from coord.cli.tui.data.view import ClusterView, Entry
@@ -112,7 +112,7 @@ def _describe_plain_znode(entry: Entry) -> str:
     if entry.stat is None:
         return ""
     if entry.stat.num_children:
-        return "1 child" if entry.stat.num_children == 1 else f"{count(entry.stat.num_children)} children"
+        return quantity(entry.stat.num_children, "child", "children")
     return "ephemeral" if entry.stat.ephemeral_owner else ""
 
 

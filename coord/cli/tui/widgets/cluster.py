@@ -7,7 +7,7 @@ from rich.console import Group, RenderableType
 from rich.padding import Padding
 
 from coord.cli.common.diagnosis import MAX_LAG
-from coord.cli.common.formatting import duration, milliseconds, rate
+from coord.cli.common.formatting import duration, milliseconds, quantity, rate
 from coord.cli.common.subtree_rows import SubtreeRow
 from coord.cli.tui.data.view import ClusterView, MemberView
 from coord.cli.tui.widgets.styles import FAILURE_MARK, LABEL, LEADER_MARK, TROUBLE, TROUBLE_MARK
@@ -101,7 +101,7 @@ def render_subtrees(subtrees: Sequence[SubtreeRow], omitted: int) -> RenderableT
     )
     if not omitted:
         return table
-    return Group(table, make_line(f"   … and {omitted} more subtrees with a policy", style=LABEL))
+    return Group(table, make_line(f"   … and {quantity(omitted, 'more subtree')} with a policy", style=LABEL))
 
 
 def render_diagnosis(view: ClusterView) -> RenderableType:

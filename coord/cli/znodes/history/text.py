@@ -11,7 +11,7 @@ from coord.admin.recognition import Recipe, describe_part
 from coord.cli.common.client_names import format_client
 from coord.cli.common.diffs import format_diff
 from coord.cli.common.exit_codes import AS_SUPERUSER
-from coord.cli.common.formatting import count, duration
+from coord.cli.common.formatting import count, duration, quantity
 from coord.cli.common.shortening import truncate
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.time_options import format_time
@@ -189,8 +189,19 @@ def _format_counts(report: Report) -> Iterator[str]:
             f" {count(totals.gave_up)} gave up, {count(totals.still_waiting)} still waiting"
         )
     for recipe, numbers in report.counts:
-        details = ", ".join(f"{count(number)} {label}" for label, number in numbers.items())
+        details = ", ".join(_format_count(number, label) for label, number in numbers.items())
         yield f"{recipe.kind} {recipe.path}: {details}"
+
+
+def _format_count(number: int, label: str) -> str:
+    """Format one of a recipe's counts.
+
+    >>> _format_count(1, "holders"), _format_count(2, "holders"), _format_count(1, "added")
+    ('1 holder', '2 holders', '1 added')
+    """
+    if label == "holders":
+        return quantity(number, "holder")
+    return f"{count(number)} {label}"
 
 
 def _format_change(change: PastChange) -> Iterator[str]:
