@@ -176,6 +176,17 @@ def test_recover_reports_that_majority_is_present(old_cluster: OldCluster, tmp_p
 
 
 @pytest.mark.ci
+def test_verify_erases_its_progress_bar_before_it_prints_the_result(coord_address: str, tmp_path: Path) -> None:
+    shell = Shell(coord_address)
+    backup = str(tmp_path / "backup")
+    assert shell.coord("backup", backup).code == 0
+    erase_line = "\x1b[2K"
+
+    with shell.on_terminal("verify", backup) as terminal:
+        terminal.until_shown(f"{erase_line}{backup}: intact")
+
+
+@pytest.mark.ci
 def test_progress_is_shown_on_terminal(coord_address: str, tmp_path: Path) -> None:
     shell, backup = Shell(coord_address), str(tmp_path / "backup")
     commands = {

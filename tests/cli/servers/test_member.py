@@ -133,6 +133,15 @@ async def test_addition_names_the_reason_for_a_refused_link(tmp_path: Path) -> N
         assert re.search("aborted: no link to member 4 .* only one of .* uses TLS", added.stderr)
 
 
+@pytest.mark.slow  # the first report comes after 10 s
+async def test_dumb_terminal_gets_progress_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Such a terminal cannot show the spinner."""
+    monkeypatch.setenv("TERM", "dumb")
+    async with running(tmp_path) as cluster:
+        with Shell(cluster.servers).on_terminal("member", "add", "9", "127.0.0.1:1") as terminal:
+            await trio.to_thread.run_sync(terminal.until_shown, "waiting: adding 9")
+
+
 @pytest.mark.slow  # the command first tries to reconnect
 async def test_command_that_loses_its_server_says_that_the_change_has_begun(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
