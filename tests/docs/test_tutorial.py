@@ -2,8 +2,8 @@
 
 ```python    a file, whose name the last "Save … as `NAME`" before the block gives
 ```sh        commands for the first terminal; the live `coord top` runs in a second terminal
-```text      lines that the commands before it print, in any order; `...` stands for anything, and any worker may
-             get any job, or succeed ann as the leader
+```text      lines that the commands before it print, in any order; any worker may get any job, or succeed ann as
+             the leader
 """
 
 import codecs
@@ -29,9 +29,11 @@ END_OF_STEP = "end of the step"
 
 
 def mask_timing(text: str) -> str:
-    """Hide what depends on timing: times, the cluster's leader, which worker gets a job, and ann's successor."""
+    """Hide what depends on timing: times, rates, the Raft election, which worker gets a job, and ann's successor."""
     text = mask_varying_values(text)
     text = re.sub(r"member \d leads", "a member leads", text)
+    text = re.sub(r"(leads term <id>): .+", r"\1: <reason>", text)
+    text = re.sub(r"locks/s .+ requests/s .+", "<rates>", text)
     text = re.sub(r"\b(?:ann|bob|eve) (has finished|repeats) job", r"a worker \1 job", text)
     text = re.sub(r"repeats job \d+", "repeats a job", text)
     return re.sub(r"\b(?:bob|eve) (is the leader|reports)", r"the successor \1", text)
@@ -39,12 +41,8 @@ def mask_timing(text: str) -> str:
 
 def missing_lines(shown: str, printed: str) -> list[str]:
     """Return the lines that the page shows, and that were not printed. The width of spaces does not matter."""
-    lines = "\n".join(" ".join(line.split()) for line in mask_timing(printed).splitlines())
-    return [
-        line
-        for line in mask_timing(shown).splitlines()
-        if not re.search("^" + re.escape(" ".join(line.split())).replace(r"\.\.\.", ".*") + "$", lines, re.MULTILINE)
-    ]
+    printed_lines = [line.split() for line in mask_timing(printed).splitlines()]
+    return [line for line in mask_timing(shown).splitlines() if line.split() not in printed_lines]
 
 
 class Terminal:
@@ -141,6 +139,6 @@ def test_tutorial_prints_what_it_shows(install: Callable[[str], Environment], ne
 
 
 def test_missing_line_is_found() -> None:
-    assert missing_lines("... leads\nann  works\nbob works\n", "ann works\neve leads\nbob works not\n") == ["bob works"]
+    assert missing_lines("eve leads\nann  works\nbob works\n", "ann works\neve leads\nbob works not\n") == ["bob works"]
     assert missing_lines("ann has finished job 3\n", "eve has finished job 3\n") == []
     assert missing_lines("ann has finished job 3\n", "ann has finished job 4\n") != []
