@@ -432,7 +432,7 @@ class Queue(Generic[V]):
             log.error(message, item_path, dead_directory, error)
         else:
             _, name = split(item_path)
-            log.warning("%s: moved to %s after %d attempts", item_path, join(dead_directory, name), self.max_attempts)
+            log.warning("%s: moved to %s after attempt %d", item_path, join(dead_directory, name), self.max_attempts)
 
 
 def _describe_last_attempt(claim: ItemClaim, verdict: SettleDecision) -> str:
