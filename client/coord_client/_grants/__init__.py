@@ -7,7 +7,7 @@ Two things end the work under a grant:
                          valid during the work's cleanup. In the names of this package, it is called a "stop".
 
 A grant has *ended* when it is either *lost* or *released* by its holder. The public `Grant.lost` is set in both cases,
-because the work must not continue in either; `Grant._loss_reason` is set only by a loss. *Freeing* a lock is a separate
+because the work must not continue in either; `loss_reason` is set only by a loss. *Freeing* a lock is a separate
 step, which deletes its znode and admits the next waiter. A release frees the lock at once, but a lost lock is freed
 only after the cleanup.
 
@@ -18,7 +18,8 @@ A grant has at most one `with` block, so a variable named `blocks` lists the enc
 
 The modules:
 
-    grant          the class `Grant`: its deadline, its graceful shutdown, and the cancellation of its work
+    handle         the class `Grant`, which applications see
+    grant          `GrantState`: a grant's deadline, its graceful shutdown, and the cancellation of its work
     life_cycle     decides the phase of a grant, and explains the grant's times
     cancellation   cancels work on asyncio, where code can swallow a cancellation
     blocks         the `with` block of a grant, and the refusal of its writes after a loss
