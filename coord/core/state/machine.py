@@ -19,15 +19,13 @@ its handler is a generator that yields at each pause and returns the outcome.
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from types import GeneratorType
 from typing import Any, get_args
 
-from msgspec.structs import replace
-
-from coord.core.raft.membership import Membership, decode_configuration
-from coord.core.raft.types import EntryBatch, MemberId
-from coord.core.state.cluster.configuration import Addresses, configuration_text
+from coord.core.raft.types import EntryBatch
+from coord.core.state.cluster import cluster_operations
 from coord.core.state.cluster.members import ClusterIdentity, Members, MembersChange, encode_members
 from coord.core.state.digest import StateDigest
 from coord.core.state.history.change_history import MEMORY_BYTES, ChangeHistory
@@ -44,7 +42,7 @@ from coord.core.state.log.commands import (
     WithoutSession,
     decode_batch,
 )
-from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels
 from coord.core.state.log.origins import LastApplied, Origin
 from coord.core.state.outcomes import (
     COMMAND_BYTES,
@@ -56,27 +54,25 @@ from coord.core.state.outcomes import (
     UNKNOWN_COMMAND,
     Created,
     Outcome,
-    Recalled,
     Steps,
 )
 from coord.core.state.queues import queue_operations
 from coord.core.state.replicated_state import ReplicatedState
+from coord.core.state.sessions import lease_operations, session_operations
 from coord.core.state.sessions.leases import NEVER_MS, ZNODES_NAMED, EndedLease, EndReason, Lease, Leases, Session
 from coord.core.state.sessions.remembered import Remembered
 from coord.core.state.sessions.reply_bodies import body_fits, body_of
 from coord.core.state.subtrees.chain import Chain, LeaseRequest
 from coord.core.state.subtrees.merging import HandOver, Merging
-from coord.core.state.znodes.acl import APPLICATION, SUPER, Identity
-from coord.core.state.znodes.applications import admit, record_of
+from coord.core.state.znodes.acl import SUPER
 from coord.core.state.znodes.multi import apply_contend, apply_multi
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
-from coord.core.state.znodes.tree import CONFIG_PATH, Tree
+from coord.core.state.znodes.tree import Tree
 from coord.core.state.znodes.watches import Watches
-from coord.core.state.znodes.znode import ROOT, Znode
+from coord.core.state.znodes.znode import Znode
 from coord.core.state.znodes.znode_operations import create, delete, set_acl, set_data
 from coord_protocol.errors import Code, CoordError
-from coord_protocol.extensions import LEASE_ENDED
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
 
@@ -90,11 +86,6 @@ Handler = Callable[[Any, Session, int], Outcome | Steps]
 HandlerWithoutSession = Callable[[Any, int], Outcome | Steps]
 """Applies a command without a session: (body, zxid) → outcome."""
 
-LEASES_SHARE = 1 / 4
-"""Fraction of the limit of the state (`Tree.max_bytes`) that plain leases may fill."""
-
-_REVOKE_LEASES = "revoke some of the leases in `coord lease list`"
-
 
 class Machine:
     """The replicated state. `watches` and `history` learn of every change, and are not replicated."""
@@ -107,7 +98,7 @@ class Machine:
         self.znodes = self.tree.znodes
         self.indexes = self.tree.indexes
         self.leases = Leases()
-        self._recorder = Recorder(self.tree, self.leases)
+        self.recorder = Recorder(self.tree, self.leases)
         self.cluster: ClusterIdentity | None = None
         self.members = Members()
         self.feature_levels = FeatureLevels(level)
@@ -181,7 +172,7 @@ class Machine:
         """End sessions and leases before their deadlines, as a part of the last applied entry. Only a restore may call
         this: no command in the log repeats the change."""
         for lease in leases:
-            for _ in self._end(lease, EndReason.EXPIRED, self.applied_index, None):
+            for _ in self.end_lease(lease, EndReason.EXPIRED, self.applied_index, None):
                 self.indexes.sizes.propagate_if_many()
         self.indexes.update_stats()
         self._note_chain_access(self.applied_index)
@@ -198,7 +189,7 @@ class Machine:
         self.indexes.queues.freed.clear()
 
         if batch.is_configuration:
-            self._apply_configuration(batch)
+            cluster_operations.apply_configuration(self, batch)
         elif batch.data:
             decoded = decode_batch(batch)
             zxid = int(batch.first)
@@ -223,7 +214,7 @@ class Machine:
 
     def _advance_clocks(self, batch: Batch, zxid: int) -> bool:
         """Set both clocks from the entry batch at `zxid`. Return whether a session or a lease may have ended."""
-        self.time_ms = self._recorder.time_ms = batch.time_ms
+        self.time_ms = self.recorder.time_ms = batch.time_ms
         if batch.is_jump:
             self.jump_zxid = zxid - 1
             self.jump_ms = self.time_ms
@@ -252,7 +243,7 @@ class Machine:
     def _expire(self, zxid: int) -> Iterator[None]:
         """End the sessions and leases whose time has passed by the lease clock."""
         for lease in (yield from self.leases.collect_expired(self.clock_ms)):
-            yield from self._end(lease, EndReason.EXPIRED, zxid, None)
+            yield from self.end_lease(lease, EndReason.EXPIRED, zxid, None)
         self.indexes.update_stats()
         self._note_chain_access(zxid)
 
@@ -286,15 +277,15 @@ class Machine:
         self.tree.modes = self.feature_levels.modes
         self.merging.restore(state.merging)
         self.chain = state.chain
-        self._update_handed_over()
+        self.update_handed_over()
         self.indexes.finish_loading()
 
         # A snapshot does not contain these indexes. Without read leases, no reply has to wait for the chain.
         self.chain_index = self.acl_index = state.applied_index if self.chain.leases else 0
         self.departed = []
         self.ended = []
-        self._recorder = Recorder(self.tree, self.leases)
-        self._recorder.time_ms = self.time_ms
+        self.recorder = Recorder(self.tree, self.leases)
+        self.recorder.time_ms = self.time_ms
         self.history.restart(state.applied_index, self.time_ms)
 
     @property
@@ -389,7 +380,7 @@ class Machine:
                 if type(outcome) is GeneratorType:
                     outcome = yield from outcome
                 if indexes.old_application_records:
-                    yield from self._revoke_changed_applications(zxid, sessions.get(command.session))
+                    yield from session_operations.revoke_changed_applications(self, zxid, sessions.get(command.session))
                 if indexes.quotas is not None:
                     indexes.update_stats()
             except CoordError:
@@ -449,7 +440,7 @@ class Machine:
             return outcome
 
         path = outcome.path
-        self.history.record(self._recorder.written(path, zxid, outcome.znode, None, session))
+        self.history.record(self.recorder.written(path, zxid, outcome.znode, None, session))
         if self._watching:
             parent = parent_of(path)
             self.watches.fire_created(path, parent, zxid, outcome.znode.acl, self.znodes[parent].acl)
@@ -460,7 +451,7 @@ class Machine:
         outcome = delete(self.tree, self.leases, session, path, body.version, zxid)
         if not isinstance(outcome, Znode):
             return outcome
-        self.history.record(self._recorder.deleted(path, zxid, outcome, session))
+        self.history.record(self.recorder.deleted(path, zxid, outcome, session))
         if self._watching:
             parent = parent_of(path)
             self.watches.fire_deleted(path, parent, zxid, outcome.acl, self.znodes[parent].acl)
@@ -472,7 +463,7 @@ class Machine:
         outcome = set_data(self.tree, self.leases, session, path, body.data, body.version, zxid, self.time_ms)
         if type(outcome) is Znode:
             if not self.history.repeat_write(path, outcome, old, session):
-                self.history.record(self._recorder.written(path, zxid, outcome, old, session))
+                self.history.record(self.recorder.written(path, zxid, outcome, old, session))
             if self._watching:
                 self.watches.fire_data_changed(path, zxid, outcome.acl)
         return outcome
@@ -484,7 +475,7 @@ class Machine:
         if self.indexes.touches_chain:
             self.acl_index = zxid
         if old is not None and isinstance(outcome, Znode):
-            self.history.record(self._recorder.acl_replaced(path, zxid, old, session))
+            self.history.record(self.recorder.acl_replaced(path, zxid, old, session))
             self.watches.wake_resuming(EventType.DATA_CHANGED, path, zxid)  # their next page says `is_partial`
         return outcome
 
@@ -502,7 +493,7 @@ class Machine:
         return self.tree.refuse(DISKS_FULL)
 
     def _begin_transaction(self, session: Session, zxid: int) -> Transaction:
-        return Transaction(self.tree, self.leases, self.watches, self.history, self._recorder, session, zxid)
+        return Transaction(self.tree, self.leases, self.watches, self.history, self.recorder, session, zxid)
 
     def _erase_history(self, body: bodies.EraseHistory, session: Session, zxid: int) -> Outcome:
         """Erase the history. This is a command, so that it also reaches members that are down, and so that applying the
@@ -554,130 +545,9 @@ class Machine:
             )
         return outcome
 
-    def _recall(self, body: bodies.Recall, session: Session, zxid: int) -> Outcome:
-        self.leases.outcomes.acknowledge(session.outcomes, body.acknowledged)
-        # The reply reveals the writes, so it waits for the chain as their own replies would have.
-        if any(outcome.touches_chain for outcome in session.outcomes):
-            self.indexes.note_chain_access()
-        return Recalled(tuple(session.outcomes))
+    # The end of sessions, leases and expiring znodes
 
-    # Sessions
-
-    def _create_session(self, body: bodies.CreateSession, zxid: int) -> Outcome:
-        if (identities := self._admit_connection(body)) is None:
-            return Code.NO_AUTH
-        session = Lease(zxid, body.timeout_ms)
-        session.epoch = zxid
-        session.identities = identities
-        if not self.leases.add(session, self.clock_ms):
-            return Code.QUOTA_EXCEEDED
-        self.leases.rename(session, body.name)  # at the memory limit, the session works without its name
-        return session
-
-    def _attach_session(self, body: bodies.AttachSession, zxid: int) -> Outcome:
-        """Move a session to a new connection, and renew it. The old connection is added to `departed`."""
-        session = self.leases.session(body.session)
-        if session is None:
-            return Code.SESSION_EXPIRED
-        assert session.epoch < zxid, "each connection of a session has a higher epoch"
-
-        if (identities := self._admit_connection(body)) is None:
-            return Code.NO_AUTH
-        if session.application and (APPLICATION, session.application) not in identities:
-            return Code.SESSION_EXPIRED  # otherwise the session and its locks would outlive the next rekey
-        if not self.leases.identify(session, identities):
-            return Code.QUOTA_EXCEEDED
-
-        self.departed.append((session.id, session.epoch))
-        session.epoch = zxid
-        self.leases.renew(session, body.timeout_ms, self.clock_ms)
-        return session
-
-    def _admit_connection(self, body: bodies.CreateSession | bodies.AttachSession) -> tuple[Identity, ...] | None:
-        """Return the identities with which a connection begins; None if its certificate is not admitted."""
-        address = ("ip", body.address)
-        if not body.scheme:
-            return (address,)
-        identity = admit(self.znodes, (body.scheme, body.subject))
-        return None if identity is None else (address, identity)
-
-    def _revoke_changed_applications(self, zxid: int, author: Session | None) -> Iterator[None]:
-        """End the sessions and leases of each application whose record the command has changed or deleted."""
-        old_records = self.indexes.old_application_records
-        self.indexes.old_application_records = {}
-        znodes = self.znodes
-        replaced = {path for path, data in old_records.items() if path not in znodes or znodes[path].data != data}
-        if not replaced:
-            return
-
-        for number, lease in enumerate(list(self.leases.table.values()), 1):
-            if record_of(lease.application) in replaced:
-                yield from self._end(lease, EndReason.REVOKED, zxid, author)
-            if number % STEP == 0:
-                yield
-
-    def _keep_alive(self, body: bodies.KeepAlive, zxid: int) -> Outcome:
-        sessions = self.leases.table
-        clock_ms = self.clock_ms
-        for session_id, epoch in body.touches:
-            session = sessions.get(session_id)
-            if session is not None and session.epoch == epoch:
-                session.deadline_ms = clock_ms + session.span_ms
-        return None
-
-    def _add_auth(self, body: bodies.AddAuth, session: Session, zxid: int) -> Outcome:
-        identity = (body.scheme, body.name)
-        if identity in session.identities or self.leases.identify(session, (*session.identities, identity)):
-            return None
-        return Code.QUOTA_EXCEEDED
-
-    def _name_session(self, body: bodies.NameSession, session: Session, zxid: int) -> Outcome:
-        if self.leases.rename(session, body.name):
-            return None
-        return self.tree.refuse("the memory for sessions (MAX_SESSIONS_BYTES) is full; see `coord session list`")
-
-    def _close_session(self, body: bodies.CloseSession, session: Session, zxid: int) -> Steps:
-        return self._end(session, EndReason.CLOSED, zxid, session)
-
-    # Leases
-
-    def _lease_grant(self, body: bodies.LeaseGrant, session: Session, zxid: int) -> Outcome:
-        # Only tenants may grant leases, because a lease can take memory for a year after its client has left.
-        if not self.indexes.is_tenant(session.identities):
-            return Code.NO_AUTH
-        lease = Lease(zxid, body.ttl_ms, name=body.name, meta=body.meta)
-        lease.identities = tuple(identity for identity in session.identities if identity[0] == APPLICATION)
-
-        leases_bytes = self.leases.plain_bytes
-        # No quota counts leases, so they have a limit of their own. Otherwise leases alone could fill the state.
-        if leases_bytes + lease.size > self.tree.max_bytes * LEASES_SHARE:
-            return self.tree.refuse(f"leases take their share of limits.max_state_bytes; {_REVOKE_LEASES}")
-        if self.tree.refuses(ROOT, leases_bytes, overhead_bytes=lease.size):
-            return Code.QUOTA_EXCEEDED
-        if not self.leases.add(lease, self.clock_ms):
-            return self.tree.refuse(f"the memory for leases (MAX_LEASES_BYTES) is full; {_REVOKE_LEASES}")
-        return lease
-
-    def _lease_keep_alive(self, body: bodies.LeaseKeepAlive, session: Session, zxid: int) -> Outcome:
-        remaining = []
-        for lease_id in body.leases:
-            lease = self.leases.lease(lease_id)
-            if lease is not None:
-                lease.deadline_ms = self.clock_ms + lease.span_ms
-            remaining.append(LEASE_ENDED if lease is None else lease.ttl_ms)
-        return remaining
-
-    def _lease_revoke(self, body: bodies.LeaseRevoke, session: Session, zxid: int) -> Outcome | Steps:
-        lease = self.leases.lease(body.lease)
-        return Code.NO_LEASE if lease is None else self._end(lease, EndReason.RELEASED, zxid, session)
-
-    def _end_lease(self, body: bodies.EndLease, session: Session, zxid: int) -> Outcome | Steps:
-        if SUPER not in session.identities:
-            return Code.NOT_OPERATOR
-        lease = self.leases.table.get(body.lease)
-        return Code.NO_LEASE if lease is None else self._end(lease, EndReason.REVOKED, zxid, session)
-
-    def _end(self, lease: Lease, how: EndReason, zxid: int, author: Session | None) -> Steps:
+    def end_lease(self, lease: Lease, how: EndReason, zxid: int, author: Session | None) -> Steps:
         """End a session or lease, and delete its znodes in the order of their creation, as one change."""
         self._removed_since_pause += 1
         if self._removed_since_pause >= STEP:
@@ -709,7 +579,7 @@ class Machine:
     ) -> Steps:
         """Delete znodes that have expired or whose `owner` has ended, and record them in the history, with pauses."""
         for path in paths:
-            self.history.record(self._recorder.ended(path, zxid, self.znodes[path], author, owner, how))
+            self.history.record(self.recorder.ended(path, zxid, self.znodes[path], author, owner, how))
             self._remove(path, zxid)
             self._removed_since_pause += 1
             if self._removed_since_pause >= STEP or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
@@ -728,93 +598,22 @@ class Machine:
         if self._watching:
             self.watches.fire_deleted(path, parent_path, zxid, znode.acl, parent.acl)
 
+    # CRDT and chain subtrees
+
     def _merge(self, body: bodies.Merge, zxid: int) -> Steps:
-        return self.merging.merge(self.tree, self.leases, self.watches, self.history, self._recorder, body.delta, zxid)
+        return self.merging.merge(self.tree, self.leases, self.watches, self.history, self.recorder, body.delta, zxid)
 
     def _hand_over(self, body: bodies.WritesHandedOver, zxid: int) -> Outcome:
         self.merging.hand_overs[body.member] = HandOver(min(body.applied_index, zxid), body.leaves_at)
-        self._update_handed_over()
+        self.update_handed_over()
         return None
 
-    def _update_handed_over(self) -> None:
+    def update_handed_over(self) -> None:
+        """Derive `Tree.handed_over` again, after a hand-over or a change of the members."""
         self.tree.handed_over = self.merging.handed_over(self.members.membership.configuration.members)
 
     def _renew_read_lease(self, body: LeaseRequest, zxid: int) -> Outcome:
         return None if self.chain.renew(body, self.clock_ms) else READ_LEASE_REFUSED
-
-    # The cluster
-
-    def _init_cluster(self, body: bodies.InitCluster, zxid: int) -> Outcome:
-        if self.cluster is None:
-            self.cluster = ClusterIdentity(body.cluster_id, body.secret)
-            if body.closed_root:
-                self.tree.close_root()
-        elif not self.cluster.secret:  # a state imported from ZooKeeper has an id, but no secret yet
-            self.cluster = ClusterIdentity(self.cluster.id, body.secret)
-        return None
-
-    def _announce(self, body: bodies.Announce, zxid: int) -> Outcome:
-        member = MemberId(body.member)
-        self.feature_levels.announced[member] = body.level
-        self.members.announced[member] = Addresses(
-            body.client, body.peer, body.directory, body.is_published, body.avoids_leadership
-        )
-        self._update_config_znode(zxid)
-        return None
-
-    def _limit_state(self, body: bodies.LimitState, zxid: int) -> Outcome:
-        self.tree.max_bytes = body.max_bytes
-        return None
-
-    def _apply_configuration(self, batch: EntryBatch) -> None:
-        """Apply a configuration entry, and forget the state of the members that it removes."""
-        assert batch.count == 1, "a configuration has an index of its own"
-        self.members.apply_configuration(Membership(batch.first, decode_configuration(batch.data)))
-        for member in [member for member in self.origins if not self.members.knows(member)]:
-            del self.origins[member]  # if the member returns with an empty directory, it counts from 1 again
-        for member in [member for member in self.feature_levels.announced if not self.members.knows(member)]:
-            del self.feature_levels.announced[member]
-        self._update_handed_over()
-        self._update_config_znode(batch.first)
-
-    def _update_config_znode(self, zxid: int) -> None:
-        """Write the members and their addresses into /zookeeper/config, and fire its watches if that changes it."""
-        old = self.znodes[CONFIG_PATH]
-        text = configuration_text(self.members.visible_membership, self.members.announced)
-        if text == old.data:
-            return
-        # Always version -1: ZooKeeper writes the configuration with the version that means "any".
-        znode = self.znodes[CONFIG_PATH] = replace(
-            old,
-            data=text,
-            mzxid=zxid,
-            mtime_ms=self.time_ms,
-            version=-1,
-            body=None,
-        )
-        self.indexes.on_changed(CONFIG_PATH, old, znode)
-        self.history.record(self._recorder.written(CONFIG_PATH, zxid, znode, old, None))
-        if self._watching:
-            self.watches.fire_data_changed(CONFIG_PATH, zxid, old.acl)
-
-    def _change_members(self, body: MembersChange, session: Session, zxid: int) -> Outcome:
-        return self.members.request_change(body, zxid)
-
-    def _give_up_change(self, body: bodies.GiveUpChange, zxid: int) -> Outcome:
-        self.members.give_up(body.index, body.reason)
-        return None
-
-    # Feature levels
-
-    def _raise_feature_level(self, body: bodies.RaiseFeatureLevel, zxid: int) -> Outcome:
-        # The leader lists the members that know the level: a member restored from a snapshot may have missed
-        # announcements.
-        supporters = map(MemberId, body.members)
-        is_supported = may_activate(supporters, self.members.announced, self.members.membership.configuration)
-        if body.level > self.feature_levels.active and is_supported:
-            self.feature_levels.activate(body.level, f"the log after entry {zxid}")
-            self.tree.modes = self.feature_levels.modes
-        return None
 
     def _handlers_by_body(self) -> tuple[dict[type, Handler], dict[type, HandlerWithoutSession]]:
         """Return the handlers of the commands with a session, and of the commands without a session."""
@@ -828,29 +627,29 @@ class Machine:
             bodies.Claim: self._claim,
             bodies.NoSpace: self._no_space,
             bodies.EraseHistory: self._erase_history,
-            bodies.Recall: self._recall,
-            bodies.AddAuth: self._add_auth,
-            bodies.NameSession: self._name_session,
-            bodies.CloseSession: self._close_session,
-            bodies.LeaseGrant: self._lease_grant,
-            bodies.LeaseKeepAlive: self._lease_keep_alive,
-            bodies.LeaseRevoke: self._lease_revoke,
-            bodies.EndLease: self._end_lease,
-            MembersChange: self._change_members,
+            bodies.Recall: partial(session_operations.recall, self),
+            bodies.AddAuth: partial(session_operations.add_auth, self),
+            bodies.NameSession: partial(session_operations.name_session, self),
+            bodies.CloseSession: partial(session_operations.close_session, self),
+            bodies.LeaseGrant: partial(lease_operations.lease_grant, self),
+            bodies.LeaseKeepAlive: partial(lease_operations.lease_keep_alive, self),
+            bodies.LeaseRevoke: partial(lease_operations.lease_revoke, self),
+            bodies.EndLease: partial(lease_operations.end_lease, self),
+            MembersChange: partial(cluster_operations.change_members, self),
         }
         without_session: dict[type, HandlerWithoutSession] = {
-            bodies.CreateSession: self._create_session,
-            bodies.AttachSession: self._attach_session,
-            bodies.KeepAlive: self._keep_alive,
+            bodies.CreateSession: partial(session_operations.create_session, self),
+            bodies.AttachSession: partial(session_operations.attach_session, self),
+            bodies.KeepAlive: partial(session_operations.keep_alive, self),
             bodies.Prune: self._prune,
             bodies.Merge: self._merge,
             bodies.WritesHandedOver: self._hand_over,
             LeaseRequest: self._renew_read_lease,
-            bodies.InitCluster: self._init_cluster,
-            bodies.Announce: self._announce,
-            bodies.LimitState: self._limit_state,
-            bodies.GiveUpChange: self._give_up_change,
-            bodies.RaiseFeatureLevel: self._raise_feature_level,
+            bodies.InitCluster: partial(cluster_operations.init_cluster, self),
+            bodies.Announce: partial(cluster_operations.announce, self),
+            bodies.LimitState: partial(cluster_operations.limit_state, self),
+            bodies.GiveUpChange: partial(cluster_operations.give_up_change, self),
+            bodies.RaiseFeatureLevel: partial(cluster_operations.raise_feature_level, self),
         }
         assert {*with_session, *without_session} == {*get_args(InSession | WithoutSession)}, "each body has a handler"
         return with_session, without_session

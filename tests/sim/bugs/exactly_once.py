@@ -11,6 +11,7 @@ from coord.core.state import machine, snapshots
 from coord.core.state.log.command_bodies import AttachSession
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Outcome
+from coord.core.state.sessions import session_operations
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.sessions.remembered import OutcomeMemory, Remembered, SessionOutcomes
 from coord_client._session.connection import Connection
@@ -117,7 +118,7 @@ def results_of_a_multi_are_not_remembered(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.INTERRUPTIONS.but(members=3, duration=4.0), ONCE, IN_ORDER, is_slow=True)
 def old_connection_is_not_fenced(patch: pytest.MonkeyPatch) -> None:
     """A write that arrives after the recall is applied in addition to its repetition."""
-    attach = Machine._attach_session
+    attach = session_operations.attach_session
 
     def keep_epoch(self: Machine, body: AttachSession, zxid: int) -> Outcome:
         session = attach(self, body, zxid)
@@ -125,20 +126,20 @@ def old_connection_is_not_fenced(patch: pytest.MonkeyPatch) -> None:
             _, session.epoch = self.departed.pop()
         return session
 
-    patch.setattr(Machine, "_attach_session", keep_epoch)
+    patch.setattr(session_operations, "attach_session", keep_epoch)
 
 
 @bug(scenarios.INTERRUPTED_CHAIN, SHOWN, is_slow=True)
 def recall_does_not_wait_for_the_chain(patch: pytest.MonkeyPatch) -> None:
     """A client learns of its chain write while a lease holder still answers reads without that write."""
-    recall = Machine._recall
+    recall = session_operations.recall
 
     def at_once(self: Machine, *arguments: Any) -> Outcome:
         outcome = recall(self, *arguments)
         self.indexes.take_chain_access()
         return outcome
 
-    patch.setattr(Machine, "_recall", at_once)
+    patch.setattr(session_operations, "recall", at_once)
 
 
 @bug(scenarios.INTERRUPTIONS, "an addition counts once")

@@ -23,6 +23,7 @@ from coord.core.replica.leadership.proposer import Proposer
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine
+from coord.core.state.sessions import lease_operations, session_operations
 from coord.core.state.sessions.leases import Lease, Leases
 from coord_protocol.frames import PING_XID
 from coord_protocol.paths import parent_of
@@ -65,7 +66,7 @@ def repeats_are_applied_again(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.RECONNECTS, "a session has one connection")
 def moved_session_is_served_on_both_connections(patch: pytest.MonkeyPatch) -> None:
     """Requests of the old connection are applied after those of the new one."""
-    attach = Machine._attach_session
+    attach = session_operations.attach_session
 
     def keep_epoch(self: Machine, body: bodies.AttachSession, zxid: int) -> Any:
         known = {lease.id: lease.epoch for lease in self.leases.table.values()}
@@ -74,25 +75,25 @@ def moved_session_is_served_on_both_connections(patch: pytest.MonkeyPatch) -> No
             session.epoch = known[session.id]
         return session
 
-    patch.setattr(Machine, "_attach_session", keep_epoch)
+    patch.setattr(session_operations, "attach_session", keep_epoch)
 
 
 @bug(scenarios.EPHEMERALS, "every ephemeral has a living owner")
 def ephemerals_outlive_their_session(patch: pytest.MonkeyPatch) -> None:
     """The ephemeral znodes of an ended session stay for ever."""
-    end = Machine._end
+    end = Machine.end_lease
 
     def end_without_keys(self: Machine, lease: Any, *arguments: Any) -> Any:
         lease.znodes.clear()
         return end(self, lease, *arguments)
 
-    patch.setattr(Machine, "_end", end_without_keys)
+    patch.setattr(Machine, "end_lease", end_without_keys)
 
 
 @bug(scenarios.IDLE_SESSIONS, "no lease ends while its holder believes in it")
 def keep_alive_renews_nothing(patch: pytest.MonkeyPatch) -> None:
     """Keep-alives are confirmed, but do not extend the session."""
-    patch.setattr(Machine, "_keep_alive", lambda self, body, zxid: None)
+    patch.setattr(session_operations, "keep_alive", lambda self, body, zxid: None)
 
 
 @bug(scenarios.UNDISTURBED, "an undisturbed cluster keeps its clients")
@@ -292,7 +293,7 @@ def keep_alive_of_a_lease_renews_nothing(patch: pytest.MonkeyPatch) -> None:
         leases = [self.leases.lease(lease_id) for lease_id in body.leases]
         return [-1 if lease is None else lease.ttl_ms for lease in leases]
 
-    patch.setattr(Machine, "_lease_keep_alive", keep_alive)
+    patch.setattr(lease_operations, "lease_keep_alive", keep_alive)
 
 
 @bug(scenarios.IDLE_RECONNECTS, "no lease ends while its holder believes in it")
@@ -329,4 +330,4 @@ def znodes_outlive_their_lease(patch: pytest.MonkeyPatch) -> None:
             lease.znodes.clear()
             self.leases.remove(lease)
 
-    patch.setattr(Machine, "_lease_revoke", revoke)
+    patch.setattr(lease_operations, "lease_revoke", revoke)

@@ -249,7 +249,7 @@ class Invariants:
         self._configurations[server.member] = raft.configuration, raft.configuration
         self.merges.observe(parts)
         self.exactly_once.observe_machine(server.member, machine)
-        steps, adopt, end, take_ready = machine.steps, machine.adopt, machine._end, replica.take_ready
+        steps, adopt, end, take_ready = machine.steps, machine.adopt, machine.end_lease, replica.take_ready
 
         def observed_take_ready() -> ReplicaReady:
             ready = take_ready()
@@ -281,7 +281,7 @@ class Invariants:
                 self._closed.add(lease.id)
             return end(lease, how, zxid, author)
 
-        machine._end = observed_end  # type: ignore[method-assign]
+        machine.end_lease = observed_end  # type: ignore[method-assign]
         replica.take_ready = observed_take_ready  # type: ignore[method-assign]
         machine.steps = observed_steps  # type: ignore[method-assign]
         machine.adopt = observed_adopt  # type: ignore[method-assign]
