@@ -27,7 +27,7 @@ from coord_client.recipes.config import ConfigCache, build_parser, config
 from coord_client.recipes.counter import Counter
 from coord_client.recipes.election import Election, Leadership, choose_election_format
 from coord_client.recipes.holding import Held
-from coord_client.recipes.lease import DEFAULT_TTL, Lease, LeaseKeeper, Leases
+from coord_client.recipes.lease import Leases
 from coord_client.recipes.lock import Lock, LockLayout, choose_lock_format, lock_all
 from coord_client.recipes.once import once_per
 from coord_client.recipes.partitioner import Id, Partitioner
@@ -56,41 +56,10 @@ class Client(BaseClient):
 
     def __init__(self, *, session: Session, default_acl: tuple[ACL, ...]) -> None:
         super().__init__(session, default_acl)
-        self._lease_keeper = LeaseKeeper(self)
-        self.leases: Leases = Leases(self._lease_keeper, session)
+        self.leases: Leases = Leases(session)
         """Existing leases and sessions: `await client.leases.list()`."""
         self.crdt: Crdts = Crdts(session, default_acl)
         """Counters, registers and sets that work without a quorum: `await client.crdt.counter("/visits").add(1)`."""
-
-    def lease(
-        self, ttl: float = DEFAULT_TTL, *, name: str | None = None, meta: bytes = b"", grace_period: float = 0.0
-    ) -> AbstractAsyncContextManager[Lease]:
-        """Get a lease: a time limit for znodes, which the client renews in the background during a `with` block.
-
-            async with client.lease(ttl=10, name="nightly") as lease:
-                await lease.create("/nightly-owner", b"db7")  # deleted when the lease ends
-
-        The end of the block revokes the lease. If the lease is lost earlier, the block is stopped like the block of a
-        `lock`. See `coord_client.recipes.lease` for the details.
-
-        Arguments:
-
-        - `ttl`: time to live in seconds, at least 1.
-        - `name`: shown in the list of leases. The default is the client's name.
-        - `meta`: any data to show in the list of leases.
-        - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
-
-        Returns a context manager that yields the `Lease`.
-
-        Raises:
-
-        - `NoAuth`: the client may create children neither of the root, nor of a child of the root, nor of the root of a
-          subtree with a quota.
-        - `LockLost`: the lease was lost during the block.
-        """
-        if name is None:
-            name = self.name
-        return self._lease_keeper.grant(ttl, name, meta, grace_period)
 
     def lock(
         self,

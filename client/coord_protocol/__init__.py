@@ -15,6 +15,7 @@ records     Stat, ACL, watch events
 requests    all opcodes, and ZooKeeper's records
 multi       the encoding of transactions
 extensions  opcodes from 1000 on: status, leases, named sessions, operator requests
+leases      the requests that hold a lock for a fixed time
 locks       the rule that decides who holds a lock, and the requests for locks
 queues      the znodes of a queue, and the requests for queues
 numbering   numbered writes, which take effect exactly once

@@ -280,7 +280,7 @@ class ChangeRefused(ExtensionError):
 
 
 class NoLease(ExtensionError):
-    """The lease has ended or never existed, or the secret is wrong. For security, the error does not say which."""
+    """The lease has ended or never existed."""
 
     code = Code.NO_LEASE
     summary = "no such lease"

@@ -6,9 +6,9 @@ and answers 0. coord answers EXTENSIONS_VERSION to such a client, and 0 to a cli
 can also read the list of extensions from the read-only znode EXTENSIONS_PATH.
 
     1001 status            StatusRequest            StatusResponse
-    1010 leaseGrant        LeaseGrantRequest        LeaseGrantResponse
-    1011 leaseKeepAlive    LeaseKeepAliveRequest    LeaseKeepAliveResponse
-    1012 leaseRevoke       LeaseRevokeRequest       no body
+    1010 acquireLease      AcquireLeaseRequest      LeaseResponse
+    1011 renewLease        RenewLeaseRequest        LeaseResponse
+    1012 releaseLease      ReleaseLeaseRequest      no body
     1013 leaseInfo         LeaseInfoRequest         LeaseInfo
     1014 leaseList         LeaseListRequest         LeaseListResponse
     1015 createWithLease   CreateWithLeaseRequest   Create2Response
@@ -36,13 +36,14 @@ can also read the list of extensions from the read-only znode EXTENSIONS_PATH.
     1038 checkChildren     CheckChildrenRequest     no body; only in a multi
     1039 readChildren      ReadChildrenRequest      ChildrenData
     1040 lockStatus        LockStatusRequest        LockStatusResponse
-    1041 checkLease        CheckLeaseRequest        no body; only in a multi
+    1041 takeOverLease     TakeOverLeaseRequest     LeaseResponse
     1042 firstContender    FirstContenderRequest    FirstContenderResponse
     1043 contend           ContendRequest           LockStatusResponse
     1044 listItems         ListItemsRequest         ListItemsResponse
 
 The records of recall are in `numbering.py`, the records of claim, settle, createDelayed and listItems are in
-`queues.py`, and the records of contend, lockStatus and firstContender are in `locks.py`.
+`queues.py`, and the records of contend, lockStatus and firstContender are in `locks.py`. The records with which a
+client holds a lease are in `leases.py`.
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 
@@ -73,7 +74,6 @@ FIRST_EXTENSION: Final = 1000
 """The lowest opcode of an extension."""
 
 EXTENSIONS_PATH: Final = "/zookeeper/ext"
-LEASE_SECRET_BYTES: Final = 16
 
 
 class StatusRequest(Record):
@@ -84,67 +84,6 @@ class StatusResponse(Record):
     """The server's status. `json` is a `coord.core.status.ServerStatus` as a JSON document."""
 
     json: ustring
-
-
-class LeaseGrantRequest(Record):
-    """Grant a new lease.
-
-    The request fails with NoAuth unless the client has CREATE on the root, on a child of the root, or on the root of a
-    subtree with a quota.
-    """
-
-    ttl_ms: int64
-    name: ustring
-    meta: buffer
-
-
-class LeaseGrantResponse(Record):
-    """The granted lease.
-
-    `secret` has 16 bytes. Any client that knows the secret may renew the lease, create znodes with it, and revoke it.
-    """
-
-    lease_id: int64
-    ttl_ms: int64
-    secret: buffer
-
-
-class LeaseAndSecret(Record):
-    lease_id: int64
-    secret: buffer
-
-
-MAX_LEASES_PER_REQUEST: Final = 2000
-"""Maximum number of leases in one `LeaseKeepAliveRequest`. Checking a secret takes the server a few microseconds."""
-
-
-class LeaseKeepAliveRequest(Record):
-    leases: list[LeaseAndSecret]
-
-
-LEASE_ENDED: Final = -1
-"""Value in `LeaseKeepAliveResponse.remaining_ms` for a lease that has ended, or whose secret is wrong."""
-
-
-class LeaseKeepAliveResponse(Record):
-    """Remaining time of each lease, or -1 (`LEASE_ENDED`), in the order of the request."""
-
-    remaining_ms: list[int64]
-
-
-class LeaseRevokeRequest(Record):
-    lease_id: int64
-    secret: buffer
-
-
-class CheckLeaseRequest(Record):
-    """Check that a lease has not ended, as an operation of a multi.
-
-    The check fails with NoLease if the lease has ended or the secret is wrong. It does not renew the lease.
-    """
-
-    lease_id: int64
-    secret: buffer
 
 
 class LeaseInfoRequest(Record):
@@ -162,18 +101,21 @@ class LeaseInfo(Record):
     """A lease or session, as far as the client is allowed to see it.
 
     `lease_id`: id of the lease or session. `ttl_ms`: its time to live. `remaining_ms`: time until it expires unless it
-    gets another keep-alive.
+    is renewed.
 
     `kind`: "lease" or "session". `address`: IP address from which the session's client has connected; "" for a lease.
+
+    `name`: name of the session, or owner of the lease. `lock`: path of the lock that a lease holds; "" for a session.
 
     `znode_count`: number of znodes that are deleted when it ends. `znodes`: their paths, oldest first. `older_znodes`:
     number of older znodes that are left for later pages.
 
     `is_filtered`: whether ACLs hide something. A client sees the paths of its own session, and any path whose ancestors
-    it may all list. It sees `name`, `meta` and `address` of other sessions and of leases on two conditions: it may list
-    the root, and they belong to the same application as the client (or, like the client, to no application).
+    it may all list. It sees `name` and `address` of another session on two conditions: it may list the root, and the
+    session belongs to the same application as the client (or, like the client, to no application). It sees `name` and
+    `lock` of a lease if it sees the path of the lease's contender, and may read that znode.
 
-    `application`: name of the application that owns the session or has granted the lease. It is "" for clients that are
+    `application`: name of the application that owns the session or the lease. It is "" for clients that are
     not applications, and whenever `name` is hidden.
     """
 
@@ -183,7 +125,7 @@ class LeaseInfo(Record):
     ttl_ms: int64
     remaining_ms: int64
     znodes: list[ustring]
-    meta: buffer
+    lock: ustring
     address: ustring
     znode_count: int32
     older_znodes: int32
@@ -463,11 +405,14 @@ class DeletionReason(IntEnum):
     """The znode's session, lease or TTL has expired, or the znode was an empty container."""
 
     REVOKED = 5
-    """An operator has ended the znode's session or lease."""
+    """An operator has ended the znode's session or lease, or a client has deleted that lease's contender."""
 
     TIMED_OUT = 6
     """The holder lost its grant, and then deleted its znode: its work overran the grace period, or its session was not
     confirmed in time. Only the list of past holders uses this reason. A server reports the deletion as `RELEASED`."""
+
+    TAKEN_OVER = 7
+    """A session has taken the lease over. Only the list of past holders uses this reason, because the znode remains."""
 
 
 class ReadHistoryRequest(Record):
@@ -576,17 +521,6 @@ class EraseHistoryRequest(Record):
     """Erase the history of all members, up to this request. Requires operator rights (`NotOperator`)."""
 
 
-class CreateWithLeaseRequest(Record):
-    """Create a znode that is deleted at the end of the lease."""
-
-    path: pathname
-    data: buffer
-    acl: RequestAclsField
-    flags: int32
-    lease_id: int64
-    secret: buffer
-
-
 class NameSessionRequest(Record):
     """Name the connection's session. Lists of sessions show this name.
 
@@ -598,9 +532,9 @@ class NameSessionRequest(Record):
 
 
 class EndLeaseRequest(Record):
-    """End any lease or session without its secret. Requires operator rights.
+    """End any lease or session. Requires operator rights.
 
-    A lease ends as if it were revoked, and a session as if it were closed. A client is an operator if it has
+    A lease ends as if it were released, and a session as if it were closed. A client is an operator if it has
     authenticated as `super`, or is connected through the server's operator socket, whose path and name are in the
     server's status as `operator_socket`. Other clients get `NotOperator`.
     """

@@ -74,6 +74,14 @@ def parse_contender(path: str) -> tuple[int, int] | None:
     return int(number), 1
 
 
+def parse_permits(znode: str) -> int:
+    """Return the number of permits in the name of a contender's znode."""
+    parsed = parse_contender(znode)
+    assert parsed is not None, "the znode is a contender"
+    _, permits = parsed
+    return permits
+
+
 def holds_lock(permits: int, *, ahead: int, ahead_with_same_permits: int) -> bool:
     """Return whether a contender with this number of `permits` holds its lock.
 
@@ -153,10 +161,14 @@ class LockStatusRequest(Record):
     With `watch`, the request sets a data watch on the contender. If the contender waits, the request also sets a
     one-shot watch of the type `LOCK_GRANTED` on `prefix`. That watch fires when the contender becomes a holder, and
     ends with its connection.
+
+    `lease_owner` is the owner for which the contender wants a lease, or "". As soon as that owner has a lease on the
+    lock, the contender counts as a holder, for both the reply and the watch.
     """
 
     prefix: pathname
     watch: boolean
+    lease_owner: ustring = ""
 
 
 class LockStatusResponse(Record):

@@ -20,7 +20,6 @@ from coord_protocol.extensions import (
     AddRequest,
     AddResponse,
     CheckChildrenRequest,
-    CheckLeaseRequest,
     EnsurePathRequest,
     RaiseSequenceRequest,
 )
@@ -64,7 +63,6 @@ _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
         (OpCode.SETTLE, SettleRequest),
         (OpCode.CREATE_DELAYED, CreateDelayedRequest),
         (OpCode.CHECK_CHILDREN, CheckChildrenRequest),
-        (OpCode.CHECK_LEASE, CheckLeaseRequest),
     )
 }
 _READS: Final[dict[int, tuple[OpCode, type[Record]]]] = {
@@ -83,7 +81,6 @@ _RESULTS: Final[dict[int, type[Record] | None]] = {
     OpCode.ADD: AddResponse,
     OpCode.SETTLE: None,
     OpCode.CHECK_CHILDREN: None,
-    OpCode.CHECK_LEASE: None,
     OpCode.GET_DATA: GetDataResponse,
     OpCode.GET_CHILDREN: GetChildrenResponse,
 }

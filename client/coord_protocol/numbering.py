@@ -35,8 +35,10 @@ NUMBERED_WRITES: Final = frozenset(
         OpCode.SET_ACL,
         OpCode.MULTI,
         OpCode.CLAIM,
-        OpCode.LEASE_GRANT,
-        OpCode.LEASE_REVOKE,
+        OpCode.ACQUIRE_LEASE,
+        OpCode.RENEW_LEASE,
+        OpCode.RELEASE_LEASE,
+        OpCode.TAKE_OVER_LEASE,
         OpCode.END_LEASE,
         OpCode.ERASE_HISTORY,
     }

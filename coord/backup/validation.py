@@ -24,7 +24,6 @@ from msgspec.structs import replace
 from coord.backup.errors import BootstrapError
 from coord.core.config import LARGEST_FRAME_BYTES
 from coord.core.raft.types import MAX_NUMBER
-from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.machine import Machine
 from coord.core.state.restore import INDEX_JUMP
 from coord.core.state.subtrees.crdt.entries import Value, is_value_of
@@ -36,6 +35,7 @@ from coord.core.state.znodes.tree import CONFIG_PATH, SYSTEM_PATHS, Tree
 from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, ROOT, SYSTEM_ROOT, Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_PATH
+from coord_protocol.leases import MAX_LEASE_TTL_MS
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, is_valid_path, parent_of
 from coord_protocol.policies import POLICY_PATH, explain_refusal
 from coord_protocol.printable import printable
@@ -129,6 +129,10 @@ def _impossible_leases(machine: Machine) -> Iterator[str]:
     for lease in leases.table.values():
         if lease.ttl_ms > MAX_LEASE_TTL_MS or lease.deadline_ms > machine.clock_ms + lease.span_ms:
             yield f"the {lease.kind} {lease.id:#x} lasts longer than its timeout can"
+        if not lease.is_session and lease.contender not in lease.znodes:
+            yield f"the lease {lease.id:#x} does not own its contender"
+        if not lease.is_session and leases.by_owner[lease.lock, lease.name] is not lease:
+            yield f"the lease {lease.id:#x} has the same lock and owner as another lease"
     for session in leases.imported:
         if leases.session(session) is None:
             yield f"the imported session {session:#x} does not exist"

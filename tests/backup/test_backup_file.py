@@ -23,7 +23,7 @@ from tests.backup.building import OldCluster
 def old_cluster() -> OldCluster:
     old_cluster = OldCluster()
     old_cluster.fill(40)
-    old_cluster.client.grant(name="kept")
+    old_cluster.client.lease()
     old_cluster.client.create("/e", mode=1)
     return old_cluster
 

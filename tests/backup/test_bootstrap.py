@@ -31,7 +31,7 @@ def old_cluster() -> OldCluster:
     old_cluster = OldCluster()
     old_cluster.fill(30)
     old_cluster.client.create("/held", mode=EPHEMERAL)
-    old_cluster.client.create("/leased", lease=old_cluster.client.grant(name="kept"))
+    old_cluster.client.create_key(old_cluster.client.lease(), "/leased")
     old_cluster.world.session(name="another")
     return old_cluster
 
@@ -67,7 +67,7 @@ def test_restored_state_lacks_only_sessions_and_members_of_old_cluster(
     stored, machine, cluster = started(tmp_path / "new")
     check_invariants(machine)
     old = old_cluster.world.machine
-    assert set(old.znodes) - set(machine.znodes) == {"/held", "/leased"}
+    assert set(old.znodes) - set(machine.znodes) == {"/held", "/leased", "/lock/x__lock__0000000000"}
     for path in machine.znodes.keys() - {"/", "/zookeeper/config"}:
         before, after = old.znodes[path], machine.znodes[path]
         assert (after.data, after.acl, after.czxid, after.mzxid) == (
@@ -203,7 +203,7 @@ def test_restore_ends_a_long_lease_without_moving_the_lease_clock(tmp_path: Path
     """The same clock measures the delays of items and the TTLs of znodes."""
     old = OldCluster()
     old.world.pass_time(1000)
-    old.client.create("/leased", lease=old.client.grant(ttl_ms=86_400_000))
+    old.client.create_key(old.client.lease(ttl_ms=86_400_000), "/leased")
     old.client.create("/expiring", mode=TTL, ttl_ms=5000)
 
     restore_backup(old.save(tmp_path / "backup", old.last), tmp_path / "new")

@@ -16,6 +16,7 @@ from coord.backup.errors import BootstrapError
 from coord.backup.validation import validate
 from coord.backup.verification import verify
 from coord.cli.recovery.restore import restore
+from coord.core.state.log.command_bodies import AcquireLease
 from coord.core.state.outcomes import Created
 from coord.core.state.snapshots import HEAD, LEASES, ZNODES
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
@@ -61,6 +62,8 @@ def old_cluster() -> OldCluster:
         client.create(f"{QUOTA_PATH}/app{STATS}"),
     ]
     assert all(isinstance(outcome, Created) for outcome in outcomes)
+    for owner in "ann", "bob":
+        client.do(AcquireLease("/lock/x__rlock__", owner, 5000, None, "", gives_up=False))
     entries: dict[str, Entry] = {
         "/counter/a/b": Sum(1, 0, 7),
         "/max": Highest(1, 5),
@@ -197,6 +200,9 @@ def test_policy_is_dropped_if_the_subtree_does_not_fit(
         pytest.param(with_znode("/app/held", ttl=5), id="ephemeral znode with a TTL"),
         pytest.param(with_field(LEASES, [1, 0, 1], 2**60), id="timeout that no request has"),
         pytest.param(with_field(LEASES, [1, 0, 2], 2**61 - 1), id="deadline after the timeout"),
+        pytest.param(with_field(LEASES, [1, 1, 3], "bob"), id="two leases of one owner"),
+        pytest.param(with_field(LEASES, [1, 1, 4], ""), id="lease without a contender"),
+        pytest.param(with_field(LEASES, [1, 1, 4], "/app/held"), id="lease with a session's znode as its contender"),
         pytest.param(with_field(HEAD, [2], 2**50), id="state after the end of the log"),
         pytest.param(with_field(HEAD, [3], 2**61 - 1), id="clock without room"),
         pytest.param(

@@ -1,10 +1,20 @@
 """Each kind of grant that has a block. The queue `/queue` needs an item."""
 
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any
 
-from coord_client import Client
+from coord_client import Client, Held
+
+
+@asynccontextmanager
+async def taken_over(client: Client) -> AsyncIterator[Held]:
+    """Acquire a lease, and take it over."""
+    lease = client.lock("/leased").lease("ann")
+    await lease.acquire(ttl=60)
+    async with lease.take_over() as held:
+        yield held
+
 
 GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
     lambda client: client.lock("/lock"),
@@ -13,5 +23,5 @@ GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
     lambda client: client.lock("/permits", permits=2),
     lambda client: client.once_per("/job", 60),
     lambda client: client.queue("/queue").take(),
-    lambda client: client.lease(ttl=10),
+    taken_over,
 ]

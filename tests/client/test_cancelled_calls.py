@@ -27,7 +27,8 @@ WRITES: dict[str, Call] = {
 CALLS: dict[str, Call] = {
     **WRITES,
     "read": lambda client, _: client.get_and_watch("/data/old"),
-    "lease": lambda client, _: client.lease().__aenter__(),
+    "lease": lambda client, _: client.lock("/data/lock").lease("ann").acquire(60),
+    "take-over": lambda client, _: client.lock("/data/lock").lease("ann").take_over().__aenter__(),
     "registration": lambda _, records: records.register("key", 1).__aenter__(),
 }
 

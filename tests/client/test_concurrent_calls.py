@@ -73,9 +73,12 @@ async def follow(client: Client, path: str) -> None:
 
 
 async def look_at_lease(client: Client, path: str) -> None:
-    async with client.lease(60) as lease:
-        await client.create(f"{path}/leased", lease=lease.key)
-        await client.leases.get(lease.id)
+    lock = client.lock(f"{path}/lock")
+    lease = lock.lease("ann")
+    await lease.acquire(ttl=60)
+    await lease.create(f"{path}/leased")
+    await lock.holders()
+    await lease.release()
 
 
 CALLS: Final[dict[str, Call]] = {

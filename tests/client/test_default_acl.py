@@ -52,7 +52,7 @@ async def assert_protected(owner: Client, stranger: Client, top: str) -> None:
 
 
 def test_each_recipe_that_creates_znodes_has_a_use() -> None:
-    assert RECIPE_METHODS - USES.keys() == {"config", "lease"}
+    assert RECIPE_METHODS - USES.keys() == {"config"}
 
 
 @pytest.mark.ci
@@ -131,11 +131,11 @@ async def test_every_create_call_uses_the_default_acl(world: ClientWorld) -> Non
         await owner.create("/a/n-", sequence=True, ephemeral=True)
         await owner.transaction(Create("/a/transaction"), Create("/a/open", acl=OPEN_ACL_UNSAFE))
         if world.is_coord:
-            async with owner.lease(ttl=5) as lease:
-                await lease.create("/a/lease/one", make_parents=True)
-                lease.detach()
+            lease = owner.lock("/a/lock").lease("ann")
+            await lease.acquire(ttl=60)
+            await lease.create("/a/lease/one", make_parents=True)
         znodes = await everything(stranger)  # all clients may read
-        assert len(znodes) == (10 if world.is_coord else 8)
+        assert len(znodes) == (12 if world.is_coord else 8)
         for path in znodes:
             entries, _ = await stranger.get_acl(path)
             if path == "/a/open":

@@ -260,14 +260,30 @@ async def test_queue(world: SimulatedWorld) -> None:
             await has_entered.wait()
 
 
-async def test_membership_and_leases(world: SimulatedWorld) -> None:
+async def test_membership(world: SimulatedWorld) -> None:
     client = await connect(world)
 
     async with client.replicated("/mail") as servers:
         await enter_and_leave(
             servers.register("a", b""), "Replicated state: `register`", "Replicated state: end a registration"
         )
-    await enter_and_leave(client.lease(10), "Lease: grant", "Lease: revoke")
+
+
+async def test_lease(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    lease = client.lock("/a/b", timeout=None).lease("ann")
+
+    with as_promised("Lease: `acquire`"):
+        await lease.acquire(ttl=60)
+    with as_promised("Lease: `renew`"):
+        await lease.renew(ttl=60)
+    with as_promised("Lease: `release`"):
+        await lease.release()
+
+    lease = client.lock("/a/b", timeout=5).lease("ann")
+    with as_promised("Lease: `acquire`, with a timeout"):
+        await lease.acquire(ttl=60)
+    await enter_and_leave(lease.take_over(), "Lease: `take_over`", "Lock: release")
 
 
 async def test_each_kind_of_update(world: SimulatedWorld) -> None:

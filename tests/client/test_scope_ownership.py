@@ -30,13 +30,15 @@ on_asyncio = in_every_way(extensions=True, ways=["asyncio"])
 
 async def all_scopes(world: ClientWorld, client: Client) -> list[Any]:
     await client.queue("/queue").put(b"job")
+    lease = client.lock("/leased").lease("ann")
+    await lease.acquire(ttl=60)
     return [
         *await other_scopes(world, client),
         client.lock("/lock", timeout=0),
         client.lock("/files", shared=True, timeout=0),
         client.lock("/permits", permits=2, timeout=WAIT_TIMEOUT),
         client.election("/election", timeout=0),
-        client.lease(ttl=10),
+        lease.take_over(),
         client.queue("/queue").take(timeout=WAIT_TIMEOUT),
     ]
 

@@ -12,6 +12,7 @@ from coord_client import Client, Create, Delete, Item, NoNode
 from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout
 from coord_protocol.policies import policy_path
 from coord_protocol.records import READ_ACL_UNSAFE
+from tests.client.grants import taken_over
 
 ONE_WAY = 0.05
 """Seconds from the slow client to its server."""
@@ -34,7 +35,7 @@ async def slow_client(world: SimulatedWorld) -> Client:
     "grant",
     [
         lambda client: client.lock("/lock"),
-        lambda client: client.lease(2.0),
+        taken_over,
         lambda client: client.queue("/jobs").take(),
     ],
     ids=["lock", "lease", "item"],

@@ -83,7 +83,7 @@ async def test_recipe_refuses_an_invalid_path_at_once() -> None:
 SCOPES: dict[str, Callable[[Any], Any]] = {
     "connect": lambda client: connect("a"),
     "watch": lambda client: client.watch("/a"),
-    "lease": lambda client: client.lease(),
+    "take_over": lambda client: client.lock("/a").lease("ann").take_over(),
     "once_per": lambda client: client.once_per("/a", 60),
     "replicated": lambda client: client.replicated("/a"),
     "watch_leader": lambda client: client.election("/a").watch_leader(),
@@ -183,7 +183,9 @@ def test_unusual_chroot_is_accepted(hosts: str, chroot: str) -> None:
 
 
 async def test_create_names_the_missing_parent() -> None:
-    async with client_of(InlineServer()) as client, client.lease() as lease:
+    async with client_of(InlineServer()) as client:
+        lease = client.lock("/lock").lease("ann")
+        await lease.acquire(ttl=60)
         for create in client.create, client.put, lease.create, lambda *it: client.transaction(Create(*it)):
             with pytest.raises(NoNode, match=r"^/a/b: its parent /a does not exist: .*make_parents") as raised:
                 await create("/a/b", b"")

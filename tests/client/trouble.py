@@ -1,7 +1,6 @@
 """Random faults, for scenarios that must succeed in spite of them."""
 
 import random
-from collections.abc import Sequence
 from typing import Final
 
 import anyio
@@ -18,11 +17,10 @@ OF_LOCKS: Final = (
     OpCode.RECALL,
     OpCode.PING,
 )
-OF_LEASES: Final = (OpCode.LEASE_KEEP_ALIVE, OpCode.CREATE_WITH_LEASE, OpCode.LEASE_REVOKE)
 
 
-async def trouble(server: InlineServer, rng: random.Random, requests: Sequence[OpCode] = OF_LOCKS) -> None:
-    """Cause partitions of clients "a" to "d", broken connections and lost replies to `requests` for two minutes."""
+async def trouble(server: InlineServer, rng: random.Random) -> None:
+    """Cause partitions of clients "a" to "d", broken connections and lost replies for two minutes."""
     for _ in range(60):
         await anyio.sleep(rng.random() * 4)
         match rng.randrange(4):
@@ -31,7 +29,7 @@ async def trouble(server: InlineServer, rng: random.Random, requests: Sequence[O
             case 1:
                 server.heal()
             case 2:
-                server.on_request = Once(rng.choice([Action.CUT_BEFORE, Action.CUT_AFTER]), rng.choice(requests))
+                server.on_request = Once(rng.choice([Action.CUT_BEFORE, Action.CUT_AFTER]), rng.choice(OF_LOCKS))
             case 3:
                 server.cut_all()
     server.heal()

@@ -6,10 +6,6 @@ from coord_protocol.extensions import (
     ANY_ZXID,
     AddRequest,
     CheckChildrenRequest,
-    CheckLeaseRequest,
-    LeaseGrantRequest,
-    LeaseGrantResponse,
-    LeaseRevokeRequest,
 )
 from coord_protocol.jute import Record
 from coord_protocol.multi import decode_multi_response, find_failure
@@ -92,20 +88,6 @@ def test_check_of_children_needs_the_permission_to_read(kind: Kind) -> None:
 
     assert commit(stranger, check) == unless_exempt(kind, Code.NO_AUTH)
     assert commit(owner, check) == unless_exempt(kind, Code.OK)
-
-
-def test_check_of_a_lease_fences_a_write(stage: Stage, kind: Kind) -> None:
-    client = stage.session()
-    lease = LeaseGrantResponse.decode(client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b""))[1])
-
-    def write(secret: bytes | None) -> int:
-        check = OpCode.CHECK_LEASE, CheckLeaseRequest(lease.lease_id, secret)
-        return commit(client, check, growing(stage.root)[0])
-
-    assert write(lease.secret) == unless_exempt(kind, Code.OK)
-    assert write(bytes(16)) == unless_exempt(kind, Code.NO_LEASE)
-    client.ask(OpCode.LEASE_REVOKE, LeaseRevokeRequest(lease.lease_id, lease.secret))
-    assert write(lease.secret) == unless_exempt(kind, Code.NO_LEASE)
 
 
 def test_full_quota_refuses_growth_but_no_consumer(stage: Stage, kind: Kind) -> None:

@@ -15,11 +15,21 @@ from coord_protocol.extensions import (
     ReadQuotasRequest,
 )
 from coord_protocol.jute import Counted, Fixed, Record
+from coord_protocol.leases import (
+    AcquireLeaseRequest,
+    CreateWithLeaseRequest,
+    ReleaseLeaseRequest,
+    RenewLeaseRequest,
+    TakeOverLeaseRequest,
+)
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.queues import ItemPosition, ListItemsRequest
 from coord_protocol.records import AclsField, RequestAclsField
 from coord_protocol.requests import OpCode, OptionalFlag
 from tests.protocol.records import IN_MULTI, REQUESTS
+
+OWNER = "job"
+"""The owner in each request for a lease."""
 
 _PARTS = {
     OpCode.MULTI: IN_MULTI,
@@ -32,6 +42,11 @@ _FIXED_VALUES: dict[type[Record], dict[str, object]] = {
     ListItemsRequest: {"after": ItemPosition(0, 0, 0, ""), "limit": 1000},
     LeaseInfoRequest: {"before": 0, "omits_znodes": False},
     LeaseListRequest: {"after": 0, "omits_znodes": False},
+    AcquireLeaseRequest: {"owner": OWNER, "ttl_ms": 60_000, "root": ""},
+    RenewLeaseRequest: {"owner": OWNER, "ttl_ms": 60_000},
+    ReleaseLeaseRequest: {"owner": OWNER},
+    TakeOverLeaseRequest: {"owner": OWNER},
+    CreateWithLeaseRequest: {"owner": OWNER},
     ReadHistoryRequest: {
         **dict.fromkeys(("since_zxid", "since_ms", "until_ms"), 0),
         "scope": HistoryScope.SUBTREE,
@@ -40,7 +55,7 @@ _FIXED_VALUES: dict[type[Record], dict[str, object]] = {
         "max_data_bytes": -1,
     },
 }
-"""Values with which these requests get their most complete reply: the first page, with all its content."""
+"""Values with which these requests are valid, and get their most complete reply: the first page, with all content."""
 
 
 def bodies_of(opcode: OpCode, texts: Sequence[str], ids: Sequence[int]) -> list[bytes]:
@@ -49,6 +64,8 @@ def bodies_of(opcode: OpCode, texts: Sequence[str], ids: Sequence[int]) -> list[
 
 
 def _bodies(opcode: OpCode, text: str, id_: int) -> Iterator[bytes]:
+    if opcode is OpCode.ACQUIRE_LEASE:
+        text += "/x__lock__"
     for part in _PARTS.get(opcode, ()):
         yield encode_multi_request([(part, _value(REQUESTS[part], text, id_))])
     yield _value(REQUESTS[opcode], text, id_).encode() if opcode in REQUESTS else b""

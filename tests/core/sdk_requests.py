@@ -1,8 +1,17 @@
-"""Requests of a client with extensions, for a `World`: numbered writes, recalls and claims."""
+"""Requests of a client with extensions, for a `World`: numbered writes, recalls, claims and leases."""
 
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.extensions import EXTENSIONS_VERSION, EnsurePathRequest
 from coord_protocol.jute import Record
+from coord_protocol.leases import (
+    ANY_TOKEN,
+    AcquireLeaseRequest,
+    CreateWithLeaseRequest,
+    LeaseResponse,
+    ReleaseLeaseRequest,
+    RenewLeaseRequest,
+    TakeOverLeaseRequest,
+)
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.numbering import FIRST_NUMBERED_XID, TRAILER, RecalledOutcome, RecallRequest, RecallResponse
 from coord_protocol.queues import ClaimRequest, ClaimResponse, Settlement, SettleRequest, item_prefix
@@ -30,6 +39,34 @@ def claiming(directory: str, *, waits: bool = False) -> tuple[OpCode, Record]:
 
 def settling(claim: str, how: Settlement = Settlement.CONSUME, error: str = "") -> tuple[OpCode, Record]:
     return OpCode.SETTLE, SettleRequest(claim, how, 0, error)
+
+
+def acquiring(
+    lock: str = "/lock", owner: str = "job", ttl_ms: int = 60_000, *, gives_up: bool = False
+) -> tuple[OpCode, Record]:
+    return OpCode.ACQUIRE_LEASE, AcquireLeaseRequest(f"{lock}/x__lock__", owner, ttl_ms, OPEN, "", gives_up)
+
+
+def renewing(lock: str = "/lock", owner: str = "job", ttl_ms: int = 60_000) -> tuple[OpCode, Record]:
+    return OpCode.RENEW_LEASE, RenewLeaseRequest(lock, owner, ANY_TOKEN, ttl_ms)
+
+
+def releasing(lock: str = "/lock", owner: str = "job") -> tuple[OpCode, Record]:
+    return OpCode.RELEASE_LEASE, ReleaseLeaseRequest(lock, owner, ANY_TOKEN)
+
+
+def taking_over(lock: str = "/lock", owner: str = "job") -> tuple[OpCode, Record]:
+    return OpCode.TAKE_OVER_LEASE, TakeOverLeaseRequest(lock, owner, ANY_TOKEN)
+
+
+def creating_key(lock: str = "/lock", owner: str = "job", path: str = "/key") -> tuple[OpCode, Record]:
+    return OpCode.CREATE_WITH_LEASE, CreateWithLeaseRequest(path, b"", OPEN, False, lock, owner, ANY_TOKEN)
+
+
+def acquire_lease(client: Client, lock: str = "/lock", owner: str = "job", ttl_ms: int = 60_000) -> int:
+    """Acquire a free lock, and return the id of the lease."""
+    client.call(*acquiring(lock, owner, ttl_ms), LeaseResponse)
+    return client.world.leader.machine.leases.by_owner[lock, owner].id
 
 
 def numbered(request: Request, number: int, *, is_sent_again: bool = False) -> tuple[OpCode, bytes, int]:

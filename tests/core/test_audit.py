@@ -10,11 +10,13 @@ from coord.core.state.znodes.acl import OPEN
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
     ChangeMembersRequest,
-    CheckLeaseRequest,
     CrdtRequest,
     JoiningMember,
     NameSessionRequest,
     RaiseSequenceRequest,
+)
+from coord_protocol.leases import (
+    LeaseResponse,
 )
 from coord_protocol.locks import ContendRequest
 from coord_protocol.multi import encode_multi_request
@@ -33,6 +35,7 @@ from coord_protocol.requests import (
 from tests.core.audit_records import take_lines, take_records
 from tests.core.crdt_subtrees import crdt_world, joined
 from tests.core.membership import operator
+from tests.core.sdk_requests import acquiring, creating_key, releasing, renewing, taking_over
 from tests.core.world import World
 
 
@@ -197,13 +200,29 @@ def test_failed_try_lock_is_recorded_as_given_up() -> None:
     assert [record.get("gave_up") for record in take_records(world)] == [None, True]
 
 
-def test_check_of_a_lease_is_recorded_without_its_secret() -> None:
+def test_requests_for_a_lease_are_recorded_with_lock_and_owner() -> None:
     world = World(audit=True)
+    client = joined(world, 1)
 
-    joined(world, 1).ask(OpCode.MULTI, encode_multi_request([(OpCode.CHECK_LEASE, CheckLeaseRequest(7, b"secret"))]))
+    token = client.call(*acquiring(), LeaseResponse).token
+    client.ask(*acquiring(owner="rival", gives_up=True))
+    client.ask(*acquiring(owner="rival"))
+    for request in renewing(), creating_key(), taking_over(), releasing():
+        client.ask(*request)
 
-    (record,) = take_records(world)
-    assert (record["result"], record["operations"]) == ("no_lease", [{"operation": "check_lease", "lease": "0x7"}])
+    lease = {"path": "/lock", "owner": "job", "result": "ok"}
+    expected: list[dict[str, object]] = [
+        {**lease, "operation": "acquire_lease", "token": token, "ttl_ms": 60_000},
+        {**lease, "operation": "acquire_lease", "owner": "rival", "gave_up": True},
+        {**lease, "operation": "acquire_lease", "owner": "rival", "waits": True},
+        {**lease, "operation": "renew_lease", "token": token, "ttl_ms": 60_000},
+        {**lease, "operation": "create", "path": "/key", "lock": "/lock"},
+        {**lease, "operation": "take_over_lease", "result": "not_empty"},
+        {**lease, "operation": "release_lease"},
+    ]
+    records = [record for record in take_records(world) if "ip" in record]
+    for record, fields in zip(records, expected, strict=True):
+        assert {name: record[name] for name in fields} == fields
 
 
 def test_passwords_in_malformed_identities_are_not_recorded() -> None:

@@ -14,7 +14,6 @@ from coord_protocol.extensions import (
     ChangeMembersRequest,
     EndLeaseRequest,
     JoiningMember,
-    LeaseGrantRequest,
     NameSessionRequest,
 )
 from coord_protocol.frames import PING_XID, REQUEST_HEADER, frame
@@ -36,6 +35,7 @@ from coord_protocol.requests import (
 from tests.core.audit_records import take_lines, take_records
 from tests.core.crdt_subtrees import joined
 from tests.core.membership import operator
+from tests.core.sdk_requests import acquiring, creating_key
 from tests.core.world import TIMEOUT_MS, Client, World
 
 JUNK = "\1" * 900_000
@@ -75,7 +75,8 @@ def hostile_requests() -> list[tuple[OpCode, Record | bytes]]:
     return [
         (OpCode.SET_DATA, SetDataRequest(JUNK, b"", -1)),
         (OpCode.SET_ACL, SetACLRequest("/", LONG_ACL, 5)),
-        (OpCode.LEASE_GRANT, LeaseGrantRequest(1000, JUNK, b"")),
+        acquiring(owner=JUNK),
+        creating_key(WIDE * 5000, WIDE * 5000, WIDE * 5000),
         (OpCode.RECONFIG, ReconfigRequest(JUNK, "", "", -1)),
         (OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, JUNK, False)], [], -1, False)),
         (OpCode.MULTI, encode_multi_request([(OpCode.DELETE, DeleteRequest("", -1))] * 10_000)),

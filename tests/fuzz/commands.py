@@ -77,7 +77,11 @@ VALUES: Final[Sequence[object]] = (*NUMBERS, 2**32, 2**63, 2**64 - 1, None, True
 ITEMS: Final = "/a/item-100-0000000000", "/a/item-100-0000000001"
 CLAIM: Final = f"{ITEMS[0]}/claim-1"
 """The session of `TwoMachines` holds this claim. The other item is free."""
+LOCK: Final = "/lock"
+OWNER: Final = "job"
+"""The lock and the owner of the lease of `TwoMachines`."""
 PATHS: Final = (
+    *(LOCK, f"{LOCK}/x__lock__0000000000"),
     *(CLAIM, CLAIM, *ITEMS, f"{ITEMS[1]}/error", "/a/item-100-"),
     "/a",
     "/a",
@@ -150,11 +154,11 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
 
     def like_create() -> bytes:
         znode, mode = (path(), data(), bodies.logged_acl(acl())), pick([*range(-1, 8), commands.AUTOMATIC])
-        options = bodies.Create(*znode, mode, pick([0, lease]), delay()), bodies.EnsurePath(*znode, mode, delay())
+        options = bodies.Create(*znode, mode, delay()), bodies.EnsurePath(*znode, mode, delay())
         return make.command(pick([*options, bodies.CreateDelayed(*znode, delay())]), *issuer)
 
     def numbered() -> bytes:
-        return make.numbered(pick([many, many, claim, set_acl, grant, revoke])(), number(), number())
+        return make.numbered(pick([many, many, claim, set_acl, acquire, use_lease])(), number(), number())
 
     def claim() -> bytes:
         return make.claim(*issuer, pick(["/a", path()]), word(), delay())
@@ -168,21 +172,31 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
     def set_acl() -> bytes:
         return make.set_acl(*issuer, path(), acl(), version())
 
-    def grant() -> bytes:
-        return make.lease_grant(*issuer, number(), text(), data() or b"")
+    def acquire() -> bytes:
+        prefix = pick([LOCK, path()]) + pick(["", "/a__lock__", "/a__rlock__", "/a__lock__-", "/-permits=2__lock__"])
+        logged_acl = pick([None, bodies.logged_acl(acl())])
+        root = pick(["", "", path()])
+        body = bodies.AcquireLease(prefix, pick([OWNER, word()]), delay(), logged_acl, root, pick([False, True]))
+        return make.command(body, *issuer)
 
-    def revoke() -> bytes:
-        return make.command(bodies.LeaseRevoke(number()), *issuer)
+    def use_lease() -> bytes:
+        tenure = pick([LOCK, LOCK, path()]), pick([OWNER, OWNER, text()]), pick([0, 0, number()])
+        options = [
+            bodies.RenewLease(*tenure, delay()),
+            bodies.ReleaseLease(*tenure),
+            bodies.TakeOverLease(*tenure),
+            bodies.CreateWithLease(path(), data(), bodies.logged_acl(acl()), pick([False, True]), *tenure),
+        ]
+        return make.command(pick(options), *issuer)
 
     def operation() -> bytes:
         return pick(  # type: ignore[no-any-return]
             [
-                lambda: make.create(*issuer, path(), data(), acl(), pick(range(8)), pick([0, session, number()])),
+                lambda: make.create(*issuer, path(), data(), acl(), pick(range(8)), delay()),
                 lambda: make.delete(*issuer, path(), version()),
                 lambda: make.set_data(*issuer, path(), data(), version()),
                 lambda: make.command(bodies.Check(path(), version()), *issuer),
                 lambda: make.command(bodies.CheckChildren(path(), pick([-1, 0]), {word(): number()}), *issuer),
-                lambda: make.command(bodies.CheckLease(pick([session, number()])), *issuer),
                 lambda: make.command(bodies.RaiseSequence(path(), number()), *issuer),
                 lambda: make.command(bodies.Add(path(), word(), word(), pick([False, True])), *issuer),
                 lambda: make.command(
@@ -206,9 +220,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         lambda: make.command(bodies.Recall(number()), *issuer),
         lambda: make.add_auth(*issuer, pick(SCHEMES), text()),
         lambda: make.command(bodies.NameSession(text()), *issuer),
-        grant,
-        lambda: make.command(bodies.LeaseKeepAlive([number()] * pick([0, 1, 50_000])), *issuer),
-        revoke,
+        *[acquire, use_lease] * 2,
         lambda: make.command(bodies.EndLease(number()), *issuer),
         lambda: make.command(bodies.EraseHistory(), *issuer),
         lambda: make.create_session(number(), text()),
@@ -294,7 +306,7 @@ class TwoMachines:
         self._apply(batch_of(2, 1, 1000, 1_700_000_000_000, [identity]))
         self.forward(make.create_session(10_000, "10.0.0.1"))
         self.session = session = self.machine.applied_index
-        self.forward(make.lease_grant(session, session, 10_000, "", b""))
+        self.forward(make.acquire_lease(session, session, LOCK, OWNER, 10_000))
         self.lease = self.machine.applied_index
         for path in ("/a", "/a/b", *ITEMS, CLAIM, "/zookeeper/quota/a/zookeeper_limits"):
             mode = commands.EPHEMERAL if path == CLAIM else commands.PERSISTENT

@@ -13,8 +13,6 @@ from coord.core.state.cluster.members import Joining, MembersChange
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.log.command_bodies import (
-    MAX_LEASE_TTL_MS,
-    MAX_META_BYTES,
     MAX_NAME_LENGTH,
 )
 from coord.core.state.log.commands import KINDS
@@ -27,6 +25,10 @@ from coord.core.state.znodes.acl import MAX_ID_LENGTH
 from coord.core.state.znodes.znode import MAX_ZNODE_TTL_MS
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
+from coord_protocol.leases import (
+    MAX_LEASE_TTL_MS,
+    MAX_OWNER_LENGTH,
+)
 from coord_protocol.queues import MAX_TEXT_LENGTH, Settlement
 from coord_protocol.records import MAX_ACL_ENTRIES
 from tests.core.state import make
@@ -35,7 +37,9 @@ from tests.core.state.random_commands import RandomCommands, encoded
 from tests.core.state.world import ANYONE, MachineWorld, adding, creating, ensuring, settling
 from tests.fuzz.commands import (
     CLAIM,
+    LOCK,
     MEMBER,
+    OWNER,
     TwoMachines,
     apply_hostile_commands,
     as_sent,
@@ -154,7 +158,6 @@ def test_leader_replaces_a_command_that_the_member_may_not_send(command: bytes) 
         pytest.param(numbered(make.command(bodies.Recall(0), 1, 1)), id="numbered recall"),
         pytest.param(numbered(make.close_session(1, 1)), id="numbered end of a session"),
         pytest.param(numbered(make.command(MembersChange(), 1, 1)), id="numbered change of members"),
-        pytest.param(numbered(make.command(bodies.LeaseKeepAlive([]), 1, 1)), id="numbered keep-alive"),
         pytest.param(numbered(in_session(settling("/a"))), id="settlement outside a multi"),
         pytest.param(in_session(adding("/a")), id="addition outside a multi"),
         pytest.param(in_session(ensuring("/a")), id="ensurePath outside a multi"),
@@ -203,7 +206,7 @@ def example_of(kind: type[bodies.Body]) -> bytes:
     machines = TwoMachines()
     session, lease, acl = machines.session, machines.lease, ((31, "digest", "bob:hash"),)
     in_session = [
-        bodies.Create("/new", b"data", acl, commands.EPHEMERAL, lease),
+        bodies.Create("/new", b"data", acl, commands.EPHEMERAL),
         bodies.Delete("/a/b", -1),
         bodies.SetData("/a", b"data", -1),
         bodies.SetAcl("/a", acl, -1),
@@ -214,7 +217,6 @@ def example_of(kind: type[bodies.Body]) -> bytes:
         bodies.EraseHistory(),
         bodies.Check("/a", -1),
         bodies.CheckChildren("/a", -1, {"missing": 0}),
-        bodies.CheckLease(lease),
         bodies.RaiseSequence("/a", 7),
         bodies.EnsurePath("/new/new", b"data", acl, commands.TTL_MODES[0], 1000),
         bodies.CreateDelayed("/item-100-", b"data", None, 1000),
@@ -224,9 +226,11 @@ def example_of(kind: type[bodies.Body]) -> bytes:
         bodies.NameSession("name"),
         bodies.Recall(1),
         bodies.CloseSession(),
-        bodies.LeaseGrant(1000, "name", b"meta"),
-        bodies.LeaseKeepAlive([lease]),
-        bodies.LeaseRevoke(lease),
+        bodies.AcquireLease("/a/lock/x__lock__", OWNER, 1000, None, "/a", gives_up=False),
+        bodies.RenewLease(LOCK, OWNER, 0, 20_000),
+        bodies.ReleaseLease(LOCK, OWNER, 0),
+        bodies.TakeOverLease(LOCK, OWNER, 0),
+        bodies.CreateWithLease("/new", b"data", acl, False, LOCK, OWNER, 0),
         bodies.EndLease(lease),
         MembersChange((Joining(MemberId(2), "b:1"),), (MEMBER,)),
     ]
@@ -264,6 +268,7 @@ def test_each_mutation_of_a_body_is_refused_or_applied_equally(kind: type[bodies
 
 # Pairs of a valid value and a similar invalid value.
 INT64 = [(2**63 - 1, 2**63), (-(2**63), 2**64 - 1)]
+OWNERS = [("a", ""), ("a" * MAX_OWNER_LENGTH, "a" * (MAX_OWNER_LENGTH + 1))]
 TTL = [(0, -1), (MAX_LEASE_TTL_MS, MAX_LEASE_TTL_MS + 1)]
 NAME = [("é" * MAX_NAME_LENGTH, "a" * (MAX_NAME_LENGTH + 1))]
 IDENTITY = [("é" * MAX_ID_LENGTH, "a" * (MAX_ID_LENGTH + 1))]
@@ -280,18 +285,14 @@ ACLS = [
     *[([(31, "sasl", valid)], [(31, "sasl", invalid)]) for valid, invalid in IDENTITY],
 ]
 BOUNDS: dict[type[bodies.Body], dict[str, Sequence[tuple[object, object]]]] = {
-    bodies.Create: {"acl": ACLS, "mode": INT32, "lease": INT64, "ttl_ms": INT64},
+    bodies.Create: {"acl": ACLS, "mode": INT32, "ttl_ms": INT64},
     bodies.SetAcl: {"acl": ACLS, "version": INT32},
     bodies.RaiseSequence: {"creates": INT64},
-    bodies.LeaseKeepAlive: {"leases": [([0] * 2000, [0] * 100_000)]},
     bodies.AddAuth: {"scheme": IDENTITY, "name": IDENTITY},
     bodies.NameSession: {"name": NAME},
-    bodies.LeaseGrant: {
-        "ttl_ms": TTL,
-        "name": NAME,
-        "meta": [(bytes(MAX_META_BYTES), bytes(MAX_META_BYTES + 1))],
-    },
-    bodies.LeaseRevoke: {"lease": INT64},
+    bodies.AcquireLease: {"owner": OWNERS, "ttl_ms": TTL, "acl": ACLS},
+    bodies.RenewLease: {"owner": OWNERS, "token": INT64, "ttl_ms": TTL},
+    bodies.CreateWithLease: {"owner": OWNERS, "token": INT64},
     bodies.EndLease: {"lease": INT64},
     MembersChange: {"version": INT64},
     bodies.Recall: {"acknowledged": INT64},
@@ -332,4 +333,4 @@ def test_only_values_within_their_range_are_admitted(kind: type[bodies.Body], fi
 def test_server_creates_no_command_with_an_invalid_value(ttl_ms: int) -> None:
     """The client gets the reason, which the refusal by the members would not have."""
     with pytest.raises(MarshallingError):
-        make.lease_grant(1, 1, ttl_ms, "", b"")
+        make.acquire_lease(1, 1, LOCK, OWNER, ttl_ms)

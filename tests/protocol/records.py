@@ -7,19 +7,14 @@ from coord_protocol.extensions import (
     AddRequest,
     ChangeMembersRequest,
     CheckChildrenRequest,
-    CheckLeaseRequest,
     ChildrenPageRequest,
     CrdtRequest,
-    CreateWithLeaseRequest,
     EndLeaseRequest,
     EnsurePathRequest,
     EraseHistoryRequest,
     FreshnessRequest,
-    LeaseGrantRequest,
     LeaseInfoRequest,
-    LeaseKeepAliveRequest,
     LeaseListRequest,
-    LeaseRevokeRequest,
     NameSessionRequest,
     ProveRequest,
     RaiseSequenceRequest,
@@ -33,6 +28,13 @@ from coord_protocol.extensions import (
     TransferLeadershipRequest,
 )
 from coord_protocol.jute import Record
+from coord_protocol.leases import (
+    AcquireLeaseRequest,
+    CreateWithLeaseRequest,
+    ReleaseLeaseRequest,
+    RenewLeaseRequest,
+    TakeOverLeaseRequest,
+)
 from coord_protocol.locks import ContendRequest, FirstContenderRequest, LockStatusRequest
 from coord_protocol.multi import END, Result, encode_error_result, encode_result
 from coord_protocol.numbering import RecallRequest
@@ -103,9 +105,10 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.SET_WATCHES2: SetWatches2,
     OpCode.ADD_WATCH: AddWatchRequest,
     OpCode.STATUS: StatusRequest,
-    OpCode.LEASE_GRANT: LeaseGrantRequest,
-    OpCode.LEASE_KEEP_ALIVE: LeaseKeepAliveRequest,
-    OpCode.LEASE_REVOKE: LeaseRevokeRequest,
+    OpCode.ACQUIRE_LEASE: AcquireLeaseRequest,
+    OpCode.RENEW_LEASE: RenewLeaseRequest,
+    OpCode.RELEASE_LEASE: ReleaseLeaseRequest,
+    OpCode.TAKE_OVER_LEASE: TakeOverLeaseRequest,
     OpCode.LEASE_INFO: LeaseInfoRequest,
     OpCode.LEASE_LIST: LeaseListRequest,
     OpCode.CREATE_WITH_LEASE: CreateWithLeaseRequest,
@@ -136,12 +139,11 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.SETTLE: SettleRequest,
     OpCode.CREATE_DELAYED: CreateDelayedRequest,
     OpCode.CHECK_CHILDREN: CheckChildrenRequest,
-    OpCode.CHECK_LEASE: CheckLeaseRequest,
 }
 
 ONLY_IN_MULTI: Final = (
     *(OpCode.CHECK, OpCode.RAISE_SEQUENCE, OpCode.ENSURE_PATH),
-    *(OpCode.ADD, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN, OpCode.CHECK_LEASE),
+    *(OpCode.ADD, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN),
 )
 """Operations that are not requests of their own."""
 

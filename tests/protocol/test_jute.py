@@ -207,8 +207,8 @@ def test_records_compare_and_print_by_field() -> None:
 
 def test_nested_records_decode() -> None:
     infos = [
-        LeaseInfo(7, "lease", "n", 9, 3, ["/a", "/b"], None, "", 2, 0, False),
-        LeaseInfo(8, "session", "", 1, 2, [], b"m", "10.0.0.7", 5, 3, True),
+        LeaseInfo(7, "lease", "n", 9, 3, ["/a", "/b"], "/lock", "", 2, 0, False),
+        LeaseInfo(8, "session", "", 1, 2, [], "", "10.0.0.7", 5, 3, True),
     ]
 
     assert LeaseListResponse.decode(LeaseListResponse(infos, False).encode()).leases == infos

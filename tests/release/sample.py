@@ -66,9 +66,9 @@ async def _write_znodes(client: Client, root: str) -> None:
     await client.create(f"{root}/container", container=True)
     await client.create(f"{root}/container/child")
     await client.create(f"{root}/expiring", ttl=YEAR)
-    async with client.lease(YEAR, name=root) as lease:
-        await lease.create(f"{root}/leased")
-        lease.detach()
+    lease = client.lock(f"{root}/reserved").lease(root)
+    await lease.acquire(ttl=YEAR)
+    await lease.create(f"{root}/leased")
 
 
 async def _write_recipes(client: Client, root: str) -> None:
@@ -127,7 +127,7 @@ async def check_tokens(client: Client, root: str) -> None:
 
 
 async def check_leases(client: Client, root: str) -> None:
-    assert root in [lease.name for lease in await client.leases.list()]
+    await client.lock(f"{root}/reserved").lease(root).renew(ttl=60)
     assert {"leased", "expiring"} <= set(await client.get_children(root))
 
 

@@ -26,9 +26,13 @@ from coord.server.network.admission import Admission
 from coord.server.network.clients import ClientSockets
 from coord.server.network.hub import InputQueue, SocketHub
 from coord.server.network.sockets import ClientSocket
+from coord_protocol.locks import LockStatusRequest
+from coord_protocol.requests import OpCode
 from tests.core.listings import children_of, listed, parent
+from tests.core.sdk_requests import acquire_lease, acquiring, releasing
 from tests.core.state import make
 from tests.core.state.world import MachineWorld
+from tests.core.users import connected
 from tests.core.world import World
 from tests.line_count import lines_of
 from tests.server.stage import answer_word
@@ -195,3 +199,43 @@ def test_queue_of_connections_is_no_plain_dictionary(owner: type) -> None:
 def test_queue_of_connections_without_a_handshake_is_no_plain_dictionary() -> None:
     """The reason is the same. `Handshakes` takes the first item of this queue, which belongs to `Connections`."""
     assert isinstance(World().leader.frontend.connections.without_handshake, OrderedDict)
+
+
+def test_leases_that_expire_together_end_with_linear_work() -> None:
+    def work(size: int) -> int:
+        world = MachineWorld()
+        session = world.session().session
+        world.apply(*(make.acquire_lease(session, session, f"/{number}", "job", 1000) for number in range(size)))
+        world.pass_time(1100)
+
+        def expire() -> None:
+            for _ in range(size):
+                world.clock_ms += 1
+                list(world.steps())
+            assert not world.machine.leases.by_owner
+
+        return lines_of(expire)
+
+    assert work(500) < 11 * work(50)
+
+
+def test_waiters_of_one_owner_share_its_lease_with_linear_work() -> None:
+    def work(waiters: int) -> int:
+        world = World()
+        holder = connected(world)
+        acquire_lease(holder, owner="holder")
+        clients = [connected(world) for _ in range(waiters)]
+        for client in clients:
+            client.ask(*acquiring())
+            client.ask(OpCode.LOCK_STATUS, LockStatusRequest("/lock/x__lock__", watch=True, lease_owner="job"))
+
+        def share() -> None:
+            holder.ask(*releasing(owner="holder"))
+            for client in clients:
+                client.request(*acquiring())
+                world.settle()
+            assert world.leader.machine.leases.count().znodes == 1
+
+        return lines_of(share)
+
+    assert work(200) < 11 * work(20)

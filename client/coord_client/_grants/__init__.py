@@ -1,4 +1,4 @@
-"""Grants: the locks, permits, leaderships, partitions, leases and items that a client holds.
+"""Grants: the locks, permits, leaderships, partitions and items that a client holds.
 
 Two things end the work under a grant:
 

@@ -1,4 +1,4 @@
-"""The life cycle of a grant: a lock, a permit, a leadership, a partition, a job or a lease. No I/O.
+"""The life cycle of a grant: a lock, a permit, a leadership, a partition or a job. No I/O.
 
     HELD ──► STOPPING ──► RELEASED      the work has ended, and the holder frees the grant
       │         │
@@ -21,7 +21,7 @@ A grant's times are all on the clock of `anyio.current_time()`. For example, tak
 `confirmed_until` is one of three time limits. The grant is lost at the earliest of them, which is `lost_at`:
 
     limit                   value                                        set by
-    confirmed_until         the session's or lease's deadline - margin   each answered ping or keep-alive
+    confirmed_until         the session's deadline - margin   each answered ping or keep-alive
     hold_ends_at            now + `max_hold`                             the acquisition, and each `Held.renew`
     stop_cleanup_ends_at    now + `CLEANUP_AFTER_STOP`                   the cancellation in a graceful shutdown
 
@@ -72,7 +72,7 @@ _RELEASED: Final = _End(GrantPhase.RELEASED, "it was released")
 class LifeCycle:
     """Decides the phase of one grant. A time that has passed counts as a loss, even if no timer has reported it.
 
-    >>> life = LifeCycle(confirmed_until=20, unconfirmed_reason="no answer")
+    >>> life = LifeCycle(confirmed_until=20)
     >>> life.stop(grace_ends_at=3)
     >>> life.begin_stop_cleanup(now=3)
     >>> life.phase(now=7).name, life.phase(now=8).name
@@ -80,9 +80,7 @@ class LifeCycle:
     """
 
     confirmed_until: float
-    """The session's or lease's deadline minus the margin. The grant is lost then, unless a server confirms it first."""
-    unconfirmed_reason: str
-    """Reason for that loss."""
+    """The session's deadline minus the margin. The grant is lost then, unless a server confirms it first."""
     grace_ends_at: float = inf
     """End of the grace period; inf until a graceful shutdown begins."""
     stop_cleanup_ends_at: float = inf
@@ -165,7 +163,7 @@ class LifeCycle:
         if now < lost_at:
             return None
         if lost_at == self.confirmed_until:
-            return _End(GrantPhase.LOST, self.unconfirmed_reason)
+            return _End(GrantPhase.LOST, "the session could not be confirmed in time")
         if lost_at == self.stop_cleanup_ends_at:
             return _End(GrantPhase.LOST, _CLEANUP_IS_OVER)
         return _End(GrantPhase.LOST, _HELD_TOO_LONG)

@@ -11,7 +11,6 @@ from typing import Literal, TypeVar, overload
 
 from coord_client._operations.changes import ChangeStream, TransactionReader
 from coord_client._operations.deletion import delete_subtree
-from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.pages import ChildPages
 from coord_client._operations.transaction import (
     NO_SEQUENCE_NUMBER,
@@ -123,7 +122,6 @@ class BaseClient:
         sequence: bool = ...,
         acl: Sequence[ACL] | None = ...,
         make_parents: bool = ...,
-        lease: LeaseKey | None = ...,
         container: bool = ...,
         ttl: float | None = ...,
         include_stat: Literal[False] = ...,
@@ -139,7 +137,6 @@ class BaseClient:
         sequence: bool = ...,
         acl: Sequence[ACL] | None = ...,
         make_parents: bool = ...,
-        lease: LeaseKey | None = ...,
         container: bool = ...,
         ttl: float | None = ...,
         include_stat: Literal[True],
@@ -154,7 +151,6 @@ class BaseClient:
         sequence: bool = False,
         acl: Sequence[ACL] | None = None,
         make_parents: bool = False,
-        lease: LeaseKey | None = None,
         container: bool = False,
         ttl: float | None = None,
         include_stat: bool = False,
@@ -164,8 +160,8 @@ class BaseClient:
             await client.create("/app/config", b"debug=0", make_parents=True)
             path = await client.create("/app/worker-", ephemeral=True, sequence=True)
 
-        By default, the znode stays until a client deletes it. With `ephemeral`, `lease`, `container` or `ttl`, the
-        servers delete it automatically. Pass at most one of these four arguments.
+        By default, the znode stays until a client deletes it. With `ephemeral`, `container` or `ttl`, the
+        servers delete it automatically. Pass at most one of these three arguments.
 
         Arguments:
 
@@ -175,7 +171,6 @@ class BaseClient:
         - `sequence`: append a unique, increasing number of ten digits to the name.
         - `acl`: ACL of the znode. The default is the client's `default_acl`.
         - `make_parents`: first create missing parents, as persistent znodes with the same ACL.
-        - `lease`: delete the znode when the lease with this key ends.
         - `container`: delete the znode some time after its last child was deleted. A container cannot be sequential.
         - `ttl`: delete the znode after this many seconds without children and without writes.
         - `include_stat`: also return the znode's `Stat`.
@@ -186,23 +181,21 @@ class BaseClient:
 
         - `NodeExists`: the znode already exists.
         - `NoNode`: its parent does not exist.
-        - `NoLease`: the lease has already ended.
         """
-        lifetime_options = [ephemeral, lease is not None, container, ttl is not None]
+        lifetime_options = [ephemeral, container, ttl is not None]
         if sum(lifetime_options) > 1 or (container and sequence):
             raise ValueError(
-                f"{path}: pass at most one of ephemeral, lease, container and ttl; a container cannot be sequential"
+                f"{path}: pass at most one of ephemeral, container and ttl; a container cannot be sequential"
             )
 
         acl = self._choose_acl(acl)
         server_path = self.session.chroot.to_server(path, sequence)
         opcode, record = build_create_request(
-            server_path, data, acl, ephemeral=ephemeral, sequence=sequence, lease=lease, container=container, ttl=ttl
+            server_path, data, acl, ephemeral=ephemeral, sequence=sequence, container=container, ttl=ttl
         )
-        call = self.session.call if lease is None else self.session.call_extension
         while True:
             try:
-                answer = await call(Request(opcode, record.encode(), server_path))
+                answer = await self.session.call(Request(opcode, record.encode(), server_path))
                 break
             except NoNode:
                 if not make_parents:

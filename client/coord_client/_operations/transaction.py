@@ -12,7 +12,6 @@ from math import inf
 from typing import Final, NamedTuple
 
 from coord_client._checks import Check, Fence
-from coord_client._operations.lease_key import LeaseKey
 from coord_client._session.chroot import Chroot
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
@@ -27,7 +26,7 @@ from coord_protocol.errors import (
     NoNode,
     error_for,
 )
-from coord_protocol.extensions import AddResponse, CheckLeaseRequest, CreateWithLeaseRequest, quota_error
+from coord_protocol.extensions import AddResponse, quota_error
 from coord_protocol.jute import Record
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, failure_size, find_failure
 from coord_protocol.paths import parent_of
@@ -63,7 +62,6 @@ def build_create_request(
     *,
     ephemeral: bool,
     sequence: bool,
-    lease: LeaseKey | None,
     container: bool,
     ttl: float | None,
 ) -> Operation:
@@ -79,22 +77,7 @@ def build_create_request(
         return OpCode.CREATE_TTL, CreateTTLRequest(path, data, acl, mode, round(ttl * 1000))
 
     mode = create_mode(ephemeral=ephemeral, sequence=sequence)
-    if lease is None:
-        return OpCode.CREATE2, CreateRequest(path, data, acl, mode)
-    return OpCode.CREATE_WITH_LEASE, CreateWithLeaseRequest(path, data, acl, mode, lease.id, lease.secret)
-
-
-class _LeaseFence(Fence):
-    """A check that a lease has not ended. Its `path` names the lease for messages, and is not the path of a znode."""
-
-    key: LeaseKey
-
-
-def lease_fence(key: LeaseKey) -> Check:
-    """Return the fence of a lease. Its refusal raises `LockLost`."""
-    fence = _LeaseFence(f"lease {key.id:#x}")
-    fence.key = key
-    return fence
+    return OpCode.CREATE2, CreateRequest(path, data, acl, mode)
 
 
 def build_fence_checks(fence: Check | None) -> tuple[Check, ...]:
@@ -270,8 +253,6 @@ def _encode_operations(operations: Sequence[Op | Extension], default_acl: tuple[
             acl = default_acl if operation.acl is None else tuple(operation.acl)
             server_path = chroot.to_server(operation.path, operation.sequence)
             requests.append(operation._request(server_path, acl))
-        elif isinstance(operation, _LeaseFence):
-            requests.append((OpCode.CHECK_LEASE, CheckLeaseRequest(operation.key.id, operation.key.secret)))
         elif isinstance(operation, Check | Set | Delete | Extension):
             requests.append(operation._request(chroot.to_server(operation.path)))
         else:
@@ -290,7 +271,7 @@ def _is_refused_parent(operation: Op | Extension, code: int) -> bool:
 def _build_error(operations: Sequence[Op | Extension], index: int, code: int, chroot: Chroot) -> CoordError:
     """Return the error for the refused operation of a transaction."""
     operation = operations[index]
-    if isinstance(operation, Fence) and code in (Code.NO_NODE, Code.BAD_VERSION, Code.NO_LEASE):
+    if isinstance(operation, Fence) and code in (Code.NO_NODE, Code.BAD_VERSION):
         return LockLost(f"{operation.path}: this fence has refused a write, because its grant has ended; stop the work")
 
     place = f"operation {index + 1} of {len(operations)}"

@@ -229,10 +229,6 @@ class Connector:
                 return True
         return False
 
-    def may_connect_within(self, seconds: float) -> bool:
-        """Return False if the client has one address, and each connection to it took longer than `seconds`."""
-        return len(self.host_provider.addresses) > 1 or self._min_duration <= seconds
-
     def start_look_ups(self) -> list[Name]:
         """Look up the names of all servers at the same time. Return the names whose first look-up is not finished."""
         if self._options.dial is dial_tcp:

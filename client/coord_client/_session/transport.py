@@ -108,7 +108,7 @@ class Transport:
                 await self._read()
                 self._serving.cancel()
 
-    async def read_arrived(self) -> None:
+    async def _read_arrived(self) -> None:
         """Wait until the reader has handled the bytes that have already arrived. This waits for no timer.
 
         After the event loop was blocked, timers may run before the reader, although the replies are in the socket.
@@ -157,7 +157,7 @@ class Transport:
         while self.connection.phase is ConnectionPhase.OPEN:
             await anyio.sleep_until(self.connection.next_deadline())
             if self.connection.is_silent(anyio.current_time()):
-                await self.read_arrived()
+                await self._read_arrived()
             if self.connection.advance_time(anyio.current_time()):
                 self._has_output.set()
         self._serving.cancel()

@@ -43,6 +43,7 @@ from coord_client.recipes._common.contender import (
 )
 from coord_client.recipes._common.recovery import read_or_watch
 from coord_client.recipes.holding import Held, Lockable
+from coord_client.recipes.lease import Lease
 from coord_protocol.errors import NoCandidate, NoNode
 from coord_protocol.locks import Mark
 
@@ -89,6 +90,20 @@ class Election(Lockable[Leadership]):
 
     A `with` block begins, and `acquire` returns, when this client has become the leader.
     """
+
+    def lease(self, owner: str) -> Lease[Leadership]:
+        """Return a handle that holds the leadership for a fixed time, even after this process has ended.
+
+            token = await client.election("/primary").lease("db-7").acquire(ttl=60)
+
+        This call sends no request.
+
+        Arguments:
+
+        - `owner`: a unique id of the holder, such as a CI run or a machine, with 1 to 256 printable characters. All
+          processes that pass the same owner count as one holder. It is not a secret.
+        """
+        return Lease(lock=self, owner=owner)
 
     async def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""
@@ -138,10 +153,16 @@ class _Leaders(Stream[Contender | None]):
             if self._latest is not ...:  # the first value is yielded without waiting
                 await retry_forever(partial(self._wait_for_change, self._latest))
             leader = await retry_forever(partial(read_first_contender, self._client, self._path))
-            if leader != self._latest:
+            if self._is_new(leader):
                 self._latest = leader
                 return leader
         raise StopAsyncIteration
+
+    def _is_new(self, leader: Contender | None) -> bool:
+        """Return whether `leader` differs from the latest value. A lease's renewal or take-over is no difference."""
+        if isinstance(leader, Contender) and isinstance(self._latest, Contender):
+            return (leader.token, leader.name) != (self._latest.token, self._latest.name)
+        return leader is not self._latest
 
     async def _wait_for_change(self, leader: Contender | None) -> None:
         """Wait until the leader may have changed.

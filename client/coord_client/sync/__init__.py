@@ -45,7 +45,7 @@ A graceful shutdown is not a loss. The thread detects it with `held.should_stop(
 blocking call or `held.check()` raises `ScopeEnded` once. Later calls work again, so that the thread can clean up.
 
 None of these checks can stop a request that has already been sent, but a fencing token can: use `held.fence()` in
-transactions, and `held.token` for resources outside coord. Elections and leases work in the same way.
+transactions, and `held.token` for resources outside coord. Elections work in the same way.
 
 Forking: a client belongs to the process that created it. In a child process, every call raises `RuntimeError` and sends
 nothing, so the child must call `connect` again. A server that forks its workers, such as gunicorn with `preload_app`,

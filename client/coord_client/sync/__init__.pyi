@@ -38,7 +38,6 @@ from coord_client import (
     HistoryCompacted,
     InvalidRecord,
     LeaseInfo,
-    LeaseKey,
     LockLost,
     NoAuth,
     NoCandidate,
@@ -118,7 +117,6 @@ __all__ = [
     "Leadership",
     "Lease",
     "LeaseInfo",
-    "LeaseKey",
     "Leases",
     "Lock",
     "LockLost",
@@ -289,32 +287,6 @@ class Client(_BaseClient):
 
     leases: Leases
     crdt: Crdts
-
-    def lease(
-        self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"", grace_period: float = 0.0
-    ) -> AbstractContextManager[Lease]:
-        """Get a lease: a time limit for znodes, which the client renews in the background during a `with` block.
-
-            with client.lease(ttl=10, name="nightly") as lease:
-                lease.create("/nightly-owner", b"db7")  # deleted when the lease ends
-
-        The end of the block revokes the lease. If the lease is lost earlier, the block is stopped like the block of a
-        `lock`. See `coord_client.recipes.lease` for the details.
-
-        Arguments:
-
-        - `ttl`: time to live in seconds, at least 1.
-        - `name`: shown in the list of leases. The default is the client's name.
-        - `meta`: any data to show in the list of leases.
-        - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
-
-        Returns a context manager that yields the `Lease`.
-
-        Raises:
-
-        - `NoAuth`: the client may create children neither of the root, nor of a child of the root, nor of the root of a
-          subtree with a quota.
-        - `LockLost`: the lease was lost during the block."""
 
     def lock(
         self,
@@ -676,6 +648,18 @@ class Election(_Lockable[Leadership]):
 
     A `with` block begins, and `acquire` returns, when this client has become the leader."""
 
+    def lease(self, owner: str) -> Lease[Leadership]:
+        """Return a handle that holds the leadership for a fixed time, even after this process has ended.
+
+            token = client.election("/primary").lease("db-7").acquire(ttl=60)
+
+        This call sends no request.
+
+        Arguments:
+
+        - `owner`: a unique id of the holder, such as a CI run or a machine, with 1 to 256 printable characters. All
+          processes that pass the same owner count as one holder. It is not a secret."""
+
     def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""
 
@@ -693,7 +677,7 @@ class Election(_Lockable[Leadership]):
         leader that leads only briefly. It continues through connection loss and session expiry."""
 
 class Grant:
-    """Something that this client holds: a lock, a permit, a leadership, a partition, a lease or a queue item.
+    """Something that this client holds: a lock, a permit, a leadership, a partition or a queue item.
 
     Work under a grant uses this object to find out when it must stop:
 
@@ -747,7 +731,7 @@ class Grant:
     def deadline(self) -> float:
         """Time until which the grant is known to be held, on the clock of `anyio.current_time()`.
 
-        Each answered ping or keep-alive extends the deadline. The grant ends earlier if another client revokes it."""
+        Each answered ping extends the deadline. The grant ends earlier if another client revokes it."""
 
     def remaining(self) -> float:
         """Return the seconds until the deadline, or until the end of a cleanup; 0 if the grant has ended."""
@@ -910,80 +894,111 @@ class Leadership(Held):
         - `NoCandidate`: no other candidate has this name. This client stays the leader.
         - `LockLost`: the leadership has already ended."""
 
-class Lease(Grant):
-    """A time limit for znodes, which `Client.lease` provides.
+H = TypeVar("H", bound=Held)
 
-    The client renews the lease in the background. If it expires, the servers delete its znodes. The lease's
-    `token` is its id."""
+class Lease(Generic[H]):
+    """A handle for one owner's lease on a lock or an election. `Lock.lease` and `Election.lease` return it.
 
-    key: LeaseKey
-    id: int
-    name: str
-    ttl: float
+    A new handle acts on the owner's current lease. After `acquire`, `renew` or `take_over`, the handle acts only on the
+    lease with that fencing token, until its next `acquire`. A late call therefore cannot hit the owner's next lease.
 
-    def release(self) -> None:
-        """Begin a graceful shutdown of the lease's `with` block, without waiting. The block's end revokes the lease."""
+    Each request needs READ, CREATE and DELETE on the lock's znode, and READ and WRITE on the holder's znode below it."""
 
-    def detach(self) -> LeaseKey:
-        """Let the lease outlive its `with` block, so that another process can take it over.
+    def acquire(self, ttl: float) -> int:
+        """Wait for the lock, and hold it for a fixed time. If the owner already has the lease, renew it.
 
-        The lease then expires after its ttl, unless a process passes the key to `Leases.resume`.
+            token = client.lock("/deploy/staging", timeout=600).lease("pipeline-4812").acquire(ttl=1800)
 
-        Returns the lease's key."""
+        The lock's `timeout` limits the wait. A request that may have got the lease is awaited like any other write,
+        even after that timeout.
 
-    @overload
-    def create(
-        self,
-        path: str,
-        data: bytes = ...,
-        *,
-        sequence: bool = ...,
-        acl: Sequence[ACL] | None = ...,
-        make_parents: bool = ...,
-        include_stat: Literal[False] = ...,
-    ) -> str: ...
-    @overload
-    def create(
-        self,
-        path: str,
-        data: bytes = ...,
-        *,
-        sequence: bool = ...,
-        acl: Sequence[ACL] | None = ...,
-        make_parents: bool = ...,
-        include_stat: Literal[True],
-    ) -> tuple[str, Stat]: ...
-
-class Leases:
-    """Lists, takes over and revokes the cluster's existing leases and sessions. It is available as `Client.leases`.
-
-    To get a new lease, use `Client.lease`."""
-
-    def resume(self, key: LeaseKey, *, grace_period: float = 0.0) -> AbstractContextManager[Lease]:
-        """Take over a lease that was detached, or whose holder has died, and keep it alive during a `with` block.
-
-            with client.leases.resume(LeaseKey.parse(text)) as lease:
-                print(lease.name)
+        A call that fails or is cancelled may have succeeded. Repeat it, or call `release` if you abandon the job. After
+        an expiry, this call begins a new lease, so the later steps of a job must call `renew` instead.
 
         Arguments:
 
-        - `key`: the lease's `Lease.key`.
-        - `grace_period`: seconds that the block may continue in a graceful shutdown. The default is 0.
+        - `ttl`: seconds to hold the lock, from 1 s to 366 days.
 
-        Returns a context manager that yields the `Lease`.
-
-        Raises:
-
-        - `NoLease`: the lease has ended."""
-
-    def revoke(self, key: LeaseKey) -> None:
-        """End the lease with this `key` now, and delete its znodes.
-
-        An operator can revoke a lease without its key: see `coord.admin`.
+        Returns the fencing token.
 
         Raises:
 
-        - `NoLease`: the lease has already ended."""
+        - `WaitTimeout`: another holder kept the lock until the timeout.
+        - `OperationTimeout`: no server has answered, or the answers took more than half of `ttl`.
+        - `BadArguments`: the owner has a lease with another value of `shared` or `permits`."""
+
+    def renew(self, ttl: float) -> int:
+        """Hold the lock for at least `ttl` seconds from now. A renewal never shortens the lease.
+
+        Arguments:
+
+        - `ttl`: seconds, from 1 s to 366 days.
+
+        Returns the fencing token.
+
+        Raises:
+
+        - `LockLost`: the lease has ended.
+        - `OperationTimeout`: no server has answered, or the answers took more than half of `ttl`."""
+
+    def release(self) -> bool:
+        """End the lease, which deletes its keys and frees the lock.
+
+        Returns False, and changes nothing, if the lease has already ended or has never begun."""
+
+    def fence(self) -> Check:
+        """Return an operation that makes a transaction fail with `LockLost` once the lease has ended or is taken over.
+
+            client.transaction(lease.fence(), Set("/deploy/state", b"done"))
+
+        Raises:
+
+        - `RuntimeError`: neither `acquire` nor `renew` has succeeded on this handle."""
+
+    def create(
+        self,
+        path: str,
+        data: bytes = b"",
+        *,
+        sequence: bool = False,
+        acl: Sequence[ACL] | None = None,
+        make_parents: bool = False,
+    ) -> str:
+        """Create a key: an ephemeral znode that is deleted when the lease ends, before the next holder gets the lock.
+
+        Arguments:
+
+        - `path`, `data`, `sequence`, `acl`, `make_parents`: the same as for `Client.create`.
+
+        Returns the path of the new znode.
+
+        Raises:
+
+        - `LockLost`: the lease has ended.
+        - `NodeExists`: the znode already exists.
+        - `NoNode`: its parent does not exist."""
+
+    def take_over(self) -> AbstractContextManager[H]:
+        """End the lease, and hold its lock in an ordinary `with` block, without a gap. Only one caller succeeds.
+
+            with client.lock("/reports/7").lease(task_id).take_over() as held:
+                client.transaction(held.fence(), Set("/report", b"done"))
+
+        The lock is freed when the block ends, or when this client's session ends. The lock keeps the lease's `shared`
+        and `permits`, and its fencing token. The lease's fences fail from now on, but a database cannot tell the new
+        holder from the lease.
+
+        Returns a context manager that yields a `Held`, or a `Leadership` for an election.
+
+        Raises:
+
+        - `LockLost`: the lease has ended or was taken over, or the lock was lost during the block.
+        - `NotEmpty`: the lease has keys."""
+
+class Leases:
+    """Lists the cluster's leases and sessions. It is available as `Client.leases`.
+
+    To hold a lease, use `Lock.lease` or `Election.lease`."""
 
     def get(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
         """Look up one lease or session.
@@ -1002,7 +1017,7 @@ class Leases:
     def list(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
         """List the leases and sessions, with their names, znodes and remaining times.
 
-        The list is read in pages. `LeaseInfo.znodes` has the paths on the server, including the chroot, because some
+        The list is read in pages. A `LeaseInfo` has the paths on the server, including the chroot, because some
         znodes may be outside the chroot. ACLs may hide paths and names: see `LeaseInfo`.
 
         Arguments:
@@ -1023,6 +1038,18 @@ class Lock(_Lockable[Held]):
 
     The lock is not reentrant, not even for a reader, because a writer may be waiting between the reader's two requests.
     A reader cannot upgrade to a writer."""
+
+    def lease(self, owner: str) -> Lease[Held]:
+        """Return a handle that holds the lock for a fixed time, even after this process has ended.
+
+            token = client.lock("/deploy/staging").lease("pipeline-4812").acquire(ttl=1800)
+
+        This call sends no request.
+
+        Arguments:
+
+        - `owner`: a unique id of the holder, such as a CI run or a machine, with 1 to 256 printable characters. All
+          processes that pass the same owner count as one holder. It is not a secret."""
 
     def holders(self) -> list[Contender]:
         """Return the current holders, oldest first: one writer, several readers, or the holders of permits.
@@ -1502,7 +1529,6 @@ class _BaseClient:
         sequence: bool = ...,
         acl: Sequence[ACL] | None = ...,
         make_parents: bool = ...,
-        lease: LeaseKey | None = ...,
         container: bool = ...,
         ttl: float | None = ...,
         include_stat: Literal[False] = ...,
@@ -1517,7 +1543,6 @@ class _BaseClient:
         sequence: bool = ...,
         acl: Sequence[ACL] | None = ...,
         make_parents: bool = ...,
-        lease: LeaseKey | None = ...,
         container: bool = ...,
         ttl: float | None = ...,
         include_stat: Literal[True],
@@ -1870,8 +1895,6 @@ class _CrdtSet:
 
     def elements(self) -> frozenset[str]:
         """Return the elements of the set on this server. The set is empty if its znode does not exist."""
-
-H = TypeVar("H", bound=Held)
 
 class _Lockable(Generic[H]):
     """The ways to hold a lock or a leadership: a `with` block, `acquire` and `release`, or `run`.

@@ -15,7 +15,7 @@ from coord.cli.common.formatting import duration
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
-from coord.cli.common.znode_documents import data_document, format_id
+from coord.cli.common.znode_documents import format_id
 from coord_client import Client, LeaseInfo
 from coord_protocol.errors import NoLease
 
@@ -90,8 +90,6 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
         table.add_row("address", info.address)
     table.add_row("ttl", duration(info.ttl_ms / 1000))
     table.add_row("remaining", duration(info.remaining_ms / 1000))
-    if info.meta:
-        table.add_row("meta", info.meta.decode(errors="backslashreplace"))
     for position, path in enumerate(info.znodes):
         table.add_row("" if position else "znodes", path)
     table.print()
@@ -223,7 +221,6 @@ def _build_document(info: LeaseInfo) -> dict[str, Any]:
         "ttl_ms": info.ttl_ms,
         "remaining_ms": info.remaining_ms,
         "znodes": info.znodes,
-        "meta": data_document(info.meta or b""),
         "address": info.address,
         "application": info.application,
     }

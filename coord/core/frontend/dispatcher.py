@@ -4,7 +4,7 @@
 
     kind      served by                    handlers
     read      `ReadDispatcher.serve`       `ReadHandler.handlers`
-    write     `WriteDispatcher.serve`      `write_handlers`, `LeaseWrites.handlers`, `Contending`, `claim_handler`
+    write     `WriteDispatcher.serve`      `write_handlers`, `lease_handlers`, `Contending`, `claim_handler`
     control   `Dispatcher._serve_control`  `ControlRequests.handlers`, `Authentication.handlers`, `Features.handlers`
 
 A read or write in a subtree with a policy goes to `MountedRequests` instead.

@@ -31,7 +31,7 @@ from coord.core.frontend.handlers.claims import claim_handler
 from coord.core.frontend.handlers.consumers import ConsumerWakeups
 from coord.core.frontend.handlers.contending import Contending
 from coord.core.frontend.handlers.control import ControlRequests
-from coord.core.frontend.handlers.leases import LeaseWrites
+from coord.core.frontend.handlers.leases import lease_handlers
 from coord.core.frontend.handlers.reads import ReadHandler
 from coord.core.frontend.handlers.writes import MultiRules, write_handlers
 from coord.core.frontend.inputs import (
@@ -158,13 +158,12 @@ class Frontend:
         self._all_reads = [scheduler.reads for scheduler in dict.fromkeys([tree_reads, *mounted.schedulers.values()])]
         control = ControlRequests(clock, reply_context, backlog, keep_alives, router, mounted, tree_reads.reads)
         self._logins = Authentication(config, clock, reply_context, backlog, context.entropy, context.logins)
-        leases = LeaseWrites(machine)
-        rules = MultiRules(mounted.check_in_multi, leases.proven_id, config.limits.multi_operations)
+        rules = MultiRules(mounted.check_in_multi, config.limits.multi_operations)
         handlers = Handlers(
             reads=tree_reads,
             writes={
                 **write_handlers(rules),
-                **leases.handlers,
+                **lease_handlers(rules),
                 OpCode.CLAIM: claim_handler(connections, self._consumers),
                 OpCode.CONTEND: Contending(rules, tree_reads.reads, connections, replies).handler,
             },

@@ -12,7 +12,7 @@ from typing import Final
 
 from coord.core.frontend.request import BODY
 from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, WRITE
-from coord_protocol import extensions, locks, numbering, queues, requests
+from coord_protocol import extensions, leases, locks, numbering, queues, requests
 from coord_protocol.errors import MarshallingError
 from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_read_request
@@ -201,7 +201,7 @@ _ROWS: Final = (
     _write(OpCode.CREATE2, requests.CreateRequest, CREATE),
     _write(OpCode.CREATE_CONTAINER, requests.CreateRequest, CREATE),
     _write(OpCode.CREATE_TTL, requests.CreateTTLRequest, CREATE),
-    _write(OpCode.CREATE_WITH_LEASE, extensions.CreateWithLeaseRequest, CREATE),
+    _write(OpCode.CREATE_WITH_LEASE, leases.CreateWithLeaseRequest, CREATE),
     _write(OpCode.DELETE, requests.DeleteRequest, DELETE),
     _write(OpCode.SET_DATA, requests.SetDataRequest, WRITE),
     _write(OpCode.SET_ACL, requests.SetACLRequest, ADMIN),
@@ -241,9 +241,10 @@ _ROWS: Final = (
     # Leases. The lease clock does not advance without a leader, so a read would then report wrong remaining times.
     Operation(OpCode.LEASE_INFO, Kind.READ, extensions.LeaseInfoRequest, reply_size=ReplySize.LEASE),
     Operation(OpCode.LEASE_LIST, Kind.READ, extensions.LeaseListRequest),
-    Operation(OpCode.LEASE_GRANT, Kind.WRITE, extensions.LeaseGrantRequest, is_audited=True),
-    Operation(OpCode.LEASE_KEEP_ALIVE, Kind.WRITE, extensions.LeaseKeepAliveRequest),
-    Operation(OpCode.LEASE_REVOKE, Kind.WRITE, extensions.LeaseRevokeRequest, is_audited=True),
+    Operation(OpCode.ACQUIRE_LEASE, Kind.WRITE, leases.AcquireLeaseRequest, is_audited=True),
+    Operation(OpCode.RENEW_LEASE, Kind.WRITE, leases.RenewLeaseRequest, is_audited=True),
+    Operation(OpCode.RELEASE_LEASE, Kind.WRITE, leases.ReleaseLeaseRequest, is_audited=True),
+    Operation(OpCode.TAKE_OVER_LEASE, Kind.WRITE, leases.TakeOverLeaseRequest, is_audited=True),
     Operation(OpCode.END_LEASE, Kind.WRITE, extensions.EndLeaseRequest, is_audited=True, needs_operator=True),
     # The server and the cluster.
     Operation(
@@ -275,7 +276,6 @@ _ROWS: Final = (
     Operation(OpCode.SETTLE, Kind.UNSERVED),
     Operation(OpCode.CREATE_DELAYED, Kind.UNSERVED),
     Operation(OpCode.CHECK_CHILDREN, Kind.UNSERVED),
-    Operation(OpCode.CHECK_LEASE, Kind.UNSERVED),
     Operation(OpCode.ERROR, Kind.UNSERVED),
     Operation(OpCode.NOTIFICATION, Kind.UNSERVED),
     Operation(OpCode.CREATE_SESSION, Kind.UNSERVED),

@@ -32,7 +32,7 @@ MAX_PAGE_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of leases and paths in one page: about 5 ms of work for leases, less for paths."""
 
 MAX_PAGE_CHARACTERS: Final[Annotated[int, Limit(smallest=1)]] = 128 * 1024
-"""Total length of names, metadata and paths at which a page ends. With four bytes for each character and one more
+"""Total length of names and paths at which a page ends. With four bytes for each character and one more
 lease, a page is still shorter than the 1 MiB that all clients accept."""
 
 _END_OF_LIST: Final = 0
@@ -68,10 +68,10 @@ class Page:
         is_own = lease.id == self._session
         if not is_own and not viewer.sees_lease(lease):
             info.name = ""
-            info.meta = b""
+            info.lock = ""
             info.address = ""
             info.application = ""
-        self._count(len(info.name) + len(info.meta or b"") + len(info.address))
+        self._count(len(info.name) + len(info.lock) + len(info.address))
 
         if with_znodes and lease.znodes:
             info.older_znodes = end = _position(lease.znodes, before)

@@ -14,6 +14,7 @@ from coord.core.state.sessions.reply_bodies import encoded_path, multi_body
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ExtensionFailure
+from coord_protocol.leases import LeaseResponse
 from coord_protocol.numbering import RecalledOutcome, RecallResponse
 from coord_protocol.records import STAT_STRUCT, SYNC_CONNECTED, WatcherEvent
 from coord_protocol.requests import SetSASLResponse
@@ -30,7 +31,7 @@ _HIGHEST_EXTENSION_CODE = -1000
 """Highest of coord's own error codes. A reply with such a code has an `ExtensionFailure` as its body."""
 
 _TEXTS = {
-    Code.NO_LEASE: "the lease has ended, was revoked or does not exist, or the secret is wrong; grant a new lease",
+    Code.NO_LEASE: "the lease has ended or has never existed; see `coord lease list`",
 }
 
 
@@ -100,6 +101,14 @@ def created2(xid: int, zxid: int, outcome: Outcome) -> bytes:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Created)
     return ok(xid, zxid, encoded_path(outcome) + outcome.znode.stat_bytes())
+
+
+def lease(xid: int, zxid: int, outcome: Outcome) -> bytes:
+    """Encode the reply to acquireLease, renewLease and takeOverLease."""
+    if type(outcome) is Code:
+        return error(xid, zxid, outcome)
+    assert isinstance(outcome, LeaseResponse)
+    return ok(xid, zxid, outcome.encode())
 
 
 def multi(xid: int, zxid: int, outcome: Outcome) -> bytes:

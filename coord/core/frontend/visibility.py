@@ -3,8 +3,9 @@
 A client sees a path if it could find the path with getChildren, starting at the root, so it needs READ on every
 ancestor. READ on the parent is not enough: ACLs are not inherited, and a path contains the names of all its ancestors.
 
-Sessions and leases count as children of the root: their names, addresses and metadata need READ on the root. Operators
-see everything. No other client sees the paths, sessions and leases of an application that is not its own.
+Sessions count as children of the root: their names and addresses need READ on the root. A lease is as visible as the
+data of its contender, which is its owner. Operators see everything. No other client sees the paths, sessions and leases
+of an application that is not its own.
 """
 
 from collections.abc import Mapping
@@ -79,7 +80,9 @@ class Viewer:
         return self.sees(f"{path}/")  # seeing a child of the znode requires READ on the znode
 
     def sees_lease(self, lease: Lease) -> bool:
-        """Return whether the client may see the name, address and metadata of another client's session or lease."""
+        """Return whether the client may see the name, address and lock of another client's session or lease."""
+        if not lease.is_session:
+            return self.sees_data(lease.contender)
         if lease.application != self._application:
             return self.sees_as_operator()
         return self.sees(ROOT)  # the root is its own parent, so this needs READ on the root

@@ -193,9 +193,9 @@ class Machine:
         elif batch.data:
             decoded = decode_batch(batch)
             zxid = int(batch.first)
-            may_have_expired = self._advance_clocks(decoded, zxid)
-            if may_have_expired:
-                yield from self._expire(zxid)
+            elapsed_ms = self._advance_clocks(decoded, zxid)
+            if elapsed_ms and self.clock_ms > self.leases.next_deadline_ms:
+                yield from self._expire(zxid, elapsed_ms)
             self._step_bytes = 0
             for block in decoded.blocks:
                 is_own = origin == (block.member, block.incarnation)
@@ -212,17 +212,18 @@ class Machine:
             yield from self._update_lock_statistics(batch.first)
         self.applied_index = batch.first + batch.count - 1
 
-    def _advance_clocks(self, batch: Batch, zxid: int) -> bool:
-        """Set both clocks from the entry batch at `zxid`. Return whether a session or a lease may have ended."""
+    def _advance_clocks(self, batch: Batch, zxid: int) -> int:
+        """Set both clocks from the entry batch at `zxid`. Return the ms by which the lease clock has advanced."""
         self.time_ms = self.recorder.time_ms = batch.time_ms
         if batch.is_jump:
             self.jump_zxid = zxid - 1
             self.jump_ms = self.time_ms
-        if batch.clock_ms <= self.clock_ms:
-            return False
+        elapsed_ms = batch.clock_ms - self.clock_ms
+        if elapsed_ms <= 0:
+            return 0
         self.clock_ms = batch.clock_ms
         self.tree.set_clock(self.clock_ms)
-        return self.clock_ms > self.leases.bound_ms
+        return elapsed_ms
 
     def _grant_locks(self, zxid: int) -> Iterator[None]:
         """Tell the waiting clients of this member that the entry batch has made them holders of their locks."""
@@ -240,9 +241,12 @@ class Machine:
             if number % STEP == 0:
                 yield from self.watches.pause_and_deliver()
 
-    def _expire(self, zxid: int) -> Iterator[None]:
+    def _expire(self, zxid: int, elapsed_ms: int) -> Iterator[None]:
         """End the sessions and leases whose time has passed by the lease clock."""
-        for lease in (yield from self.leases.collect_expired(self.clock_ms)):
+        if self.clock_ms > self.leases.bound_ms:
+            for session in (yield from self.leases.collect_expired(self.clock_ms)):
+                yield from self.end_lease(session, EndReason.EXPIRED, zxid, None)
+        for lease in self.leases.find_expired_plain(self.clock_ms, elapsed_ms):
             yield from self.end_lease(lease, EndReason.EXPIRED, zxid, None)
         self.indexes.update_stats()
         self._note_chain_access(zxid)
@@ -253,7 +257,8 @@ class Machine:
         due_ms = self.indexes.queues.next_due_ms
         # An item is due when the clock reaches `due_ms`, whereas a deadline passes only when the clock exceeds it.
         delay_deadline_ms = NEVER_MS if due_ms == NEVER_MS else due_ms - 1
-        deadline_ms = min(self.leases.bound_ms if self.leases.table else NEVER_MS, delay_deadline_ms)
+        lease_deadline_ms = max(self.leases.next_deadline_ms, self.clock_ms)  # an overdue lease needs a later clock
+        deadline_ms = min(lease_deadline_ms, delay_deadline_ms)
         return None if deadline_ms == NEVER_MS else deadline_ms
 
     def adopt(self, state: ReplicatedState) -> None:
@@ -298,7 +303,7 @@ class Machine:
         `applied_index`. This visits every znode without a pause."""
         digest = self.begin_digest()
         for lease in self.leases.table.values():
-            row = lease.id, lease.ttl_ms, lease.deadline_ms, lease.name, lease.meta, lease.epoch, lease.identities
+            row = lease.id, lease.ttl_ms, lease.deadline_ms, lease.name, lease.contender, lease.epoch, lease.identities
             digest.add_lease((*row, tuple(lease.outcomes)), lease.znodes_in_order())
         for path, znode in self.znodes.items():
             digest.add_znode(path, znode)
@@ -360,9 +365,10 @@ class Machine:
                 # A method for these branches would make a pipelined write 2 % slower (measured).
                 if not command.session:
                     outcome = self._apply_without_session(command, zxid)
-                elif (session := sessions.get(command.session)) is None or session.epoch != command.epoch:
-                    is_live_session = session is not None and session.epoch != 0  # a plain lease has epoch 0
-                    outcome = Code.SESSION_MOVED if is_live_session else Code.SESSION_EXPIRED
+                elif (session := sessions.get(command.session)) is None or not session.epoch:  # 0 in a plain lease
+                    outcome = Code.SESSION_EXPIRED
+                elif session.epoch != command.epoch:
+                    outcome = Code.SESSION_MOVED
                 else:
                     session.deadline_ms = self.clock_ms + session.span_ms  # each command is also a keep-alive
                     if command.numbers is not None:
@@ -379,6 +385,8 @@ class Machine:
                 # Run a long command to its end, and then apply the command's side effects.
                 if type(outcome) is GeneratorType:
                     outcome = yield from outcome
+                if self.leases.orphans:
+                    yield from lease_operations.end_orphans(self, zxid, sessions.get(command.session))
                 if indexes.old_application_records:
                     yield from session_operations.revoke_changed_applications(self, zxid, sessions.get(command.session))
                 if indexes.quotas is not None:
@@ -428,15 +436,14 @@ class Machine:
         data = body.data
         acl = requested_acl(body.acl)
         mode = body.mode
-        lease_id = body.lease
         ttl_ms = body.ttl_ms
 
-        outcome = create(self.tree, self.leases, session, path, data, acl, mode, lease_id, ttl_ms, zxid, self.time_ms)
+        outcome = create(self.tree, self.leases, session, path, data, acl, mode, ttl_ms, zxid, self.time_ms)
         if not isinstance(outcome, Created):
             if outcome == Code.NO_NODE and is_system_path(path):
                 # The missing parents of a system znode are created with it, which needs the undo of a transaction.
-                transaction = self._begin_transaction(session, zxid)
-                return transaction.finish(transaction.create(path, data, acl, mode, lease_id, ttl_ms))
+                transaction = self.begin_transaction(session, zxid)
+                return transaction.finish(transaction.create(path, data, acl, mode, ttl_ms))
             return outcome
 
         path = outcome.path
@@ -480,19 +487,19 @@ class Machine:
         return outcome
 
     def _multi(self, body: bodies.Multi, session: Session, zxid: int) -> Steps:
-        return apply_multi(self._begin_transaction(session, zxid), body, self.feature_levels.decode)
+        return apply_multi(self.begin_transaction(session, zxid), body, self.feature_levels.decode)
 
     def _contend(self, body: bodies.Contend, session: Session, zxid: int) -> Steps:
-        return apply_contend(self._begin_transaction(session, zxid), body)
+        return apply_contend(self.begin_transaction(session, zxid), body)
 
     def _claim(self, body: bodies.Claim, session: Session, zxid: int) -> Outcome:
-        transaction = self._begin_transaction(session, zxid)
+        transaction = self.begin_transaction(session, zxid)
         return transaction.finish(queue_operations.claim(transaction, body))
 
     def _no_space(self, body: bodies.NoSpace, session: Session, zxid: int) -> Outcome:
         return self.tree.refuse(DISKS_FULL)
 
-    def _begin_transaction(self, session: Session, zxid: int) -> Transaction:
+    def begin_transaction(self, session: Session, zxid: int) -> Transaction:
         return Transaction(self.tree, self.leases, self.watches, self.history, self.recorder, session, zxid)
 
     def _erase_history(self, body: bodies.EraseHistory, session: Session, zxid: int) -> Outcome:
@@ -539,7 +546,7 @@ class Machine:
         unchanged."""
         if session.id in self.leases.table:  # an operator may have ended its own session
             code = int(outcome) if type(outcome) is Code else 0
-            reply = body_of(outcome, self.cluster)
+            reply = body_of(outcome)
             self.leases.outcomes.add(
                 session.outcomes, Remembered(number, zxid, code, reply, self.indexes.touches_chain)
             )
@@ -631,10 +638,12 @@ class Machine:
             bodies.AddAuth: partial(session_operations.add_auth, self),
             bodies.NameSession: partial(session_operations.name_session, self),
             bodies.CloseSession: partial(session_operations.close_session, self),
-            bodies.LeaseGrant: partial(lease_operations.lease_grant, self),
-            bodies.LeaseKeepAlive: partial(lease_operations.lease_keep_alive, self),
-            bodies.LeaseRevoke: partial(lease_operations.lease_revoke, self),
-            bodies.EndLease: partial(lease_operations.end_lease, self),
+            bodies.AcquireLease: partial(lease_operations.acquire, self),
+            bodies.RenewLease: partial(lease_operations.renew, self),
+            bodies.ReleaseLease: partial(lease_operations.release, self),
+            bodies.TakeOverLease: partial(lease_operations.take_over, self),
+            bodies.CreateWithLease: partial(lease_operations.create_key, self),
+            bodies.EndLease: partial(lease_operations.revoke, self),
             MembersChange: partial(cluster_operations.change_members, self),
         }
         without_session: dict[type, HandlerWithoutSession] = {

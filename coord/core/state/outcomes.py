@@ -5,8 +5,8 @@
     Znode           set_data, set_acl: the new znode
     Created         create, contend
     GaveUp          a contend with `gives_up` that did not get the lock
-    Lease           create_session, attach_session, lease_grant
-    list[int]       lease_keep_alive: remaining milliseconds of each requested lease, -1 if it does not exist
+    Lease           create_session, attach_session
+    LeaseResponse   acquire_lease, renew_lease, take_over_lease
     Claimed         claim; None if no item was free
     Recalled        recall
     str             add, in a multi: the number before the addition
@@ -27,6 +27,7 @@ from coord.core.state.sessions.leases import Lease
 from coord.core.state.sessions.remembered import Remembered
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
+from coord_protocol.leases import LeaseResponse
 
 READ_LEASE_REFUSED: Final = Code.STALE_STATE
 """Outcome of a refused request for a read lease (`coord.core.state.subtrees.chain`). No client receives it."""
@@ -100,7 +101,7 @@ Outcome = (
     | Created
     | GaveUp
     | Lease
-    | list[int]
+    | LeaseResponse
     | str
     | Claimed
     | Recalled

@@ -10,8 +10,8 @@ A piece is one msgpack array that starts with its kind. Znodes are stored as col
     0  HEAD    level, applied_index, clock_ms, time_ms, cluster or nil, members, origins, leases, znodes (how many),
                the state of `coord.core.state.subtrees.merging`, the chain, the limit of the state, the ids of the
                imported sessions, jump_zxid, jump_ms
-    1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, remembered outcomes, znodes in order, their
-               numbers, znodes_created] …
+    1  LEASES  [id, ttl_ms, deadline_ms, name, contender, epoch, identities, remembered outcomes, znodes in order,
+               their numbers, znodes_created] …
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
                then a column for each number of a znode
 
@@ -85,7 +85,7 @@ MAX_INDEXED_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 300
 """Number of znodes of queues that one call of `Loader.finish_some` indexes: a millisecond or two of work."""
 
 _LeaseRow = tuple[
-    int, int, int, str, bytes, int, tuple[Identity, ...], Sequence[Remembered], Sequence[str], Sequence[int], int
+    int, int, int, str, str, int, tuple[Identity, ...], Sequence[Remembered], Sequence[str], Sequence[int], int
 ]
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -146,7 +146,7 @@ _decode_start: Final = msgspec.msgpack.Decoder(_Start).decode
 _decode_level: Final = msgspec.msgpack.Decoder(int).decode
 _decode_head: Final = msgspec.msgpack.Decoder(_Head).decode
 _StoredLease = tuple[
-    Int64, _Count, _Count, str, bytes, Int64, list[Identity], list[Remembered], list[str], list[int], int
+    Int64, _Count, _Count, str, str, Int64, list[Identity], list[Remembered], list[str], list[int], int
 ]
 _decode_leases: Final = msgspec.msgpack.Decoder(tuple[int, list[_StoredLease]]).decode
 _ZNODE_FIELDS: Final = (
@@ -415,7 +415,7 @@ class Loader:
         ttl_ms: int,
         deadline_ms: int,
         name: str,
-        meta: bytes,
+        contender: str,
         epoch: int,
         identities: list[Identity],
         outcomes: list[Remembered],
@@ -423,7 +423,7 @@ class Loader:
         orders: list[int],
         znodes_created: int,
     ) -> None:
-        lease = Lease(id_, ttl_ms, name=name, meta=meta, epoch=epoch)
+        lease = Lease(id_, ttl_ms, name=name, contender=contender, epoch=epoch)
         lease.identities = tuple(identities)
         for outcome in outcomes:
             self._state.leases.outcomes.add(lease.outcomes, outcome)
@@ -537,7 +537,7 @@ def _lease_row(lease: Lease) -> _LeaseRow:
         lease.ttl_ms,
         lease.deadline_ms,
         lease.name,
-        lease.meta,
+        lease.contender,
         lease.epoch,
         lease.identities,
         tuple(lease.outcomes),
@@ -548,8 +548,8 @@ def _lease_row(lease: Lease) -> _LeaseRow:
 
 
 def _size_of_row(row: _LeaseRow) -> int:
-    _, _, _, name, meta, _, identities, outcomes, paths, _, _ = row
-    size = len(name) + len(meta) + sum(len(user) for _, user in identities) + sum(map(len, paths))
+    _, _, _, name, contender, _, identities, outcomes, paths, _, _ = row
+    size = len(name) + len(contender) + sum(len(user) for _, user in identities) + sum(map(len, paths))
     return size + sum(outcome.size for outcome in outcomes)
 
 

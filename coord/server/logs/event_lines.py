@@ -120,7 +120,8 @@ def log_end(ended: EndedLease, at_ms: int) -> None:
         return
 
     origin = f" from {lease.address}" if lease.address else ""
-    cause = f", no keep-alive for {lease.ttl_ms / 1000:g} s" if how is EndReason.EXPIRED else ""
+    renewal = "keep-alive" if lease.is_session else "renewal"
+    cause = f", no {renewal} for {lease.ttl_ms / 1000:g} s" if how is EndReason.EXPIRED else ""
     log.info(
         "%s %s: %#x %r%s at %s%s; deleted znodes: %d %s",
         lease.kind,

@@ -152,3 +152,19 @@ async def test_leader_latch_does_not_exclude_our_leader(world: ClientWorld) -> N
 
         async with client.election(PATH, layout="curator", timeout=0):
             assert len(await client.get_children(PATH)) == 2
+
+
+@in_every_way(extensions=True, ways=["trio"])
+async def test_lease_and_curators_mutex_exclude_each_other(world: ClientWorld) -> None:
+    async with world.connect() as client, curators(world, "mutex") as theirs:
+        lease = client.lock(PATH, layout="curator", timeout=0).lease("ann")
+        await theirs.acquire()
+        with pytest.raises(WaitTimeout):
+            await lease.acquire(ttl=3)
+        await theirs.release()
+
+        began = anyio.current_time()
+        await lease.acquire(ttl=3)
+        await theirs.acquire()
+
+        assert anyio.current_time() - began >= 3

@@ -1,370 +1,282 @@
-"""Tests of leases in virtual time: keep-alives, connection loss, release, and attaching to an existing lease."""
+"""Tests of acquiring, renewing and releasing leases."""
+
+from typing import Any
 
 import anyio
 import pytest
 
-from coord.admin import Admin
-from coord.core.state.sessions.leases import grace_ms
-from coord_client import Client, LeaseKey, Set
-from coord_protocol.errors import (
-    Code,
-    ExtensionError,
-    ExtensionUnavailable,
-    LockLost,
-    NodeExists,
-    NoLease,
-)
-from coord_protocol.extensions import LeaseKeepAliveRequest
+from coord_client import Leadership, Lock, Set
+from coord_protocol.errors import BadArguments, ExtensionUnavailable, LockLost, OperationTimeout, WaitTimeout
 from coord_protocol.requests import OpCode
-from tests.client.backends import on_both_backends
-from tests.client.inline_server import Action, InlineServer, Once, Reply
+from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
+from tests.client.ways import ClientWorld, in_every_way
 
 
-def keep_alives(server: InlineServer) -> list[list[int]]:
-    """Lease ids of each received keep-alive."""
-    return [
-        [one.lease_id for one in record.leases]
-        for _, record in server.seen
-        if isinstance(record, LeaseKeepAliveRequest)
-    ]
+async def acquire_into(tokens: list[int], lock: Lock, owner: str) -> None:
+    tokens.append(await lock.lease(owner).acquire(ttl=60))
 
 
-# Basics.
+@in_every_way(extensions=True)
+async def test_lease_is_acquired_renewed_and_released_in_three_sessions(world: ClientWorld) -> None:
+    async with world.connect() as first:
+        lease = first.lock("/lock").lease("ann")
+        token = await lease.acquire(ttl=60)
+        assert await lease.create("/keys/n-", sequence=True, make_parents=True) == "/keys/n-0000000000"
+
+    async with world.connect() as second:
+        lock = second.lock("/lock", timeout=0)
+        with pytest.raises(WaitTimeout, match="held by 'ann'"):
+            await lock.acquire()
+        with pytest.raises(WaitTimeout, match="held by 'ann'"):
+            await lock.lease("bob").acquire(ttl=60)
+        lease = lock.lease("ann")
+        assert await lease.renew(ttl=600) == token
+        await second.transaction(lease.fence(), Set("/keys/n-0000000000", b"1"))
+        [holder] = await lock.contenders()
+        assert (holder.name, holder.token) == ("ann", token)
+        assert holder.remaining == pytest.approx(600, abs=30)
+
+    async with world.connect() as third:
+        lock = third.lock("/lock", timeout=0)
+        assert not await lock.lease("bob").release()
+        assert await lock.lease("ann").release()
+        assert not await lock.lease("ann").release()
+        assert await third.get_children("/keys") == []
+        async with lock as held:
+            assert held.token > token
+            assert [holder.remaining for holder in await lock.holders()] == [None]
 
 
-@on_both_backends
-async def test_lease_lasts_as_long_as_its_scope() -> None:
-    server = InlineServer()
-    async with server.expiring_in_time(), client_of(server, name="worker 7") as client:
-        async with client.lease(9.0, meta=b"db7") as lease:
-            await lease.create("/owner")
-            await anyio.sleep(100.0)
-
-            await client.sync()  # the server logs a heartbeat for it, so `remaining_ms` is the same in both reads
-            (info,) = await client.leases.list("lease")
-            assert info == await client.leases.get(lease.id)
-            assert (info.name, info.ttl_ms, info.znodes, info.meta) == ("worker 7", 9000, ["/owner"], b"db7")
-            assert (lease.name, lease.ttl, lease.id) == ("worker 7", 9.0, info.lease_id)
-
-        assert await client.exists("/owner") is None, "leaving revokes it, and its znodes are gone at once"
-        with pytest.raises(NoLease):
-            await client.leases.get(lease.id)
-
-
-@on_both_backends
-async def test_lease_is_revoked_when_body_fails() -> None:
+@pytest.mark.parametrize(("timeout", "commits"), [(None, 3), (0, 4)])
+async def test_each_call_takes_one_commit_and_a_timeout_adds_one(timeout: float | None, commits: int) -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        with pytest.raises(ZeroDivisionError):
-            async with client.lease():
-                raise ZeroDivisionError
+        lease = client.lock("/a/b", timeout=timeout).lease("ann")
+        before = server.zxid
 
-        assert server.leases == {}
+        await lease.acquire(ttl=60)
+        await lease.renew(ttl=60)
+        await lease.release()
+
+        assert server.zxid == before + commits
 
 
-@on_both_backends
-async def test_remaining_time_counts_from_sending_the_keep_alive() -> None:
-    """The time of the reply does not count: the server may have renewed the lease right after the request was sent."""
+async def test_repeated_acquire_renews_and_no_renewal_shortens() -> None:
+    async with client_of(InlineServer()) as client:
+        lock = client.lock("/lock")
+        token = await lock.lease("ann").acquire(ttl=60)
+
+        assert await lock.lease("ann").acquire(ttl=600) == token
+        await lock.lease("ann").acquire(ttl=5)
+        await lock.lease("ann").renew(ttl=5)
+
+        assert [holder.remaining for holder in await lock.contenders()] == [600]
+
+
+@pytest.mark.parametrize("permits", [1, 2])
+async def test_simultaneous_try_locks_of_one_owner_get_one_lease(permits: int) -> None:
     server = InlineServer()
-    async with client_of(server, timeout=60.0) as client:
-        sent_at = anyio.current_time()
-        server.is_silent = True
+    tokens: list[int] = []
+    async with client_of(server) as first, client_of(server) as second:
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(heal_after, server, 2.0)
-            async with client.lease(10.0) as lease:
-                assert anyio.current_time() - sent_at == pytest.approx(2.0)
-                assert lease.deadline == pytest.approx(sent_at + 9.5)
-                assert lease.remaining() == pytest.approx(7.5)
+            for client in first, first, second:
+                tasks.start_soon(acquire_into, tokens, client.lock("/lock", permits=permits, timeout=0), "ann")
 
-                await anyio.sleep(3.0)  # after the first keep-alive
-
-                assert lease.deadline == pytest.approx(sent_at + 10 / 3 + 9.5)
+        [holder] = await first.lock("/lock").contenders()
+        assert tokens == 3 * [holder.token]
 
 
-async def heal_after(server: InlineServer, seconds: float) -> None:
-    await anyio.sleep(seconds)
-    server.heal()
-
-
-@on_both_backends
-async def test_invalid_ttl_is_refused_by_server() -> None:
+@pytest.mark.parametrize("is_disconnected", [False, True])
+async def test_waiters_of_one_owner_get_one_lease_even_behind_another_owner(is_disconnected: bool) -> None:
     server = InlineServer()
-    async with client_of(server) as client:
-        with pytest.raises(ExtensionError):
-            await client.lease(0.5).__aenter__()
-        with pytest.raises(ValueError, match="not inf"):
-            await client.lease(float("inf")).__aenter__()
+    tokens: list[int] = []
+    async with client_of(server) as first, client_of(server, name="b") as second, anyio.create_task_group() as tasks:
+        async with first.lock("/lock"):
+            for client, owner in (first, "ann"), (first, "bob"), (second, "ann"), (first, "ann"):
+                tasks.start_soon(acquire_into, tokens, client.lock("/lock"), owner)
+                await anyio.sleep(0.1)
+            if is_disconnected:
+                server.partitioned.add("b")
+                cut(server, second)
+        await anyio.sleep(0.5)
+        server.heal()
+        await anyio.sleep(2)
+
+        ann, bob = await first.lock("/lock").contenders()
+        assert tokens == 3 * [ann.token]
+        await first.lock("/lock").lease("ann").release()
+    assert tokens[-1] == bob.token
 
 
-@on_both_backends
-async def test_lease_requests_are_not_sent_to_zookeeper() -> None:
-    server = InlineServer(extensions=False)
-    async with client_of(server) as client:
-        with pytest.raises(ExtensionUnavailable, match="LEASE_GRANT"):
-            await client.lease().__aenter__()
-        with pytest.raises(ExtensionUnavailable, match="CREATE_WITH_LEASE"):
-            await client.create("/a", lease=LeaseKey(7, bytes(16)))
-        with pytest.raises(ExtensionUnavailable, match="END_LEASE"):
-            await Admin(client).revoke_lease(7)
-
-        assert server.count(OpCode.LEASE_GRANT) == 0
-
-
-# Znodes of a lease.
-
-
-@on_both_backends
-async def test_znodes_of_a_lease_are_deleted_with_it() -> None:
+@pytest.mark.parametrize("kind", [{"permits": 2}, {"shared": True}])
+async def test_lease_shares_a_lock_with_an_ordinary_holder_of_its_kind(kind: dict[str, Any]) -> None:
     server = InlineServer()
-    async with client_of(server) as client, client.lease() as lease:
-        assert await lease.create("/a/b/c", b"1", make_parents=True) == "/a/b/c"
-        assert await lease.create("/a/n-", sequence=True) == "/a/n-0000000001"
-        path, stat = await lease.create("/a/d", include_stat=True)
+    async with client_of(server) as client, client_of(server) as other:
+        await client.lock("/lock", **kind).lease("ann").acquire(ttl=60)
 
-        assert (path, stat.ephemeral_owner) == ("/a/d", lease.id)
-        with pytest.raises(NodeExists):
-            await lease.create("/a/d")
-        with pytest.raises(ValueError, match="at most one of"):
-            await client.create("/a/e", ephemeral=True, lease=lease.key)
+        async with other.lock("/lock", timeout=0, **kind):
+            assert [holder.remaining for holder in await client.lock("/lock").holders()] == [60, None]
+            with pytest.raises(WaitTimeout):
+                await client.lock("/lock", timeout=1, permits=2).lease("bob").acquire(ttl=60)
+        with pytest.raises(BadArguments, match="`shared` or `permits`"):
+            await client.lock("/lock").lease("ann").acquire(ttl=600)
 
-
-@on_both_backends
-async def test_grant_with_a_lost_reply_makes_one_lease_with_its_full_time() -> None:
-    server = InlineServer()
-
-    async def come_back() -> None:
-        await anyio.sleep(4)
-        server.is_reachable = True
-
-    async with client_of(server, timeout=30) as client, server.expiring_in_time():
-        server.on_request, server.is_reachable = Once(Action.CUT_AFTER, OpCode.LEASE_GRANT), False
-        client.session.start_soon(come_back)
-
-        async with client.lease(ttl=10) as lease:
-            assert list(server.leases) == [lease.id]
-            assert lease.remaining() > 8
-            assert server.count(OpCode.LEASE_GRANT) == 1
+        assert [holder.remaining for holder in await client.lock("/lock").contenders()] == [pytest.approx(60, abs=2)]
 
 
-@on_both_backends
-async def test_fence_refuses_writes_after_lease_has_ended() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        await client.create("/report")
-        async with client.lease() as lease:
-            fence = lease.fence()
-            await client.transaction(fence, Set("/report", b"1"))
-            await client.counter("/count").add(1, fence=fence)
+@pytest.mark.parametrize("ending", ["release", "delete"])
+async def test_old_handle_cannot_touch_the_owners_next_lease(ending: str) -> None:
+    async with client_of(InlineServer()) as client:
+        old = client.lock("/lock").lease("ann")
+        new = client.lock("/lock").lease("ann")
+        old_token = await old.acquire(ttl=60)
+        await old.create("/key")
+        if ending == "release":
+            await new.release()
+        else:
+            await client.delete(old.fence().path)
+        token = await new.acquire(ttl=60)
+        await new.create("/key")
 
-        with pytest.raises(LockLost, match=f"lease {lease.id:#x}"):
-            await client.transaction(fence, Set("/report", b"stale"))
+        assert token > old_token
+        assert not await old.release()
         with pytest.raises(LockLost):
-            await client.counter("/count").add(1, fence=fence)
+            await client.transaction(old.fence(), Set("/key", b"old"))
+        with pytest.raises(LockLost, match="/lock: the lease of 'ann' has ended"):
+            await old.renew(ttl=60)
+        with pytest.raises(LockLost):
+            await old.create("/other")
+        with pytest.raises(LockLost):
+            await old.take_over().__aenter__()
+        assert await old.acquire(ttl=60) == token
+        assert await old.release()
 
-        assert server.znodes["/count"].data == b"1"
-        assert server.znodes["/report"].data == b"1"
 
-
-# Connection and session loss.
-
-
-@on_both_backends
-async def test_lease_body_continues_through_reconnects() -> None:
+async def test_misuse_is_refused_without_a_request() -> None:
     server = InlineServer()
-    async with server.expiring_in_time(), client_of(server) as client, client.lease(9.0) as lease:
-        await lease.create("/owner")
-        for _ in range(10):
-            await anyio.sleep(3.0)
-            server.is_reachable = False
-            server.cut_all()
-            await anyio.sleep(3.0)
-            server.is_reachable = True
+    async with client_of(server) as client, client.lock("/held"):
+        lease = client.lock("/lock").lease("ann")
+        server.seen.clear()
 
-        assert await client.exists("/owner")
+        for owner in "", " ", "run\n", "\udcff", "x" * 257:
+            with pytest.raises(ValueError, match="owner"):
+                client.lock("/lock").lease(owner)
+        for ttl in 0, -1, 0.5, 1e9, float("inf"), float("nan"):
+            for call in lease.acquire, lease.renew:
+                with pytest.raises(ValueError, match="ttl"):
+                    await call(ttl)
+        with pytest.raises(RuntimeError, match="acquire"):
+            lease.fence()
+        with pytest.raises(RuntimeError, match="not reentrant"):
+            await client.lock("/held").lease("ann").acquire(ttl=60)
 
-
-@on_both_backends
-async def test_lease_survives_session_expiry() -> None:
-    server = InlineServer()
-    async with server.expiring_in_time(), client_of(server) as client, client.lease(9.0) as lease:
-        await lease.create("/owner")
-        session_id = client.session_id
-        server.expire(session_id)
-        await anyio.sleep(60.0)
-
-        assert client.session_id not in (0, session_id)
-        assert await client.exists("/owner")
+        assert server.seen == []
 
 
-@on_both_backends
-async def test_client_leaves_silent_server_before_lease_expires() -> None:
-    """The session lasts longer, so it would wait for this server for 40 seconds."""
-    server = InlineServer()
-    async with server.expiring_in_time(), client_of(server, timeout=60.0) as client, client.lease(9.0):
-        for number in range(5):
-            await anyio.sleep(3.5)
-            server.links[-1].label = f"silent {number}"
-            server.partitioned.add(server.links[-1].label)
-            await anyio.sleep(10.0)
-
-        assert [address.host for address in server.dialled] == ["a", "b", "a", "b", "a", "b"]
+async def test_lease_requests_are_not_sent_to_zookeeper() -> None:
+    async with client_of(InlineServer(extensions=False)) as client:
+        with pytest.raises(ExtensionUnavailable):
+            await client.lock("/lock").lease("ann").acquire(ttl=60)
 
 
-@pytest.mark.parametrize("action", [Action.CUT_BEFORE, Action.CUT_AFTER])
-@pytest.mark.parametrize("opcode", [OpCode.LEASE_GRANT, OpCode.LEASE_KEEP_ALIVE, OpCode.LEASE_REVOKE])
-def test_lease_requests_are_repeated_after_lost_replies(action: Action, opcode: OpCode) -> None:
-    @on_both_backends
-    async def story() -> None:
-        server = InlineServer()
-        server.on_request = Once(action, opcode)
-        async with server.expiring_in_time(), client_of(server) as client:
-            async with client.lease(9.0) as lease:
-                await lease.create("/owner")
-                await anyio.sleep(20.0)
-            await anyio.sleep(5.0)
-            with pytest.raises(NoLease):
-                await client.leases.get(lease.id)
-
-    for backend in ("trio", "asyncio"):
-        story(backend)
-
-
-@on_both_backends
-async def test_refused_keep_alive_is_repeated_soon() -> None:
-    """An overloaded server, for example, replies with an error."""
-    throttled = Reply(Code.THROTTLED_OP)
-    server = InlineServer()
-    async with server.expiring_in_time(), client_of(server) as client, client.lease(9.0) as lease:
-        server.on_request = lambda opcode, _: throttled if opcode == OpCode.LEASE_KEEP_ALIVE else Action.SERVE
-        await anyio.sleep(4.0)
-        server.on_request = lambda *_: Action.SERVE
-        await anyio.sleep(20.0)
-
-        assert lease.remaining() > 0
-        assert 2 <= len(keep_alives(server)) < 20
-
-
-@on_both_backends
-async def test_lease_left_while_disconnected_is_revoked_after_reconnect() -> None:
+@pytest.mark.parametrize("action", [Action.SERVE, Action.HOLD])
+@on_asyncio
+async def test_cancelled_waiter_leaves_the_queue(action: Action) -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        async with client.lease(60.0) as lease:
-            await lease.create("/owner")
-            server.is_reachable = False
-            cut(server, client)
-            await anyio.sleep(1.0)
-            left_at = anyio.current_time()
-        assert anyio.current_time() == left_at, "leaving must not wait for an unreachable server"
+        await client.lock("/lock").lease("ann").acquire(ttl=60)
+        server.on_request = Once(action, OpCode.ACQUIRE_LEASE)
 
-        server.is_reachable = True
-        await anyio.sleep(5.0)
+        with anyio.move_on_after(1):
+            await client.lock("/lock").lease("bob").acquire(ttl=60)
+        server.cut_all()
+        await anyio.sleep(2)
 
-        assert await client.exists("/owner") is None
-
-
-# Detached leases.
+        assert [contender.name for contender in await client.lock("/lock").contenders()] == ["ann"]
 
 
 @on_both_backends
-async def test_another_client_can_attach_to_detached_lease() -> None:
+async def test_cancelled_acquire_keeps_a_lease_that_has_begun_and_its_handle_can_release_it() -> None:
     server = InlineServer()
-    async with server.expiring_in_time():
-        async with client_of(server) as client, client.lease(9.0, name="nightly") as lease:
-            await lease.create("/owner")
-            stored = str(lease.detach())
-        await anyio.sleep(5.0)
+    async with client_of(server) as client, client_of(server) as other:
+        lease = client.lock("/lock").lease("ann")
+        await lease.acquire(ttl=60)
+        await lease.release()
 
-        async with client_of(server) as client:
-            async with client.leases.resume(LeaseKey.parse(stored)) as resumed:
-                assert (resumed.id, resumed.name, resumed.ttl) == (lease.id, "nightly", 9.0)
-                assert resumed.remaining() == pytest.approx(9.0 * 0.95)
-                await anyio.sleep(60.0)
-                assert await client.exists("/owner")
+        async with anyio.create_task_group() as tasks:
+            async with other.lock("/lock"):
+                tasks.start_soon(lease.acquire, 60)
+                await anyio.sleep(1)
+                server.on_request = Once(Action.HOLD, OpCode.ACQUIRE_LEASE)
+            await anyio.sleep(1)
+            tasks.cancel_scope.cancel()
+        server.cut_all()
+        await anyio.sleep(2)
 
-            assert await client.exists("/owner") is None
+        assert await lease.release()
 
 
-@on_both_backends
-async def test_detached_lease_expires() -> None:
+async def test_waiter_joins_again_after_losing_its_session_or_its_znode() -> None:
     server = InlineServer()
-    async with server.expiring_in_time(), client_of(server) as client:
-        async with client.lease(9.0) as lease:
-            key = lease.detach()
-        await anyio.sleep(8.9)
-        assert await client.leases.get(lease.id)
-        await anyio.sleep(0.2 + grace_ms(9000) / 1000)
+    tokens: list[int] = []
+    async with client_of(server) as client, client_of(server) as other, anyio.create_task_group() as tasks:
+        await other.lock("/lock").lease("ann").acquire(ttl=60)
+        tasks.start_soon(acquire_into, tokens, client.lock("/lock"), "bob")
+        await anyio.sleep(1)
 
-        with pytest.raises(NoLease, match="ended"):
-            await client.leases.resume(key).__aenter__()
+        server.expire(client.session_id)
+        await anyio.sleep(2)
+        _, waiter = await other.lock("/lock").contenders()
+        await other.delete(waiter.znode)
+        await anyio.sleep(1)
+        _, waiter = await other.lock("/lock").contenders()
+        await other.lock("/lock").lease("ann").release()
+
+    assert tokens == [waiter.token]
 
 
-@on_both_backends
-async def test_attach_with_wrong_secret_is_refused() -> None:
+async def test_slow_try_lock_returns_the_lease_that_it_has_got() -> None:
     server = InlineServer()
-    async with client_of(server) as client, client.lease() as lease:
-        wrong = bytes(range(16))
-        with pytest.raises(NoLease, match=f"{lease.id:#x} has ended, or") as refused:
-            await client.leases.resume(LeaseKey(lease.id, wrong)).__aenter__()
+    server.on_request = Once(Action.HOLD, OpCode.ACQUIRE_LEASE)
+    tokens: list[int] = []
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+        tasks.start_soon(acquire_into, tokens, client.lock("/lock", timeout=0), "ann")
+        await anyio.sleep(3)
+        server.links[0].release()
 
-        assert wrong.hex() not in str(refused.value)
-
-
-def test_lease_key_converts_to_text_and_hides_secret_in_repr() -> None:
-    key = LeaseKey(0x1A2B, bytes(range(16)))
-
-    assert str(key) == "1a2b-000102030405060708090a0b0c0d0e0f"
-    assert LeaseKey.parse(f"{key}\n") == key
-    assert "0102" not in repr(key)
-    for text in ("", "1a2b", "1a2b-00", f"-{key}", f"0-{key.secret.hex()}", str(key).replace("-", " ")):
-        with pytest.raises(ValueError, match="32 hex digits"):
-            LeaseKey.parse(text)
+    assert len(tokens) == len(server.leases) == 1
 
 
-# Several leases.
-
-
-@pytest.mark.ci
-@on_both_backends
-async def test_one_keep_alive_renews_all_leases_of_a_client() -> None:
-    """Leases granted at different times are synchronized. Leases with another TTL are included when they are due."""
-    server = InlineServer()
-    async with server.expiring_in_time(), client_of(server) as client, anyio.create_task_group() as tasks:
-        for number in range(20):
-            tasks.start_soon(hold, client, 9.0)
-            await anyio.sleep(0.05 * (number % 3))
-        tasks.start_soon(hold, client, 90.0)
-        await anyio.sleep(90.0)
-
-        rounds = [len(ids) for ids in keep_alives(server)]
-        assert len(rounds) == pytest.approx(90.0 / 3, abs=1)
-        assert rounds.count(20) > 20
-        assert rounds.count(21) in (2, 3, 4, 5, 6)
-        assert set(rounds) == {20, 21}
-        tasks.cancel_scope.cancel()
-
-
-async def hold(client: Client, ttl: float) -> None:
-    async with client.lease(ttl):
-        await anyio.sleep(600)
-
-
-@on_both_backends
-async def test_short_lease_is_renewed_before_long_one() -> None:
-    server = InlineServer()
-    async with server.expiring_in_time(), client_of(server) as client, client.lease(600.0):
-        await anyio.sleep(1.0)
-        async with client.lease(1.0):
-            await anyio.sleep(5.0)
-
-
-@on_both_backends
-async def test_client_without_leases_sends_no_keep_alives() -> None:
+async def test_acquire_keeps_its_timeout_in_an_outage_and_leaves_no_lease() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        async with client.lease(9.0):
-            await anyio.sleep(10.0)
-        before = len(keep_alives(server))
-        await anyio.sleep(60.0)
+        server.is_silent = True
 
-        assert len(keep_alives(server)) == before
+        with anyio.fail_after(3.5), pytest.raises(OperationTimeout):
+            await client.lock("/lock", timeout=2).lease("ann").acquire(ttl=60)
+        server.heal()
+        await client.sync()
+
+        assert not server.leases
+
+
+async def test_observers_see_a_leased_leader_once() -> None:
+    async with client_of(InlineServer()) as client:
+        election = client.election("/leader")
+        await election.lease("ann").acquire(ttl=60)
+
+        async with election.watch_leader() as leaders, anyio.create_task_group() as tasks:
+            leader = await anext(leaders)
+            assert leader is not None
+            assert (leader.name, leader.remaining) == ("ann", 60)
+
+            async def lead() -> None:
+                await anyio.sleep(1)
+                async with election.lease("ann").take_over() as leadership:
+                    assert isinstance(leadership, Leadership)
+                    await anyio.sleep(1)
+
+            tasks.start_soon(lead)
+            assert await anext(leaders) is None

@@ -32,6 +32,7 @@ from coord_client._signals import Shutdown
 from coord_protocol.address import Address
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.grants import taken_over
 from tests.client.inline_server import Action, InlineServer, Link, Once
 from tests.client.opening import client_of
 from tests.waiting import until
@@ -467,7 +468,7 @@ async def test_refusal_of_the_connection_for_the_close_is_no_error() -> None:
 async def test_invalid_grace_period_is_refused(grace_period: float) -> None:
     async with client_of(InlineServer()) as client:
         recipes: list[Callable[..., object]] = [client.lock, client.election, client.queue]
-        recipes += [partial(client.partitions, ids=[0]), lambda _, **options: client.lease(**options)]
+        recipes += [partial(client.partitions, ids=[0])]
         for recipe in recipes:
             with pytest.raises(ValueError, match="grace_period"):
                 recipe("/a", grace_period=grace_period)
@@ -560,7 +561,7 @@ async def test_each_kind_of_grant_has_the_same_methods_and_a_stale_fence_raises_
         await client.queue("/jobs").put(b"")
         for scope in (
             *(client.lock("/a"), client.lock("/b", permits=2), client.election("/c"), client.once_per("/d", 60)),
-            *(client.lease(), client.queue("/jobs").take()),
+            *(taken_over(client), client.queue("/jobs").take()),
         ):
             async with scope as taken:
                 assert taken is not None

@@ -370,18 +370,6 @@ async def test_replies_that_have_arrived_count_before_the_server_is_called_silen
         assert client.session.connections == 1
 
 
-@on_both_backends
-async def test_reply_to_a_keep_alive_counts_after_a_pause_of_the_client() -> None:
-    server = InlineServer()
-    async with client_of(server, timeout=30) as client, client.lease(ttl=3):
-        server.on_request = Once(Action.HOLD, OpCode.LEASE_KEEP_ALIVE)
-        await anyio.sleep(1.9)
-        server.links[0].release()
-        block(0.2)
-        await anyio.sleep(5)
-        assert client.session.connections == 1
-
-
 async def test_stream_continues_after_an_error() -> None:
     async with coord.simulated() as world:
         client = await world.connect()

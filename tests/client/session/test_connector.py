@@ -13,9 +13,8 @@ from coord_client import Client
 from coord_client._connecting import open_client
 from coord_client._session.connector import MAX_ATTEMPT
 from coord_protocol.address import Address
-from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
-from tests.client.inline_server import Action, InlineServer, Link, Once
+from tests.client.inline_server import InlineServer, Link
 
 
 class Route(NamedTuple):
@@ -72,9 +71,9 @@ class Balancer:
     ],
 )
 @on_asyncio
-async def test_lease_survives_reconnection(routes: list[Route]) -> None:
+async def test_lock_survives_reconnection(routes: list[Route]) -> None:
     balancer = Balancer()
-    async with balancer.client() as client, client.lease(ttl=6):
+    async with balancer.client(timeout=6) as client, client.lock("/lock"):
         await anyio.sleep(1.9)
         balancer.routes = iter(routes)
         balancer.server.cut_all()
@@ -113,19 +112,6 @@ async def test_simultaneous_answers_open_one_connection() -> None:
 
             assert len(balancer.server.handshakes) > 1
             assert client.session.connections == 1
-
-
-@on_both_backends
-async def test_client_waits_for_a_stalled_server_if_a_new_connection_would_be_too_late() -> None:
-    balancer = Balancer()
-    balancer.routes = repeat(Route(setup=2))
-    balancer.server.on_request = Once(Action.HOLD, OpCode.LEASE_KEEP_ALIVE)
-    async with balancer.client() as client, client.lease(ttl=6):
-        await anyio.sleep(4.5)
-        balancer.server.links[0].release()
-        await anyio.sleep(12)
-
-        assert client.session.connections == 1
 
 
 @on_both_backends

@@ -39,16 +39,16 @@ def balancing(servers: list[str], config: Path) -> Iterator[str]:
                 process.kill()
 
 
-def test_lease_survives_frozen_follower_that_is_chosen_twice(coord_cluster: Cluster, tmp_path: Path) -> None:
+def test_lock_survives_frozen_follower_that_is_chosen_twice(coord_cluster: Cluster, tmp_path: Path) -> None:
     leader = coord_cluster.leader()
     follower = next(member for member in coord_cluster.members if member != leader)
     servers = [coord_cluster.address(member) for member in (follower, follower, leader)]
 
     async def hold(address: str) -> None:
-        async with connect(address, session_timeout=30) as client, client.lease(ttl=9) as lease:
+        async with connect(address, session_timeout=9) as client, client.lock("/lock"):
             coord_cluster.pause(follower)
             try:
-                await anyio.sleep(lease.ttl)
+                await anyio.sleep(9)
             finally:
                 coord_cluster.resume(follower)
             assert client.session.connections > 1

@@ -11,6 +11,7 @@ from coord_client import Client, Create, LockLost, OperationTimeout, SessionExpi
 from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
+from tests.client.grants import taken_over
 from tests.client.inline_server import Action, InlineServer, Once, Reply
 from tests.client.opening import client_of, cut
 
@@ -33,7 +34,7 @@ CALLS: dict[str, Call] = {
     "set": lambda client: client.set("/a", b"1"),
     "ephemeral": lambda client: client.create("/b", ephemeral=True),
     "lock": lambda client: enter(client.lock("/lock")),
-    "lease": lambda client: enter(client.lease()),
+    "lease": lambda client: enter(taken_over(client)),
     "once_per": lambda client: enter(client.once_per("/job", 60)),
     "put": lambda client: client.queue("/queue", int).put(2),
     "take": lambda client: enter(client.queue("/queue", int).take(timeout=0)),

@@ -153,18 +153,17 @@ async def test_client_offers_its_session_only_to_a_suitable_server(near_server: 
     assert any(each.session_id for each in near.handshakes) == (near_server == "is suitable")
 
 
-async def test_client_stays_while_a_lease_has_too_little_time_for_a_move() -> None:
+async def test_client_stays_while_its_session_has_too_little_time_for_a_move() -> None:
     async with regions() as world:
         for server in {*world.servers} - {NEAR}:
             world.delay(server, 2 * FAR)
-        client = await far_client(world)
+        hurried = await far_client(world, session_timeout=1.5)
+        patient = await far_client(world)
 
-        async with client.lease(ttl=1.5):
-            await trio.sleep(10)
-            assert server_of(client) != NEAR
         await trio.sleep(RETURN_TIME)
 
-        assert server_of(client) == NEAR
+        assert server_of(hurried) != NEAR
+        assert server_of(patient) == NEAR
 
 
 @pytest.mark.parametrize("reason", ["option", "reads at the leader", "no retries"])

@@ -19,7 +19,6 @@ from coord_protocol.errors import (
     CoordError,
     LockLost,
     NodeExists,
-    NoLease,
     NoNode,
     OperationTimeout,
     SessionExpired,
@@ -29,6 +28,7 @@ from coord_protocol.numbering import MAX_PENDING_BYTES, MAX_PENDING_WRITES, NUMB
 from coord_protocol.records import READ_ACL_UNSAFE, EventType
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
+from tests.client.grants import taken_over
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.lost_answers import CUTS
 from tests.client.opening import client_of, cut
@@ -37,23 +37,27 @@ Write = Callable[[Client], Awaitable[Any]]
 
 
 async def create_with_lease(client: Client) -> object:
-    async with client.lease(ttl=10) as lease:
-        lease.detach()
-        return await lease.create("/a/n-", sequence=True)
+    lease = client.lock("/a").lease("ann")
+    await lease.acquire(ttl=10)
+    await lease.renew(ttl=10)
+    return await lease.create("/a/n-", sequence=True)
 
 
-async def revoke_twice(client: Client) -> None:
-    async with client.lease(ttl=10) as lease:
-        lease.detach()
-    await client.leases.revoke(lease.key)
-    with pytest.raises(NoLease):
-        await client.leases.revoke(lease.key)
+async def release_twice(client: Client) -> object:
+    lease = client.lock("/a").lease("ann")
+    await lease.acquire(ttl=10)
+    return [await lease.release(), await lease.release()]
+
+
+async def take_over(client: Client) -> object:
+    async with taken_over(client) as held:
+        return held.fence()
 
 
 async def end_lease(client: Client) -> None:
-    async with client.lease(ttl=10) as lease:
-        lease.detach()
-    await Admin(client).revoke_lease(lease.id)
+    await client.lock("/a").lease("ann").acquire(ttl=10)
+    [info] = await client.leases.list("lease")
+    await Admin(client).revoke_lease(info.lease_id)
 
 
 WRITES: Final[dict[str, tuple[OpCode, Write]]] = {
@@ -71,8 +75,10 @@ WRITES: Final[dict[str, tuple[OpCode, Write]]] = {
         lambda client: client.transaction(*([Create("/a/n-", bytes(2000), sequence=True)] * 20)),
     ),
     "add": (OpCode.MULTI, lambda client: client.counter("/counter").add(5)),
-    "grant": (OpCode.LEASE_GRANT, create_with_lease),
-    "revoke": (OpCode.LEASE_REVOKE, revoke_twice),
+    "acquire": (OpCode.ACQUIRE_LEASE, create_with_lease),
+    "renew": (OpCode.RENEW_LEASE, create_with_lease),
+    "release": (OpCode.RELEASE_LEASE, release_twice),
+    "take over": (OpCode.TAKE_OVER_LEASE, take_over),
     "end a lease": (OpCode.END_LEASE, end_lease),
     "erase the history": (OpCode.ERASE_HISTORY, lambda client: Admin(client).erase_history()),
 }

@@ -138,18 +138,19 @@ def test_interrupted_with_holds_nothing_and_its_thread_can_write(kind: str, clie
 
 
 @pytest.mark.filterwarnings("ignore:.*never entered")
-def test_interrupted_with_keeps_no_lease(client: sync.Client) -> None:
-    """A lease is not revoked if the exception comes while it is being granted. It ends after its ttl."""
+def test_interrupted_take_over_leaves_the_lock_free_or_with_its_lease(client: sync.Client) -> None:
+    lease = client.lock("/lock", timeout=WAIT_TIMEOUT).lease("ann")
     scopes: list[AbstractContextManager[object]] = []
 
     def prepare() -> bool:
-        scopes[:] = [client.lease(ttl=1)]
+        if any(holder.remaining is None for holder in client.lock("/lock").holders()):
+            return False
+        lease.acquire(ttl=60)
+        scopes[:] = [lease.take_over()]
         return True
 
     prepare()
     try_each_point(lambda: enter_and_leave(scopes[0]), prepare)
-
-    wait_until(lambda: not client.leases.list("lease"), timeout=WAIT_TIMEOUT)
 
 
 @pytest.mark.filterwarnings("ignore:.*never entered")

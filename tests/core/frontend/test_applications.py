@@ -15,9 +15,6 @@ from coord.core.state.znodes.applications import record_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
-    CreateWithLeaseRequest,
-    LeaseGrantRequest,
-    LeaseGrantResponse,
     LeaseInfo,
     LeaseInfoRequest,
     NameSessionRequest,
@@ -39,7 +36,8 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from tests.core.every_request import bodies_of
+from tests.core.every_request import OWNER, bodies_of
+from tests.core.sdk_requests import acquire_lease, acquiring, creating_key
 from tests.core.world import Client, World
 
 SECRET: Final = b"hidden"
@@ -71,10 +69,6 @@ def rekey(name: str) -> SetDataRequest:
     return SetDataRequest(record_of(name), subject(name, 2).encode(), -1)
 
 
-def grant(client: Client, name: str = "") -> int:
-    return client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, SECRET), LeaseGrantResponse).lease_id
-
-
 @pytest.mark.parametrize("policy", [b"", b"reads=linearizable", b"kind=crdt type=register"])
 @pytest.mark.parametrize("certificate", [subject("shop"), "CN=stranger"])
 def test_no_request_reads_or_changes_the_open_znodes_of_an_application(certificate: str, policy: bytes) -> None:
@@ -87,11 +81,13 @@ def test_no_request_reads_or_changes_the_open_znodes_of_an_application(certifica
     assert create(operator, "/zookeeper/quota/mail/hidden/zookeeper_limits", b"count=5") == Code.OK
     assert create(operator, "/zookeeper/policy/mail/open", policy) == Code.OK
     assert owner.ask(OpCode.SET_DATA, SetDataRequest("/mail/open", SECRET, -1))[0] == Code.OK
-    ids = [0, owner.connection.caller.session, grant(owner, "hidden")]
+    ids = [0, owner.connection.caller.session, acquire_lease(owner, "/mail/lock", "hidden")]
+    acquire_lease(owner, "/mail/job", OWNER)
     world.pass_time(1.0)
     znodes = world.leader.machine.znodes
     before = {path: znode for path, znode in znodes.items() if "mail" in path}
     paths = ["/", "/mail", "/mail/open", "/mail/open/new", "/zookeeper/policy/mail/open", record_of("mail")]
+    paths += ["/mail/lock", "/mail/job"]
 
     for opcode in OpCode:
         for body in bodies_of(opcode, paths, ids):
@@ -114,17 +110,33 @@ def test_sequence_number_does_not_lead_out_of_the_subtree() -> None:
 
 
 @pytest.mark.parametrize(
-    ("certificate", "code"), [(subject("shop"), Code.OK), (subject("evil"), Code.NO_LEASE), ("", Code.NO_LEASE)]
+    ("lock", "code"),
+    [
+        ("/shop/own", Code.OK),
+        ("/shop/missing", Code.NO_LEASE),
+        *((lock, Code.NO_AUTH) for lock in ("/shop/operators", "/mail/lock", "/mail/missing", "/outside")),
+    ],
 )
-def test_application_uses_only_the_leases_that_its_rekey_ends(certificate: str, code: Code) -> None:
+def test_application_uses_only_the_leases_that_its_rekey_ends(lock: str, code: Code) -> None:
+    """The refusal does not reveal whether another application has the lease."""
     world = World()
-    add_applications(world, "shop", "evil")
-    lease = connected(world, certificate).call(
-        OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b""), LeaseGrantResponse
-    )
-    request = CreateWithLeaseRequest("/shop/lock", b"", OPEN, 0, lease.lease_id, lease.secret)
+    operator = add_applications(world, "shop", "mail")
+    acquire_lease(connected(world, subject("shop")), "/shop/own")
+    acquire_lease(operator, "/shop/operators")
+    acquire_lease(connected(world, subject("mail")), "/mail/lock")
+    acquire_lease(connected(world), "/outside")
 
-    assert connected(world, subject("shop")).ask(OpCode.CREATE_WITH_LEASE, request)[0] == code
+    assert connected(world, subject("shop")).ask(*creating_key(lock, path="/shop/key"))[0] == code
+
+
+def test_lease_of_an_application_has_no_key_outside_its_subtree() -> None:
+    world = World()
+    add_applications(world, "shop", "mail")
+    shop = connected(world, subject("shop"))
+    acquire_lease(shop, "/shop/lock")
+
+    assert shop.ask(*creating_key("/shop/lock", path="/mail/key"))[0] == Code.NO_AUTH
+    assert connected(world).ask(*creating_key("/shop/lock", path="/key"))[0] == Code.NO_AUTH
 
 
 def test_table_of_operations_names_the_path_of_each_request_that_has_one() -> None:
@@ -204,8 +216,9 @@ def test_write_of_the_record_ends_the_sessions_and_leases_of_its_application(opc
     world = World(3)
     operator = add_applications(world, "shop", "mail")
     intruder, neighbour = connected(world, subject("shop"), 2), connected(world, subject("mail"), 3)
-    kept = {operator.connection.caller.session, neighbour.connection.caller.session, grant(neighbour)}
-    grant(intruder)
+    lease = acquire_lease(neighbour, "/mail/job")
+    kept = {operator.connection.caller.session, neighbour.connection.caller.session, lease}
+    acquire_lease(intruder, "/shop/job")
     create(intruder, "/shop/lock", mode=CreateMode.EPHEMERAL)
 
     assert operator.ask(opcode, write)[0] == Code.OK
@@ -227,17 +240,18 @@ def test_refused_write_of_the_record_ends_no_session() -> None:
 
 
 ADOPTION: Final = CreateRequest(record_of("shop"), subject("shop").encode(), OPEN, CreateMode.PERSISTENT)
-ACQUIRING_OPCODES: Final = [OpCode.CREATE, OpCode.CREATE_WITH_LEASE, OpCode.CONTEND, OpCode.CLAIM]
+ACQUIRING_OPCODES: Final = [OpCode.CREATE, OpCode.ACQUIRE_LEASE, OpCode.CREATE_WITH_LEASE, OpCode.CONTEND, OpCode.CLAIM]
 
 
 def prepare_to_acquire(client: Client, opcode: OpCode) -> Record:
     """Create /shop with a queue, and return a request that makes the client a holder there."""
     for path in "/shop", "/shop/items", "/shop/items/item-100-0000000000":
         assert create(client, path) == Code.OK
-    lease = client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b""), LeaseGrantResponse)
+    acquire_lease(client)
     requests = {
         OpCode.CREATE: CreateRequest("/shop/held", b"", OPEN, CreateMode.EPHEMERAL),
-        OpCode.CREATE_WITH_LEASE: CreateWithLeaseRequest("/shop/held", b"", OPEN, 0, lease.lease_id, lease.secret),
+        OpCode.CREATE_WITH_LEASE: creating_key(path="/shop/held")[1],
+        OpCode.ACQUIRE_LEASE: acquiring("/shop/lock")[1],
         OpCode.CONTEND: ContendRequest("/shop/lock/a__lock__", b"", OPEN, "", gives_up=False),
         OpCode.CLAIM: ClaimRequest("/shop/items", "consumer", retry_delay_ms=0, waits=False),
     }
@@ -251,7 +265,7 @@ def test_subtree_is_adopted_only_without_holders(opcode: OpCode) -> None:
     holder = connected(world)
     assert holder.ask(opcode, prepare_to_acquire(holder, opcode))[0] == Code.OK
     znodes = world.leader.machine.znodes
-    (held,) = [path for path, znode in znodes.items() if znode.owner]
+    (held,) = [path for path, znode in znodes.items() if znode.owner and path.startswith("/shop")]
     assert create(holder, "/shopping", mode=CreateMode.EPHEMERAL) == Code.OK
 
     assert operator.ask(OpCode.CREATE, ADOPTION)[0] == Code.NOT_EMPTY
@@ -275,7 +289,7 @@ def test_request_behind_the_adoption_in_the_log_acquires_nothing(opcode: OpCode)
     world.settle()
 
     assert record_of("shop") in world.leader.machine.znodes
-    assert world.leader.machine.leases.count().znodes == 0
+    assert world.leader.machine.leases.count().znodes == 1, "only the contender of the lease outside /shop"
 
 
 def test_handshake_behind_the_rekey_in_the_log_gets_no_session() -> None:
@@ -320,7 +334,7 @@ def test_acl_of_the_creator_admits_the_next_certificate() -> None:
 def test_application_and_operator_see_the_lease_with_its_application() -> None:
     world = World()
     operator = add_applications(world, "shop")
-    request = LeaseInfoRequest(grant(connected(world, subject("shop")), "job"), 0, False)
+    request = LeaseInfoRequest(acquire_lease(connected(world, subject("shop")), "/shop/lock"), 0, False)
 
     for viewer in operator, connected(world, subject("shop")):
         info = viewer.call(OpCode.LEASE_INFO, request, LeaseInfo)
@@ -349,7 +363,7 @@ def use_certificate(world: World, member: int, name: str, number: int) -> None:
     client, data = world.client(member, subject=certificate), certificate.encode()
     client.greet(version=EXTENSIONS_VERSION)
     client.request(OpCode.CREATE, CreateRequest(f"/{name}/held-", data, OPEN, CreateMode.EPHEMERAL_SEQUENTIAL))
-    client.request(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, certificate, b""))
+    client.request(*acquiring(f"/{name}/lock-{number}", certificate))
     client.request(OpCode.SET_DATA, SetDataRequest(f"/{name}", data, -1))
 
 

@@ -24,6 +24,7 @@ from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, EventType, WatcherEvent
 from coord_protocol.requests import CreateMode, DeleteRequest, OpCode, SetACLRequest
 from tests.core.features.chain import world as chain
+from tests.core.sdk_requests import acquire_lease, acquiring, releasing
 from tests.core.users import connected, create
 from tests.core.world import Client, World
 
@@ -333,3 +334,27 @@ def test_try_lock_names_only_a_holder_that_the_client_may_read() -> None:
     client.ask(OpCode.SET_ACL, SetACLRequest(holder, (ACL(31, "ip", "192.0.2.1"),), -1))
 
     assert try_lock(client, "b__lock__").holder_name == ""
+
+
+def wait_for_lease(client: Client, owner: str) -> bool:
+    """Set the watch of a contender that waits for a lease. Return whether the wait is already over."""
+    request = LockStatusRequest(f"{LOCK}/x__lock__", watch=True, lease_owner=owner)
+    return client.call(OpCode.LOCK_STATUS, request, LockStatusResponse).is_holder
+
+
+def test_new_lease_ends_the_waits_of_its_owner_only() -> None:
+    holder, first, rival, twin, slow_twin = start(5)
+    acquire_lease(holder, LOCK, "holder")
+    for client, owner in (first, "job"), (rival, "rival"), (twin, "job"):
+        client.ask(*acquiring(LOCK, owner))
+        assert not wait_for_lease(client, owner)
+    slow_twin.ask(*acquiring(LOCK, "job"))
+    holder.ask(*releasing(LOCK, "holder"))
+    assert grants(first)
+    assert not grants(twin)
+
+    first.request(*acquiring(LOCK, "job"))
+
+    assert grants(twin) == [f"{LOCK}/x__lock__"]
+    assert not grants(rival)
+    assert wait_for_lease(slow_twin, "job")

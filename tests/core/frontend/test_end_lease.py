@@ -4,16 +4,11 @@ import pytest
 
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
-    CreateWithLeaseRequest,
     EndLeaseRequest,
-    LeaseAndSecret,
-    LeaseGrantRequest,
-    LeaseGrantResponse,
-    LeaseKeepAliveRequest,
-    LeaseKeepAliveResponse,
 )
 from coord_protocol.records import OPEN_ACL_UNSAFE, EventType, WatcherEvent
 from coord_protocol.requests import AuthPacket, Create2Response, CreateRequest, ExistsRequest, OpCode
+from tests.core.sdk_requests import acquire_lease, creating_key, renewing
 from tests.core.world import Client, World
 from tests.passwords import SUPER_DIGEST
 
@@ -29,26 +24,19 @@ def connected(world: World, member: int = 1, *, is_operator: bool = False) -> tu
     return client, client.connect().session_id
 
 
-def lease_with_key(client: Client) -> LeaseGrantResponse:
-    lease = client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "backup", b""), LeaseGrantResponse)
-    create = CreateWithLeaseRequest("/k", b"", OPEN_ACL_UNSAFE, 0, lease.lease_id, lease.secret)
-    client.call(OpCode.CREATE_WITH_LEASE, create, Create2Response)
-    return lease
-
-
 @SIZES
 def test_operator_revokes_a_lease(size: int) -> None:
     world = World(size)
     holder, _ = connected(world, size)
-    lease = lease_with_key(holder)
+    lease = acquire_lease(holder)
+    holder.call(*creating_key(path="/k"), Create2Response)
     operator, _ = connected(world, is_operator=True)
 
-    assert operator.ask(OpCode.END_LEASE, EndLeaseRequest(lease.lease_id)) == (0, b"")
+    assert operator.ask(OpCode.END_LEASE, EndLeaseRequest(lease)) == (0, b"")
 
     assert operator.ask(OpCode.EXISTS, ExistsRequest("/k", False))[0] == Code.NO_NODE
-    keep = LeaseKeepAliveRequest([LeaseAndSecret(lease.lease_id, lease.secret)])
-    assert holder.call(OpCode.LEASE_KEEP_ALIVE, keep, LeaseKeepAliveResponse).remaining_ms == [-1]
-    assert operator.ask(OpCode.END_LEASE, EndLeaseRequest(lease.lease_id))[0] == Code.NO_LEASE
+    assert holder.ask(*renewing())[0] == Code.NO_LEASE
+    assert operator.ask(OpCode.END_LEASE, EndLeaseRequest(lease))[0] == Code.NO_LEASE
 
 
 @SIZES

@@ -13,7 +13,6 @@ from coord.core.raft import Raft
 from coord.core.raft.types import Index, MemberId
 from coord.core.replica.replica import Replica
 from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.sessions.leases import LEASE_BYTES, MAX_IDENTITIES
 from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.watches import WATCH_BYTES
@@ -21,9 +20,6 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
     ExtensionFailure,
-    LeaseGrantRequest,
-    LeaseGrantResponse,
-    LeaseRevokeRequest,
     NameSessionRequest,
 )
 from coord_protocol.frames import LENGTH, MAX_FRAME_BYTES, PING_XID
@@ -44,6 +40,7 @@ from coord_protocol.requests import (
     SetDataRequest,
     SyncRequest,
 )
+from tests.core.sdk_requests import acquire_lease, acquiring, releasing
 from tests.core.state import make
 from tests.core.world import Client, World
 
@@ -233,7 +230,7 @@ def test_command_that_members_cannot_decode_is_answered_with_an_error(monkeypatc
     """The command may belong to a feature level that is not active. A refused keep-alive extends no session."""
     client = connected(World(), version=EXTENSIONS_VERSION)
     monkeypatch.setattr(commands, "encode", lambda *arguments: make.with_body(make.command(*arguments[:3]), b""))
-    assert granted(client) == Code.UNIMPLEMENTED
+    assert client.ask(*acquiring())[0] == Code.UNIMPLEMENTED
 
     client.request(OpCode.PING, b"", PING_XID)
     client.world.pass_time(0.3)
@@ -347,41 +344,27 @@ def test_request_with_a_too_long_answer_is_refused(opcode: OpCode) -> None:
 LIMITS = "coord.core.state.sessions.leases"
 
 
-def granted(client: Client, name: str = "", meta: bytes = b"") -> int:
-    return client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, meta))[0]
-
-
 def test_memory_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Sessions have a separate limit. A lease that ends frees its memory."""
     client = connected(World(), version=EXTENSIONS_VERSION)
     monkeypatch.setattr(f"{LIMITS}.MAX_LEASES_BYTES", 2 * LEASE_BYTES + 1000)
 
-    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b""))
-    assert code == Code.OK
-    first = LeaseGrantResponse.decode(body)
-    assert granted(client, meta=bytes(100)) == Code.OK
-    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "a" * 200, b""))
+    acquire_lease(client, "/a")
+    acquire_lease(client, "/b")
+    code, body = client.ask(*acquiring("/c", "a" * 100))
     assert code == Code.QUOTA_EXCEEDED
     assert "MAX_LEASES_BYTES" in ExtensionFailure.decode(body).text
-    assert client.ask(OpCode.LEASE_REVOKE, LeaseRevokeRequest(first.lease_id, first.secret))[0] == Code.OK
-    assert granted(client, "a" * 200) == Code.OK
+    assert client.ask(*releasing("/a"))[0] == Code.OK
+    assert client.ask(*acquiring("/c", "a" * 100))[0] == Code.OK
 
 
-def test_ttl_of_a_lease_is_limited() -> None:
-    client = connected(World(), version=EXTENSIONS_VERSION)
-
-    assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_LEASE_TTL_MS, "", b""))[0] == Code.OK
-    _, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_LEASE_TTL_MS + 1, "", b""))
-    assert f"to {MAX_LEASE_TTL_MS} milliseconds" in ExtensionFailure.decode(body).text
-
-
-def test_large_metadata_leaves_memory_for_other_leases(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_paths_leave_memory_for_other_leases(monkeypatch: pytest.MonkeyPatch) -> None:
     client = connected(World())
     monkeypatch.setattr(f"{LIMITS}.MAX_LEASES_BYTES", 100_000)
-    codes = [granted(client, meta=bytes(10_000)) for _ in range(10)]
+    codes = [client.ask(*acquiring(f"/{number:02500}"))[0] for number in range(10)]
     assert codes == [Code.OK] * 4 + [Code.QUOTA_EXCEEDED] * 6
 
-    assert {granted(client) for _ in range(50)} == {Code.OK}
+    assert {client.ask(*acquiring(f"/{number}"))[0] for number in range(50)} == {Code.OK}
 
 
 @pytest.mark.parametrize("is_operator", [False, True])

@@ -12,7 +12,6 @@ from coord.core.replica.reporting.events import SnapshotInstalled
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol import extensions
 from coord_protocol.errors import Code
-from coord_protocol.extensions import LeaseGrantRequest, LeaseGrantResponse
 from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, RecallRequest, RecallResponse
 from coord_protocol.queues import ClaimResponse, CreateDelayedRequest
 from coord_protocol.requests import (
@@ -28,7 +27,21 @@ from coord_protocol.requests import (
 )
 from tests.core.crdt_subtrees import agreed, crdt_world
 from tests.core.features.chain import world as chain
-from tests.core.sdk_requests import Request, SdkSession, claiming, ensuring, multi, numbered, putting
+from tests.core.sdk_requests import (
+    Request,
+    SdkSession,
+    acquire_lease,
+    acquiring,
+    claiming,
+    creating_key,
+    ensuring,
+    multi,
+    numbered,
+    putting,
+    releasing,
+    renewing,
+    taking_over,
+)
 from tests.core.users import connected
 from tests.core.world import World
 
@@ -38,15 +51,12 @@ DELETE: Final = OpCode.DELETE, DeleteRequest("/a", -1)
 ADD: Final = OpCode.ADD, extensions.AddRequest("/a", "1", "0", False)
 DELAYED: Final = OpCode.CREATE_DELAYED, CreateDelayedRequest("/q/item-100-", b"", OPEN, 1000)
 
-WRITES: Final[dict[str, Callable[[LeaseGrantResponse], Request]]] = {
+WRITES: Final[dict[str, Callable[[int], Request]]] = {
     "create": lambda lease: CREATE,
     "create2": lambda lease: (OpCode.CREATE2, CREATE[1]),
     "container": lambda lease: (OpCode.CREATE_CONTAINER, CreateRequest("/n", b"", OPEN, CreateMode.CONTAINER)),
     "ttl": lambda lease: (OpCode.CREATE_TTL, CreateTTLRequest("/n", b"", OPEN, CreateMode.PERSISTENT_WITH_TTL, 9000)),
-    "with a lease": lambda lease: (
-        OpCode.CREATE_WITH_LEASE,
-        extensions.CreateWithLeaseRequest("/n", b"", OPEN, 0, lease.lease_id, lease.secret),
-    ),
+    "with a lease": lambda lease: creating_key(),
     "delete": lambda lease: DELETE,
     "setData": lambda lease: SET,
     "refused setData": lambda lease: (OpCode.SET_DATA, SetDataRequest("/a", b"", 7)),
@@ -55,9 +65,11 @@ WRITES: Final[dict[str, Callable[[LeaseGrantResponse], Request]]] = {
     "refused multi": lambda lease: multi(DELETE, SET, CREATE),
     "long multi": lambda lease: multi(CREATE, (OpCode.SET_DATA, SetDataRequest("/a", bytes(100_000), -1))),
     "claim": lambda lease: claiming("/q"),
-    "grant": lambda lease: (OpCode.LEASE_GRANT, LeaseGrantRequest(9000, "", b"")),
-    "revoke": lambda lease: (OpCode.LEASE_REVOKE, extensions.LeaseRevokeRequest(lease.lease_id, lease.secret)),
-    "endLease": lambda lease: (OpCode.END_LEASE, extensions.EndLeaseRequest(lease.lease_id)),
+    "acquireLease": lambda lease: acquiring("/other"),
+    "renewLease": lambda lease: renewing(),
+    "releaseLease": lambda lease: releasing(),
+    "takeOverLease": lambda lease: taking_over(),
+    "endLease": lambda lease: (OpCode.END_LEASE, extensions.EndLeaseRequest(lease)),
     "eraseHistory": lambda lease: (OpCode.ERASE_HISTORY, extensions.EraseHistoryRequest()),
 }
 
@@ -67,7 +79,7 @@ def followers(world: World) -> list[MemberId]:
 
 
 def test_each_kind_of_numbered_write_is_tried() -> None:
-    assert {write(LeaseGrantResponse(1, 1, b""))[0] for write in WRITES.values()} == NUMBERED_WRITES
+    assert {write(1)[0] for write in WRITES.values()} == NUMBERED_WRITES
 
 
 @pytest.mark.parametrize("name", WRITES)
@@ -76,7 +88,7 @@ def test_another_member_recalls_the_reply(name: str) -> None:
     first, second = followers(world)
     session = SdkSession(world, first, is_operator=True)
     session.client.ask(*multi(ensuring("/a"), ensuring("/q"), putting("/q")))
-    lease = session.client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(9000, "", b""), LeaseGrantResponse)
+    lease = acquire_lease(session.client)
     session.client.request(*numbered(WRITES[name](lease), 7))
     world.settle()
     _, zxid, code, body = session.client.take()

@@ -18,7 +18,6 @@ SERVED = [row for row in OPERATIONS.values() if row.kind is not Kind.UNSERVED]
 
 NOT_AUDITED = {
     OpCode.PING: "it only keeps the client's own session alive",
-    OpCode.LEASE_KEEP_ALIVE: "it only keeps a lease alive, and clients send it all the time",
     OpCode.AUTH: "it contains a password, and each record names the identities of its client",
     OpCode.SASL: "it contains a proof of a password, and each record names the identities of its client",
     OpCode.NAME_SESSION: "it changes only the client's own session, and each record has the session's name",

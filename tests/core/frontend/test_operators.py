@@ -12,9 +12,10 @@ from tests.core.world import World
 
 FOR_ALL: Final = {
     OpCode.STATUS,
-    OpCode.LEASE_GRANT,
-    OpCode.LEASE_KEEP_ALIVE,
-    OpCode.LEASE_REVOKE,
+    OpCode.ACQUIRE_LEASE,
+    OpCode.RENEW_LEASE,
+    OpCode.RELEASE_LEASE,
+    OpCode.TAKE_OVER_LEASE,
     OpCode.LEASE_INFO,
     OpCode.LEASE_LIST,
     OpCode.CREATE_WITH_LEASE,
@@ -33,7 +34,6 @@ FOR_ALL: Final = {
     OpCode.SETTLE,
     OpCode.CREATE_DELAYED,
     OpCode.CHECK_CHILDREN,
-    OpCode.CHECK_LEASE,
     OpCode.READ_CHILDREN,
     OpCode.READ_QUOTAS,
     OpCode.CONTEND,

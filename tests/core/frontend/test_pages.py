@@ -7,22 +7,24 @@ import pytest
 
 from coord.core.frontend import pages, visibility
 from coord.core.replica.reporting.status import MAX_SUBTREES
-from coord.core.state.log.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH
-from coord_protocol.errors import Code
+from coord.core.state.log.command_bodies import MAX_NAME_LENGTH
 from coord_protocol.extensions import (
     FIRST_EXTENSION,
     ChildrenPage,
     ChildrenPageRequest,
-    LeaseGrantRequest,
     LeaseInfo,
     LeaseInfoRequest,
     LeaseListRequest,
     LeaseListResponse,
 )
 from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.leases import (
+    MAX_OWNER_LENGTH,
+)
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateMode, DeleteRequest, OpCode, SetDataRequest
 from tests.core.every_request import bodies_of
+from tests.core.sdk_requests import acquire_lease
 from tests.core.users import connected, create
 from tests.core.world import World
 from tests.protocol.records import ONLY_IN_MULTI
@@ -44,9 +46,9 @@ def test_no_reply_of_an_extension_is_longer_than_clients_accept() -> None:
     for number in range(MAX_SUBTREES):
         create(owner, f"{POLICY_PATH}/{number}{WIDE_COMPONENT[:500]}")
         owner.ask(OpCode.SET_DATA, SetDataRequest(f"{POLICY_PATH}/{number}{WIDE_COMPONENT[:500]}", b"reads=any", -1))
-        owner.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, WIDE_NAME, bytes(MAX_META_BYTES)))
     for number in range(100):
         create(owner, f"/{number}{WIDE_COMPONENT}", mode=CreateMode.EPHEMERAL)
+        acquire_lease(owner, f"/lock-{number}{WIDE_COMPONENT}", WIDE_NAME[:MAX_OWNER_LENGTH])
     operator = connected(world, is_operator=True)
 
     for opcode in sorted({opcode for opcode in OpCode if opcode >= FIRST_EXTENSION} - NOT_LISTS):
@@ -92,11 +94,11 @@ def test_list_of_leases_continues_after_the_last_id(monkeypatch: pytest.MonkeyPa
     world = World()
     for name in "abc":
         client = connected(world)
-        assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, b""))[0] == Code.OK
+        acquire_lease(client, f"/{name}", name)
 
-    first = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease", 0, False), LeaseListResponse)
+    first = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease", 0, True), LeaseListResponse)
     after = first.leases[-1].lease_id
-    second = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease", after, False), LeaseListResponse)
+    second = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease", after, True), LeaseListResponse)
 
     assert [([info.name for info in page.leases], page.has_more) for page in (first, second)] == [
         (["a", "b"], True),

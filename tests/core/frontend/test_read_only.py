@@ -10,7 +10,10 @@ from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
 from coord.core.state.sessions.leases import MAX_IDENTITIES
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions import LeaseGrantRequest, LeaseListRequest
+from coord_protocol.extensions import LeaseListRequest
+from coord_protocol.leases import (
+    RenewLeaseRequest,
+)
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import POLICY_PATH, policy_path
 from coord_protocol.records import ACL, EventType, WatcherEvent
@@ -78,7 +81,7 @@ def test_read_only_session_id_differs_from_all_real_ones() -> None:
         (OpCode.MULTI, encode_multi_request([(OpCode.DELETE, DeleteRequest("/a", -1))])),
         (OpCode.SYNC, SyncRequest("/a").encode()),
         (OpCode.RECONFIG, b""),
-        (OpCode.LEASE_GRANT, LeaseGrantRequest(5000, "", b"").encode()),
+        (OpCode.RENEW_LEASE, RenewLeaseRequest("/a", "job", 0, 5000).encode()),
         (OpCode.LEASE_LIST, LeaseListRequest("", 0, False).encode()),
     ],
 )

@@ -12,18 +12,8 @@ from coord.core.status import RequestCounts, Role, ServerStatus, decode_status
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
-    CreateWithLeaseRequest,
-    ExtensionFailure,
-    LeaseAndSecret,
-    LeaseGrantRequest,
-    LeaseGrantResponse,
-    LeaseInfo,
-    LeaseInfoRequest,
-    LeaseKeepAliveRequest,
-    LeaseKeepAliveResponse,
     LeaseListRequest,
     LeaseListResponse,
-    LeaseRevokeRequest,
     NameSessionRequest,
     StatusRequest,
     StatusResponse,
@@ -48,6 +38,7 @@ from coord_protocol.requests import (
     SyncRequest,
     SyncResponse,
 )
+from tests.core.sdk_requests import acquire_lease
 from tests.core.world import TIMEOUT_MS, Client, World
 
 SIZES = pytest.mark.parametrize("size", [1, 3])
@@ -433,72 +424,16 @@ def test_congestion_is_reported_and_ends() -> None:
 # Leases
 
 
-def grant(client: Client, ttl_ms: int = 2000, name: str = "backup") -> LeaseGrantResponse:
-    return client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(ttl_ms, name, b"meta"), LeaseGrantResponse)
-
-
-@pytest.mark.ci
-@SIZES
-def test_lease_outlives_its_connection(size: int) -> None:
-    world = World(size)
-    client = connected(world, size)
-    lease = grant(client)
-    made = CreateWithLeaseRequest("/k", b"v", OPEN, 0, lease.lease_id, lease.secret)
-    created = client.call(OpCode.CREATE_WITH_LEASE, made, Create2Response)
-    assert created.stat.ephemeral_owner == lease.lease_id
-    info = client.call(OpCode.LEASE_INFO, LeaseInfoRequest(lease.lease_id, 0, False), LeaseInfo)
-    assert (info.kind, info.name, info.ttl_ms, info.znodes, info.meta) == ("lease", "backup", 2000, ["/k"], b"meta")
-    assert 1900 <= info.remaining_ms <= 2000
-    client.ask(OpCode.CLOSE_SESSION)
-    other = connected(world, 1)
-    keep = LeaseKeepAliveRequest([LeaseAndSecret(lease.lease_id, lease.secret), LeaseAndSecret(77, bytes(16))])
-    for _ in range(3):
-        world.pass_time(1.5)
-        answer = other.call(OpCode.LEASE_KEEP_ALIVE, keep, LeaseKeepAliveResponse)
-        assert answer.remaining_ms == [2000, -1]
-    assert other.ask(OpCode.EXISTS, ExistsRequest("/k", False))[0] == 0
-    world.pass_time(2.4)
-    assert other.ask(OpCode.EXISTS, ExistsRequest("/k", False))[0] == Code.NO_NODE
-    answer = other.call(OpCode.LEASE_KEEP_ALIVE, keep, LeaseKeepAliveResponse)
-    assert answer.remaining_ms == [-1, -1]
-
-
-def test_lease_requires_its_secret() -> None:
-    world = World()
-    client = connected(world)
-    lease = grant(client)
-    wrong = bytes(16)
-    for opcode, request in (
-        (OpCode.LEASE_REVOKE, LeaseRevokeRequest(lease.lease_id, wrong)),
-        (OpCode.CREATE_WITH_LEASE, CreateWithLeaseRequest("/k", b"", OPEN, 0, lease.lease_id, wrong)),
-    ):
-        code, body = client.ask(opcode, request)
-        assert code == Code.NO_LEASE
-        assert "secret" in ExtensionFailure.decode(body).text
-    keep = LeaseKeepAliveRequest([LeaseAndSecret(lease.lease_id, wrong)])
-    assert client.call(OpCode.LEASE_KEEP_ALIVE, keep, LeaseKeepAliveResponse).remaining_ms == [-1]
-    assert client.ask(OpCode.LEASE_REVOKE, LeaseRevokeRequest(lease.lease_id, lease.secret)) == (0, b"")
-    assert client.ask(OpCode.LEASE_INFO, LeaseInfoRequest(lease.lease_id, 0, False))[0] == Code.NO_LEASE
-
-
-@pytest.mark.parametrize("ttl_ms", [999, 0, -5, 1 << 60])
-def test_invalid_grant_is_refused_with_the_reason(ttl_ms: int) -> None:
-    client = connected(World())
-    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(ttl_ms, "", None))
-    assert code == Code.EXTENSION_ERROR
-    assert "expected 1000" in ExtensionFailure.decode(body).text
-
-
 def test_leases_and_sessions_are_listed() -> None:
     world = World()
     client = connected(world)
     assert client.ask(OpCode.NAME_SESSION, NameSessionRequest("worker-7")) == (0, b"")
     client.ask(OpCode.CREATE, create("/lock", flags=1))
-    grant(client, name="nightly")
+    acquire_lease(client, "/job", "nightly")
     listed = client.call(OpCode.LEASE_LIST, LeaseListRequest("", 0, False), LeaseListResponse).leases
     assert [(one.kind, one.name, one.znodes) for one in listed] == [
         ("session", "worker-7", ["/lock"]),
-        ("lease", "nightly", []),
+        ("lease", "nightly", ["/job/x__lock__0000000000"]),
     ]
     only = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease", 0, False), LeaseListResponse).leases
     assert [one.name for one in only] == ["nightly"]

@@ -7,7 +7,15 @@ import pytest
 from coord.core.state.znodes.acl import OPEN, digest_of
 from coord.core.status import ServerStatus, decode_status
 from coord_protocol.errors import Code
-from coord_protocol.extensions import LeaseInfo, LeaseInfoRequest, NameSessionRequest, StatusRequest, StatusResponse
+from coord_protocol.extensions import (
+    LeaseInfo,
+    LeaseInfoRequest,
+    LeaseListRequest,
+    LeaseListResponse,
+    NameSessionRequest,
+    StatusRequest,
+    StatusResponse,
+)
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import ACL, WatcherEvent
 from coord_protocol.requests import (
@@ -20,6 +28,7 @@ from coord_protocol.requests import (
     SetACLRequest,
 )
 from tests.core.every_request import bodies_of
+from tests.core.sdk_requests import acquire_lease
 from tests.core.users import connected, create
 from tests.core.world import Client, World
 
@@ -73,6 +82,23 @@ def test_closed_root_hides_a_session_from_all_but_its_client_and_operators() -> 
     for viewer in (owner, connected(world, is_operator=True)):
         info = info_of(owner, viewer)
         assert (info.name, info.znodes, info.is_filtered) == ("payroll", PATHS, False)
+
+
+@pytest.mark.parametrize("closed", ["/", "/jobs", "/jobs/lock", "/jobs/lock/x__lock__0000000000"])
+def test_client_sees_the_owner_and_lock_of_a_lease_if_it_may_read_the_contender(closed: str) -> None:
+    world = World()
+    ann = connected(world, b"ann:a")
+    acquire_lease(ann, "/jobs/lock", "payroll")
+
+    def list_lease(viewer: Client) -> tuple[str, str]:
+        (info,) = viewer.call(OpCode.LEASE_LIST, LeaseListRequest("lease", 0, False), LeaseListResponse).leases
+        return info.name, info.lock
+
+    assert list_lease(connected(world)) == ("payroll", "/jobs/lock")
+    ann.ask(OpCode.SET_ACL, SetACLRequest(closed, CLOSED, -1))
+
+    assert list_lease(connected(world)) == ("", "")
+    assert list_lease(ann) == list_lease(connected(world, is_operator=True)) == ("payroll", "/jobs/lock")
 
 
 def test_status_omits_a_policy_whose_znode_the_client_may_not_read() -> None:

@@ -75,7 +75,7 @@ def test_fast_path_produces_the_same_command(
         body += struct.pack(">i", data_length) + data
     body += rest_of(opcode, number, is_open)
     frame = REQUEST_HEADER.pack(1, opcode) + body[: len(body) - cut] + extra
-    handler = write_handlers(MultiRules(lambda caller, path: None, lambda _, lease: lease, 1))[opcode]
+    handler = write_handlers(MultiRules(lambda caller, path: None, 1))[opcode]
     try:
         command = make.command(handler.command(Caller(ConnectionId(1), "", session=7, epoch=8), frame)[0], 7, 8)
     except MarshallingError:

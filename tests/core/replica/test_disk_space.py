@@ -8,6 +8,7 @@ from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetDataRequest
+from tests.core.sdk_requests import acquire_lease, acquiring, creating_key, releasing, renewing, taking_over
 from tests.core.world import World
 
 
@@ -81,3 +82,19 @@ def test_member_without_room_says_so_and_repeats_a_snapshot_that_did_not_fit() -
     disk.is_full = False
     world.pass_time(7.0, step=0.1)
     assert disk.files
+
+
+def test_full_disks_refuse_new_leases_and_keys_but_no_other_request_for_a_lease() -> None:
+    world = World(1)
+    client = world.client()
+    client.connect()
+    acquire_lease(client, "/a")
+    acquire_lease(client, "/b")
+
+    world.give(world.leader.member, DiskSpaceChanged(False))
+    world.pass_time(0.1)
+
+    for request in acquiring("/new"), acquiring("/a"), creating_key("/a"):
+        assert client.ask(*request)[0] == Code.QUOTA_EXCEEDED
+    for request in renewing("/a"), releasing("/a"), taking_over("/b"):
+        assert client.ask(*request)[0] == Code.OK

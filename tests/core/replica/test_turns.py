@@ -10,7 +10,6 @@ from coord.core.state.outcomes import STEP
 from coord.core.state.znodes import watches as tree_watches
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions import LeaseGrantRequest
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.requests import (
     CreateMode,
@@ -24,6 +23,7 @@ from coord_protocol.requests import (
     SetDataRequest,
     SetWatches,
 )
+from tests.core.sdk_requests import acquiring
 from tests.core.world import Client, World
 
 MANY = 20 * STEP
@@ -195,16 +195,16 @@ def test_many_ended_leases_are_handled_over_several_turns(monkeypatch: pytest.Mo
     world = World(stopwatch=count().__next__)
     client = world.client()
     client.connect()
-    for _ in range(MANY):
-        client.request(OpCode.LEASE_GRANT, LeaseGrantRequest(1000, "", b""))
+    for number in range(MANY):
+        client.request(*acquiring(f"/{number}", ttl_ms=1000))
     world.settle()
     machine = world.leader.machine
-    assert machine.leases.count() == (1, MANY, 0)
+    assert machine.leases.count() == (1, MANY, MANY)
 
     world.now += 0.5
     max_ended = 0
     while len(machine.leases.table) > 1:
-        world.now += 0.01
+        world.now += 0.1  # enough for an entry batch to end the maximum number of leases
         client.request(OpCode.PING)
         world.take_turns(1)
         max_ended = max(max_ended, len(machine.ended))

@@ -9,7 +9,7 @@ from coord.core.state.znodes.system import has_meaning, is_system_path
 from coord.core.state.znodes.tree import SYSTEM_PATHS
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.extensions import EXTENSIONS_PATH
-from coord_protocol.paths import is_valid_path, parent_of
+from coord_protocol.paths import SEQUENCE_DIGITS, is_valid_path, parent_of
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.queues import ITEM_MARK
 from coord_protocol.records import STAT_STRUCT
@@ -36,6 +36,7 @@ def check_invariants(machine: Machine) -> None:
     for path in znodes:
         assert machine.indexes.sizes.below(path) == measured.below(path), f"what is below {path} is counted wrongly"
     _check_leases(machine)
+    _check_plain_leases(machine)
 
 
 def _check_quotas(machine: Machine) -> None:
@@ -106,14 +107,30 @@ def _check_leases(machine: Machine) -> None:
     assert leases.bytes_by_kind["session"] == sum(session.size for session in sessions)
     assert sum(leases.bytes_by_kind.values()) == sum(lease.size for lease in leases.table.values())
     assert leases.outcomes.size == sum(lease.outcomes.size for lease in leases.table.values())
+
     noted = set(leases._deadlines)
+    for session in sessions:
+        assert (session.heap_deadline_ms, session.id) in noted
+        assert session.heap_deadline_ms <= session.deadline_ms
+        assert session.deadline_ms >= machine.clock_ms, f"session {session.id} should have ended"
+        assert leases.bound_ms <= session.deadline_ms
+
     for lease in leases.table.values():
-        assert (lease.heap_deadline_ms, lease.id) in noted
         assert lease.outcomes.size == sum(outcome.size for outcome in lease.outcomes)
-        assert lease.heap_deadline_ms <= lease.deadline_ms
-        assert lease.deadline_ms >= machine.clock_ms, f"{lease.kind} {lease.id} should have ended"
-        assert leases.bound_ms <= lease.deadline_ms
         assert lease.znodes_in_order() == sorted(lease.znodes, key=lambda path: lease.znodes[path])
         assert all(order < lease.znodes_created for order in lease.znodes.values())
         for path in lease.znodes:
             assert machine.znodes[path].owner == lease.id
+
+
+def _check_plain_leases(machine: Machine) -> None:
+    leases = machine.leases
+    plain = [lease for lease in leases.table.values() if not lease.is_session]
+    assert not leases.orphans
+    assert len(leases.by_owner) == len(plain)
+    assert list(leases._plain_deadlines) == sorted((lease.deadline_ms, lease.id) for lease in plain)
+    for lease in plain:
+        assert leases.by_owner[lease.lock, lease.name] is lease
+        assert lease.contender in lease.znodes, f"lease {lease.id} outlives its contender"
+        contender = machine.indexes.contenders.find(lease.id, lease.contender[:-SEQUENCE_DIGITS])
+        assert contender is not None, f"the index of contenders has another owner for {lease.contender}"

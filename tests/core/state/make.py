@@ -14,6 +14,7 @@ from coord.core.state.log.command_bodies import Body, logged_acl
 from coord.core.state.log.commands import Command, InMulti, InSession, encode
 from coord.core.state.subtrees.crdt.delta import Delta
 from coord.core.state.znodes.acl import NO_IDENTITY, Identity
+from coord_protocol.leases import ANY_TOKEN
 from coord_protocol.queues import Health
 
 _AclList = Sequence[tuple[int, str, str]]
@@ -49,10 +50,8 @@ def multi(session: int, epoch: int, operations: Sequence[tuple[int, bytes]]) -> 
 # Znodes
 
 
-def create(
-    session: int, epoch: int, path: str, data: bytes | None, acl: _AclList, mode: int, lease: int = 0, ttl_ms: int = 0
-) -> bytes:
-    return encode(bodies.Create(path, data, logged_acl(acl), mode, lease, ttl_ms), session, epoch)
+def create(session: int, epoch: int, path: str, data: bytes | None, acl: _AclList, mode: int, ttl_ms: int = 0) -> bytes:
+    return encode(bodies.Create(path, data, logged_acl(acl), mode, ttl_ms), session, epoch)
 
 
 def delete(session: int, epoch: int, path: str, version: int) -> bytes:
@@ -115,8 +114,12 @@ def close_session(session: int, epoch: int) -> bytes:
     return encode(bodies.CloseSession(), session, epoch)
 
 
-def lease_grant(session: int, epoch: int, ttl_ms: int, name: str, meta: bytes) -> bytes:
-    return encode(bodies.LeaseGrant(ttl_ms, name, meta), session, epoch)
+def acquire_lease(session: int, epoch: int, lock: str, owner: str, ttl_ms: int) -> bytes:
+    return encode(bodies.AcquireLease(f"{lock}/x__lock__", owner, ttl_ms, None, "", gives_up=False), session, epoch)
+
+
+def create_key(session: int, epoch: int, path: str, lock: str, owner: str) -> bytes:
+    return encode(bodies.CreateWithLease(path, b"", None, False, lock, owner, ANY_TOKEN), session, epoch)
 
 
 # The cluster

@@ -7,7 +7,7 @@ events with that code.
 import copy
 import ipaddress
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from coord_protocol.errors import Code
@@ -19,7 +19,7 @@ OPEN: Final = [(31, "world", "anyone")]
 QUOTAS: Final = "/zookeeper/quota"
 QUOTA_NAMES: Final = ("zookeeper_limits", "zookeeper_stats")
 AUTOMATIC: Final = -2
-"""TTL of a parent that a create of a quota has added."""
+"""TTL of a parent that a create of a quota or of a contender has added."""
 
 Result = Any
 """An error code, or a tuple that starts with the kind of the result."""
@@ -56,6 +56,7 @@ class Lease:
     name: str
     identities: list[tuple[str, str]]
     znodes: list[str] = field(default_factory=list)
+    contender: str = ""
 
     @property
     def span(self) -> int:
@@ -70,6 +71,8 @@ class State:
     """Kind, connection, path."""
     events: list[tuple[int, EventType, str, int]]
     """Connection, type, path, zxid."""
+    orphans: list[int] = field(default_factory=list)
+    """Ids of the leases whose contenders the current command has deleted."""
 
 
 class Model:
@@ -105,7 +108,7 @@ class Model:
         self.zxid, self.wall = first, wall
         self.clock = max(self.clock, clock)
         over = [lease for lease in self.state.leases.values() if lease.deadline < self.clock]
-        for lease in sorted(over, key=lambda lease: (lease.deadline, lease.id)):
+        for lease in sorted(over, key=lambda lease: (not lease.epoch, lease.deadline, lease.id)):
             self._end(lease)
         self._write_stats()
 
@@ -124,6 +127,8 @@ class Model:
             return Code.SESSION_MOVED
         session.deadline = self.clock + session.span
         result = getattr(self, f"_{name}")(session, *arguments)
+        while self.state.orphans:
+            self._end(self.state.leases[self.state.orphans.pop(0)])
         self._write_stats()
         return result
 
@@ -157,37 +162,102 @@ class Model:
             session.identities.append((scheme, name))
         return ("done",)
 
-    def _lease_grant(self, session: Lease, ttl: int, name: str) -> Result:
+    def _acquire_lease(self, session: Lease, lock: str, owner: str, ttl: int) -> Result:
+        """The random commands use exclusive top-level locks, and one name for all contenders."""
+        lease = self._find_lease(session, lock, owner, 0)
+        if lease is Code.NO_LEASE:
+            before = copy.deepcopy(self.state)
+            result = self._contend(session, lock, owner, ttl)
+            if isinstance(result, Code):
+                self.state = before
+            return result
+        if isinstance(lease, Code):
+            return lease
+        if waiter := self._find_contender(session, lock):
+            self._remove(waiter)
+        return self._renew_lease(session, lock, owner, 0, ttl)
+
+    def _contend(self, session: Lease, lock: str, owner: str, ttl: int) -> Result:
         vertices = self.state.vertices
-        places = [
-            vertex
-            for path, vertex in vertices.items()
-            if (path.count("/") == 1 and path != "/zookeeper") or f"/zookeeper/quota{path}/zookeeper_limits" in vertices
-        ]
-        if not any(may(vertex.acl, CREATE, session.identities) for vertex in places):
+        if lock not in vertices:
+            if not may(vertices["/"].acl, CREATE, session.identities):
+                return Code.NO_AUTH
+            self._add(lock, Vertex(b"", OPEN, self.zxid, self.wall, ttl=AUTOMATIC))
+        if not self._find_contender(session, lock):
+            self._create_one(session, f"{lock}/x__lock__", owner.encode(), OPEN, 3, 0)
+
+        path = self._find_contender(session, lock)
+        if not self._may_all(session, path, READ, WRITE):
             return Code.NO_AUTH
-        lease = Lease(self.zxid, ttl, 0, 0, name, [])
-        lease.deadline = self.clock + lease.span
-        self.state.leases[self.zxid] = lease
-        return ("lease", lease.id, ttl, 0)
+        if path == f"{lock}/{self.children(lock)[0]}":
+            lease = Lease(self.zxid, ttl, 0, 0, owner, [], contender=path)
+            lease.deadline = self.clock + lease.span
+            self.state.leases[lease.id] = lease
+            self._move(path, session, lease)
+        return self._describe(session, path)
 
-    def _lease_keep_alive(self, session: Lease, ids: list[int]) -> Result:
-        left = []
-        for lease_id in ids:
-            lease = self.state.leases.get(lease_id)
-            if lease is None or lease.epoch:
-                left.append(-1)
-            else:
-                lease.deadline = self.clock + lease.span
-                left.append(lease.ttl)
-        return ("left", left)
+    def _renew_lease(self, session: Lease, lock: str, owner: str, token: int, ttl: int) -> Result:
+        lease = self._find_lease(session, lock, owner, token)
+        if isinstance(lease, Code):
+            return lease
+        deadline = self.clock + replace(lease, ttl=ttl).span
+        if deadline > lease.deadline:
+            lease.ttl = ttl
+            lease.deadline = deadline
+        return self._describe(session, lease.contender)
 
-    def _lease_revoke(self, session: Lease, lease_id: int) -> Result:
-        lease = self.state.leases.get(lease_id)
-        if lease is None or lease.epoch:
-            return Code.NO_LEASE
+    def _release_lease(self, session: Lease, lock: str, owner: str, token: int) -> Result:
+        lease = self._find_lease(session, lock, owner, token)
+        if isinstance(lease, Code):
+            return lease
         self._end(lease)
         return ("done",)
+
+    def _take_over_lease(self, session: Lease, lock: str, owner: str, token: int) -> Result:
+        lease = self._find_lease(session, lock, owner, token)
+        if isinstance(lease, Code):
+            return lease
+        if lease.znodes != [lease.contender]:
+            return Code.NOT_EMPTY
+        self._move(lease.contender, lease, session)
+        self._end(lease)
+        return self._describe(session, lease.contender)
+
+    def _create_key(self, session: Lease, path: str, lock: str, owner: str) -> Result:
+        lease = self._find_lease(session, lock, owner, 0)
+        if isinstance(lease, Code):
+            return lease
+        return self._create(session, path, b"", OPEN, 1, 0, lease)
+
+    def _find_lease(self, session: Lease, lock: str, owner: str, token: int) -> Lease | Code:
+        if lock in self.state.vertices and not self._may_all(session, lock, READ, CREATE, DELETE):
+            return Code.NO_AUTH
+        for lease in self.state.leases.values():
+            is_named = lease.name == owner and lease.contender.startswith(f"{lock}/")
+            if is_named and token in (0, self.state.vertices[lease.contender].zxid):
+                return lease if self._may_all(session, lease.contender, READ, WRITE) else Code.NO_AUTH
+        return Code.NO_LEASE
+
+    def _find_contender(self, session: Lease, lock: str) -> str:
+        return min((path for path in session.znodes if path.startswith(f"{lock}/")), default="")
+
+    def _may_all(self, session: Lease, path: str, *permissions: int) -> bool:
+        return all(may(self.state.vertices[path].acl, permission, session.identities) for permission in permissions)
+
+    def _move(self, path: str, source: Lease, target: Lease) -> None:
+        source.znodes.remove(path)
+        target.znodes.append(path)
+        vertex = self.state.vertices[path]
+        vertex.owner = target.id
+        vertex.mzxid = self.zxid
+        vertex.mtime = self.wall
+        vertex.version += 1
+        self._emit(EventType.DATA_CHANGED, path, ("data", "persistent"))
+
+    def _describe(self, session: Lease, path: str) -> Result:
+        vertex = self.state.vertices[path]
+        session_id = session.id if path in session.znodes else 0
+        return ("contender", path.rpartition("/")[2], vertex.zxid, vertex.version, session_id)
 
     def _end_lease(self, session: Lease, lease_id: int) -> Result:
         if ("super", "") not in session.identities:
@@ -212,16 +282,17 @@ class Model:
         data: bytes | None,
         acl: list[tuple[int, str, str]],
         mode: int,
-        lease_id: int,
+        ttl_ms: int,
+        lease: Lease | None = None,
     ) -> Result:
         missing = self._missing_parents(session, path)
         if not missing:
-            return self._create_one(session, path, data, acl, mode, lease_id)
+            return self._create_one(session, path, data, acl, mode, ttl_ms, lease)
         before = copy.deepcopy(self.state)
         for parent in missing:
             above = self.state.vertices[parent.rpartition("/")[0]]
             self._add(parent, Vertex(b"", above.acl, self.zxid, self.wall, ttl=AUTOMATIC))
-        result = self._create_one(session, path, data, acl, mode, lease_id)
+        result = self._create_one(session, path, data, acl, mode, ttl_ms, lease)
         if isinstance(result, Code):
             self.state = before
         return result
@@ -233,19 +304,16 @@ class Model:
         data: bytes | None,
         acl: list[tuple[int, str, str]],
         mode: int,
-        lease_id: int,
+        ttl_ms: int,
+        lease: Lease | None = None,
     ) -> Result:
         vertices = self.state.vertices
         if mode not in range(7):
             return Code.BAD_ARGUMENTS
-        ttl = {4: 0, 5: lease_id, 6: lease_id}.get(mode)
-        if mode in (5, 6) and not 1 <= lease_id < 2**40:
+        ttl = {4: 0, 5: ttl_ms, 6: ttl_ms}.get(mode)
+        if mode in (5, 6) and not 1 <= ttl_ms < 2**40:
             return Code.BAD_ARGUMENTS
-        owner = session if mode in (1, 3) else None
-        if lease_id and ttl is None:
-            owner = self.state.leases.get(lease_id)
-            if owner is None or owner.epoch:
-                return Code.NO_LEASE
+        owner = (lease or session) if mode in (1, 3) else None
         if "/" not in path or "\0" in path:
             return Code.BAD_ARGUMENTS
         stored = fix_up(acl, session.identities)
@@ -314,6 +382,8 @@ class Model:
         owner = self.state.leases.get(vertex.owner)
         if owner:
             owner.znodes.remove(path)
+            if path == owner.contender:
+                self.state.orphans.append(owner.id)
         parent_path = path.rpartition("/")[0] or "/"
         self.state.vertices[parent_path].pzxid = self.zxid
         notified = self._emit(EventType.DELETED, path, ("data", "persistent"))
@@ -409,7 +479,7 @@ class Model:
             vertex = self.state.vertices.get(path)
             if vertex is None or vertex.ttl is None or self.children(path):
                 continue
-            if vertex.ttl == AUTOMATIC and vertex.aversion:
+            if vertex.ttl == AUTOMATIC and (vertex.aversion or vertex.data):
                 continue
             if vertex.creates if vertex.ttl <= 0 else self.clock > vertex.renewed + vertex.ttl:
                 self._remove(path)

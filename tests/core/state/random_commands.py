@@ -10,7 +10,7 @@ from random import Random
 from typing import Any, TypeVar
 
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.log import commands
+from coord_protocol.paths import parent_of
 from tests.core.state import make
 from tests.core.state.model import QUOTAS, SYSTEM, Model
 
@@ -19,6 +19,8 @@ T = TypeVar("T")
 
 BAD_PATHS = ["/", "/zookeeper/quota", "/a/", "//a", "a", "/a/..", "/a/\0", "/none/a", "/none"]
 OPEN = [(31, "world", "anyone")]
+LOCKS = ["/lock-1", "/lock-2"]
+OWNERS = ["ann", "bob"]
 ODD_ACLS = [
     [(1, "world", "anyone"), (31, "digest", "bob:hash")],
     [(31, "auth", ""), (4, "world", "anyone")],
@@ -28,8 +30,9 @@ ODD_ACLS = [
 ]
 _BODIES: dict[str, type[bodies.Body]] = {
     "check": bodies.Check,
-    "lease_keep_alive": bodies.LeaseKeepAlive,
-    "lease_revoke": bodies.LeaseRevoke,
+    "renew_lease": bodies.RenewLease,
+    "release_lease": bodies.ReleaseLease,
+    "take_over_lease": bodies.TakeOverLease,
     "end_lease": bodies.EndLease,
 }
 WEIGHTS = {
@@ -43,9 +46,11 @@ WEIGHTS = {
     "keep_alive": 5,
     "close_session": 1,
     "add_auth": 3,
-    "lease_grant": 3,
-    "lease_keep_alive": 3,
-    "lease_revoke": 1,
+    "acquire_lease": 10,
+    "renew_lease": 3,
+    "release_lease": 1,
+    "take_over_lease": 2,
+    "create_key": 6,
     "end_lease": 1,
     "prune": 3,
 }
@@ -77,14 +82,17 @@ class RandomCommands:
                 return (name, *self._session())
             case "add_auth":
                 return (name, *self._session(), *self._pick([("digest", "bob:hash"), ("super", "")]))
-            case "lease_grant":
-                return (name, *self._session(), self._pick([1_000, 3_000]), "name")
-            case "lease_keep_alive":
-                return (name, *self._session(), [self._lease(), self._lease()])
-            case "lease_revoke":
-                return (name, *self._session(), self._lease())
+            case "acquire_lease":
+                return (name, *self._session(), self._pick(LOCKS), self._pick(OWNERS), self._pick([1_000, 3_000]))
+            case "renew_lease":
+                return (name, *self._session(), *self._tenure(), self._pick([1_000, 3_000]))
+            case "release_lease" | "take_over_lease":
+                return (name, *self._session(), *self._tenure())
+            case "create_key":
+                lock, owner, _ = self._tenure()
+                return (name, *self._session(), self._new(), lock, owner)
             case "end_lease":
-                anything = self._pick([self._lease(), self._session()[0]])
+                anything = self._pick([4711, *self._model.state.leases])
                 return (name, *self._session(), anything)
             case "prune":
                 return (name, [self._existing() for _ in range(self._random.randrange(6))])
@@ -109,12 +117,12 @@ class RandomCommands:
         match name:
             case "create":
                 mode = self._pick([0, 0, 0, 1, 1, 2, 3, 4, 5, 6]) if self._is_usual() else self._pick([5, 9])
-                lease = 0 if self._random.randrange(6) else self._lease()
+                ttl_ms = 0
                 if mode > 4 and self._is_usual():
-                    lease = self._pick([1, 2_000, 2**40 - 1])
+                    ttl_ms = self._pick([1, 2_000, 2**40 - 1])
                 path = self._new()
                 data = self._data_for(path)
-                return (name, *session, path, data, self._acl(), mode, lease)
+                return (name, *session, path, data, self._acl(), mode, ttl_ms)
             case "set_data":
                 path = self._existing()
                 data = self._data_for(path)
@@ -131,10 +139,14 @@ class RandomCommands:
             return session.id, session.epoch
         return self._pick([(session.id, session.id), (session.id, session.epoch + 1), (4711, 4711)])
 
-    def _lease(self) -> int:
-        leases = [lease.id for lease in self._model.state.leases.values() if not lease.epoch]
-        sessions = [lease.id for lease in self._model.state.leases.values() if lease.epoch]
-        return self._pick(leases) if leases and self._is_usual() else self._pick([4711, *sessions])
+    def _tenure(self) -> tuple[str, str, int]:
+        """Return a lock, an owner and a token, which usually name a lease."""
+        leases = [lease for lease in self._model.state.leases.values() if not lease.epoch]
+        if not leases or not self._is_usual():
+            return self._pick(LOCKS), self._pick(OWNERS), 0
+        lease = self._pick(leases)
+        token = self._model.state.vertices[lease.contender].zxid
+        return parent_of(lease.contender), lease.name, self._pick([0, token, token, token + 1])
 
     def _existing(self) -> str:
         paths = [path for path in self._model.state.vertices if path not in SYSTEM]
@@ -187,10 +199,6 @@ def encoded(command: Command) -> bytes:
     if name == "multi":
         session, epoch, operations = arguments
         return make.multi(session, epoch, [(0, encoded(operation)) for operation in operations])
-    if name == "lease_grant":
-        arguments.append(b"")
-    if name == "create" and arguments[5] in commands.TTL_MODES:
-        arguments.insert(6, 0)  # the model's last argument is the TTL in these modes, and the lease in the others
     if name in _BODIES:
         return make.command(_BODIES[name](*arguments[2:]), *arguments[:2])
     result: bytes = getattr(make, name)(*arguments)

@@ -22,7 +22,7 @@ from tests.core.state.world import ANYONE, HERE, MachineWorld, batch_of
 ACL = ((1, "ip", "::"),)
 
 FIELDS: list[tuple[bodies.Body, list[object]]] = [
-    (bodies.Create(path="/", data=None, acl=ACL, mode=1, lease=2, ttl_ms=3), [0, "/", None, ACL, 1, 2, 3]),
+    (bodies.Create(path="/", data=None, acl=ACL, mode=1, ttl_ms=2), [0, "/", None, ACL, 1, 2]),
     (bodies.Delete(path="/", version=1), [1, "/", 1]),
     (bodies.SetData(path="/", data=b"d", version=1), [2, "/", b"d", 1]),
     (bodies.SetAcl(path="/", acl=None, version=1), [3, "/", None, 1]),
@@ -31,9 +31,12 @@ FIELDS: list[tuple[bodies.Body, list[object]]] = [
     (bodies.CloseSession(), [6]),
     (bodies.AddAuth(scheme="s", name="é"), [7, "s", "é"]),
     (bodies.NameSession(name="n"), [8, "n"]),
-    (bodies.LeaseGrant(ttl_ms=1, name="n", meta=b"m"), [9, 1, "n", b"m"]),
-    (bodies.LeaseKeepAlive(leases=[1, 2]), [10, [1, 2]]),
-    (bodies.LeaseRevoke(lease=1), [11, 1]),
+    (
+        bodies.AcquireLease(path="/a", owner="o", ttl_ms=1, acl=None, root="/", gives_up=True),
+        [9, "/a", "o", 1, None, "/", True],
+    ),
+    (bodies.RenewLease(path="/", owner="o", token=1, ttl_ms=2), [10, "/", "o", 1, 2]),
+    (bodies.ReleaseLease(path="/", owner="o", token=1), [11, "/", "o", 1]),
     (bodies.EndLease(lease=1), [12, 1]),
     (
         MembersChange(joining=(Joining(HERE.member, "a", client="c"),), is_whole=True),
@@ -50,8 +53,12 @@ FIELDS: list[tuple[bodies.Body, list[object]]] = [
     (bodies.Settle(path="/", how=Settlement.TO_DEAD, delay_ms=1, error="e"), [21, "/", 3, 1, "e"]),
     (bodies.CreateDelayed(path="/", data=b"d", acl=None, delay_ms=1), [22, "/", b"d", None, 1]),
     (bodies.CheckChildren(path="/", pzxid=1, mzxids={"a": 2}), [23, "/", 1, {"a": 2}]),
-    (bodies.CheckLease(lease=1), [24, 1]),
+    (bodies.TakeOverLease(path="/", owner="o", token=1), [24, "/", "o", 1]),
     (bodies.Contend(path="/a", data=b"d", acl=None, root="/", gives_up=True), [25, "/a", b"d", None, "/", True]),
+    (
+        bodies.CreateWithLease(path="/a", data=b"d", acl=None, is_sequential=True, lock="/", owner="o", token=1),
+        [26, "/a", b"d", None, True, "/", "o", 1],
+    ),
     (bodies.CreateSession(timeout_ms=1, address="a", name="n", scheme="s", subject="i"), [32, 1, "a", "n", "s", "i"]),
     (bodies.AttachSession(session=1, timeout_ms=2, address="a", scheme="s", subject="i"), [33, 1, 2, "a", "s", "i"]),
     (bodies.KeepAlive(touches=[(1, 2)]), [34, [[1, 2]]]),
@@ -89,7 +96,7 @@ def test_each_body_has_its_own_tag_and_a_recorded_encoding() -> None:
         (commands.encode(bodies.EraseHistory(), 3, 5, WriteNumber(9, 8, 7, False)), "94 c402 910f 03 05 920908"),
         (commands.encode_operation(13, bodies.Check("/", 7)), "92 0d 9304a12f07"),
         (commands.block(1, 2, 3, [b"ab", b"c"]), "94 01 02 03 92 6162 63"),
-        (commands.batch_data(2, 3, [b"x", b"y"]), "95 06 02 03 c2 92 78 79"),
+        (commands.batch_data(2, 3, [b"x", b"y"]), "95 07 02 03 c2 92 78 79"),
     ],
 )
 def test_encoding_on_disk_does_not_change(encoded: bytes, expected: str) -> None:
@@ -122,21 +129,17 @@ names = st.text(st.characters(exclude_categories=["Cs"], max_codepoint=0xD7FF, e
         max_size=3,
         unique=True,
     ),
-    has_lease=st.booleans(),
 )
-def test_create_survives_encoding(
-    name: str, data: bytes | None, acl: list[tuple[int, str, str]], has_lease: bool
-) -> None:
-    """The command is encoded here and decoded by the machine, with any combination of path, data, ACL and lease."""
+def test_create_survives_encoding(name: str, data: bytes | None, acl: list[tuple[int, str, str]]) -> None:
+    """The command is encoded here and decoded by the machine, with any combination of path, data and ACL."""
     world = MachineWorld()
     client = world.session()
-    lease = client.grant() if has_lease else 0
 
-    outcome = client.create(f"/{name}", data, acl, lease=lease)
+    outcome = client.create(f"/{name}", data, acl)
 
     if isinstance(outcome, Created):
         znode = world.znode(f"/{name}")
-        assert (znode.data, znode.acl, znode.owner) == (data, tuple(acl), lease)
+        assert (znode.data, znode.acl) == (data, tuple(acl))
     else:
         assert any(character < " " or "\x7f" <= character <= "\x9f" for character in name)
 

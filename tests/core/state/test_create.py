@@ -9,7 +9,6 @@ from coord.core.state.znodes.znode import NEAR_OVERFLOW
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH
 from tests.core.state.world import (
-    ANYONE,
     EPHEMERAL,
     EPHEMERAL_SEQUENTIAL,
     SEQUENTIAL,
@@ -225,19 +224,6 @@ def test_null_and_empty_data_differ(world: MachineWorld, client: Client) -> None
     assert world.znode("/null").get_data_body()[:4] == b"\xff\xff\xff\xff"
     assert world.znode("/empty").get_data_body()[:4] == b"\0\0\0\0"
     assert world.stat("/null").data_length == world.stat("/empty").data_length == 0
-
-
-def test_null_data_can_have_acl_and_lease(world: MachineWorld, client: Client) -> None:
-    """The encoding of the log keeps these values separate."""
-    lease = client.grant()
-
-    client.create("/a", None, acl=((1, "world", "anyone"),), lease=lease)
-    client.create("/b", b"x", acl=((1, "world", "anyone"),))
-    client.create("/c", b"", lease=lease)
-
-    assert (world.znode("/a").data, world.znode("/a").owner) == (None, lease)
-    assert world.znode("/b").data == b"x"
-    assert (world.znode("/c").data, world.znode("/c").acl) == (b"", tuple(ANYONE))
 
 
 def test_double_slash_path_is_bad_argument(client: Client) -> None:

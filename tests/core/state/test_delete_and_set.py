@@ -207,7 +207,7 @@ def test_extensions_znode_is_read_only(world: MachineWorld, client: Client) -> N
     document = json.loads(world.znode("/zookeeper/ext").data or b"")
 
     assert document["version"] == 1000
-    assert "leaseGrant" in document["names"]
+    assert "acquireLease" in document["names"]
     assert client.set_data("/zookeeper/ext") == Code.NO_AUTH
     assert client.create("/zookeeper/ext/a") == Code.NO_AUTH
 

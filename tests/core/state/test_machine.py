@@ -183,8 +183,8 @@ def test_entry_batch_with_wrong_count_is_refused() -> None:
 def test_unknown_log_version_stops_server() -> None:
     machine = Machine(Watches(lambda *event: None))
 
-    with pytest.raises(UnreadableLog, match=r"entry 1 is not in version 6 .*Invalid value 7"):
-        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\x95\7\0\0\xc2\x90"), ONE, lambda zxid, outcome: None)
+    with pytest.raises(UnreadableLog, match=r"entry 1 is not in version 7 .*Invalid value 8"):
+        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\x95\x08\0\0\xc2\x90"), ONE, lambda zxid, outcome: None)
 
 
 def test_only_first_cluster_identity_counts() -> None:
@@ -301,7 +301,7 @@ def test_digest_covers_every_field_of_znode(name: str) -> None:
         ("ttl_ms", 77),
         ("deadline_ms", 77),
         ("name", "x"),
-        ("meta", b"x"),
+        ("contender", "/x"),
         ("epoch", 77),
         ("identities", ()),
         ("znodes", {"/b": 0, "/a": 1}),

@@ -21,6 +21,10 @@ from coord.core.state.znodes.acl import MAX_ID_LENGTH, SUPER
 from coord.core.state.znodes.quotas import parse_quota
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
+from coord_protocol.leases import (
+    MAX_OWNER_LENGTH,
+    LeaseResponse,
+)
 from tests.core.state import make
 from tests.core.state.world import (
     ANYONE,
@@ -46,9 +50,9 @@ Store = Callable[[Client, str], list[bytes]]
 
 
 def create(
-    client: Client, path: str, data: bytes = b"", acl: AclList = ANYONE, mode: int = 0, lease: int = 0, ttl_ms: int = 0
+    client: Client, path: str, data: bytes = b"", acl: AclList = ANYONE, mode: int = 0, ttl_ms: int = 0
 ) -> bytes:
-    return make.create(client.session, client.epoch, path, data, acl, mode, lease, ttl_ms=ttl_ms)
+    return make.create(client.session, client.epoch, path, data, acl, mode, ttl_ms)
 
 
 def multi(client: Client, *operations: bytes) -> bytes:
@@ -102,6 +106,13 @@ STORES: dict[str, tuple[type, Store]] = {
         bodies.Contend,
         lambda client, path: [make.contend(client.session, client.epoch, f"{path}/{32 * 'a'}__rlock__")],
     ),
+    "keys": (
+        bodies.CreateWithLease,
+        lambda client, path: [
+            make.acquire_lease(client.session, client.epoch, "/t/lock", "job", 9000),
+            make.create_key(client.session, client.epoch, path, "/t/lock", "job"),
+        ],
+    ),
     "sums": (bodies.Add, lambda client, path: [multi(client, creating(path), adding(path, "9" * 64))]),
     "items": (bodies.Create, lambda client, path: [multi(client, creating(path), creating(path + ITEM))]),
     "delayed items": (
@@ -133,8 +144,8 @@ OUTSIDE_OF_QUOTAS: dict[str, tuple[type, Store]] = {
         ],
     ),
     "leases": (
-        bodies.LeaseGrant,
-        lambda client, path: [make.lease_grant(client.session, client.epoch, 9000, "😀" * 500, bytes(1000))],
+        bodies.AcquireLease,
+        lambda client, path: [make.acquire_lease(client.session, client.epoch, path, "😀" * MAX_OWNER_LENGTH, 9000)],
     ),
 }
 
@@ -147,8 +158,8 @@ LIMITED_ELSEWHERE = {
 
 STORE_NOTHING = {
     *(bodies.Delete, bodies.Check, bodies.RaiseSequence, bodies.CloseSession),
-    *(bodies.LeaseKeepAlive, bodies.LeaseRevoke, bodies.EndLease, bodies.EraseHistory),
-    *(bodies.Recall, bodies.CheckChildren, bodies.CheckLease, bodies.NoSpace),
+    *(bodies.RenewLease, bodies.ReleaseLease, bodies.TakeOverLease, bodies.EndLease, bodies.EraseHistory),
+    *(bodies.Recall, bodies.CheckChildren, bodies.NoSpace),
 }
 
 
@@ -252,10 +263,10 @@ def test_refusal_for_overhead_is_reported_once_a_minute(world: MachineWorld, cli
 
 
 def test_sessions_releases_and_deletions_go_on_at_the_limit(world: MachineWorld, client: Client) -> None:
-    lease = client.grant()
+    lease = client.lease()
     client.create("/t/data", b"12345")
     client.create("/t/lock", mode=EPHEMERAL)
-    client.create("/t/leased", lease=lease)
+    client.create_key(lease, "/t/leased")
     world.do(make.command(bodies.LimitState(1)))
 
     assert client.create("/t/new") == client.set_data("/t/data", b"123456") == Code.QUOTA_EXCEEDED
@@ -263,9 +274,9 @@ def test_sessions_releases_and_deletions_go_on_at_the_limit(world: MachineWorld,
     assert world.machine.indexes.alerts == [WritesRefused("/", 1)]
     assert isinstance(client.set_data("/t/data", b"54321"), Znode)
     assert world.session(name="new").add_auth("digest", "ann:x") is None
-    assert client.keep_lease_alive(lease) == [5000]
+    assert isinstance(client.renew(lease), LeaseResponse)
     assert isinstance(client.multi(deleting("/t/lock"), deleting("/t/data")), MultiDone)
-    assert client.revoke(lease) is None
+    assert client.release(lease) is None
     assert world.children("/t") == []
 
 
@@ -277,13 +288,13 @@ def test_operator_can_set_quotas_and_acls_at_the_limit(world: MachineWorld, clie
     assert isinstance(client.set_acl("/t", acl_of("", 1)), Znode)
 
 
-def test_leases_alone_cannot_fill_the_state(world: MachineWorld, client: Client) -> None:
-    """No quota counts leases."""
+def test_leases_take_at_most_a_quarter_of_the_state(world: MachineWorld, client: Client) -> None:
+    """Quotas count only the znodes of leases."""
     world.do(make.command(bodies.LimitState(LIMIT)))
 
     fill(world, client, OUTSIDE_OF_QUOTAS["leases"][1])
 
-    assert isinstance(client.create("/t/data", bytes(LIMIT // 2)), Created)
+    assert LIMIT // 5 < world.machine.leases.plain_bytes <= LIMIT // 4
 
 
 def test_lease_and_tree_share_their_paths_after_a_snapshot(world: MachineWorld, client: Client) -> None:

@@ -19,6 +19,9 @@ from coord.core.state.znodes.acl import Acl
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
+from coord_protocol.leases import (
+    LeaseResponse,
+)
 from coord_protocol.records import EventType
 from tests.core.state import make
 from tests.core.state.invariants import check_invariants
@@ -57,8 +60,8 @@ def as_result(outcome: Outcome) -> Any:
             return ("created", path, tuple(stat_of(znode)))
         case Lease():
             return ("lease", outcome.id, outcome.ttl_ms, outcome.epoch)
-        case list():
-            return ("left", outcome)
+        case LeaseResponse():
+            return ("contender", outcome.contender, outcome.token, outcome.version, outcome.session_id)
         case MultiFailed(position, code, count):
             return ("failed", position, code, count)
         case MultiDone(results):

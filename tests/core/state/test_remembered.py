@@ -180,14 +180,16 @@ def test_no_outcome_is_longer_than_the_room_that_is_checked_for_it(world: Machin
     writes = [
         make.create(*ids, "/", b"", ANYONE, SEQUENTIAL),
         make.set_data(*ids, "/", None, -1),
-        make.lease_grant(*ids, 1000, "", b""),
+        make.command(bodies.AcquireLease(f"/l/{'ᴥ' * 82}__lock__", "😀" * 256, 1000, None, "", False), *ids),
+        make.command(bodies.AcquireLease("/l/__lock__", "other", 1000, None, "", gives_up=True), *ids),
+        make.command(bodies.RenewLease("/l", "😀" * 256, 0, 1000), *ids),
         make.claim(*ids, "/q", "", 0),
         *(make.multi(*ids, [(OpCode.CREATE2, operation)] * 100) for operation in operations),
     ]
 
     outcomes = world.apply(*(make.numbered(write, number, 0) for number, write in enumerate(writes)))
 
-    assert all(isinstance(outcome, MultiDone) for outcome in outcomes[4:-1])
+    assert all(isinstance(outcome, MultiDone) for outcome in outcomes[6:-1])
     for write, outcome in zip(writes, recall(client).outcomes, strict=True):
         assert outcome.body
         assert not fits(world, write, free_bytes=len(outcome.body) - 1)

@@ -90,21 +90,18 @@ def test_departed_lists_connections_without_session(world: MachineWorld, client:
 
 
 def test_lease_cannot_be_used_as_session(world: MachineWorld, client: Client) -> None:
-    """Sessions and leases share one range of ids."""
-    lease = client.grant()
+    """Sessions and leases share one range of ids. A lease has the epoch 0, which only a faulty member would send."""
+    lease = client.lease()
+    deadline_ms = lease.deadline_ms
+    world.pass_time(100)
 
-    assert Client(world, lease, lease).create("/a") == Code.SESSION_EXPIRED
-    assert world.do(make.attach_session(lease, 1000, "10.0.0.1")) == Code.SESSION_EXPIRED
+    for epoch in 0, lease.id:
+        impostor = Client(world, lease.id, epoch)
+        assert impostor.create("/a") == Code.SESSION_EXPIRED
+        impostor.keep_alive()
 
-
-def test_command_of_faulty_member_with_lease_as_session_does_no_harm(world: MachineWorld, client: Client) -> None:
-    """No server sends such commands. A plain lease has no connection, hence epoch 0."""
-    lease = client.grant()
-
-    assert world.do(make.add_auth(lease, 0, "digest", "bob:hash")) is None
-
-    assert world.do(make.command(bodies.LeaseRevoke(lease), client.session, client.epoch)) is None
-    assert world.machine.leases.plain_bytes == 0
+    assert world.do(make.attach_session(lease.id, 1000, "10.0.0.1")) == Code.SESSION_EXPIRED
+    assert lease.deadline_ms == deadline_ms
 
 
 def test_close_deletes_session_and_ephemerals(world: MachineWorld, client: Client) -> None:
@@ -188,7 +185,7 @@ def test_every_command_renews_session(world: MachineWorld) -> None:
         lambda: client.set_data("/none"),
         client.multi,
         client.keep_alive,
-        client.grant,
+        client.acquire,
     ]
     for send_heartbeat in heartbeats:
         world.pass_time(1_900)
@@ -308,95 +305,15 @@ def test_grace_is_limited() -> None:
     assert grace_ms(3_600_000) == MAX_GRACE_MS < 1_000
 
 
-# Plain leases
-
-
-def test_lease_outlives_session_that_created_it(world: MachineWorld, client: Client) -> None:
-    """The znodes of a lease are deleted when the lease ends, not when a session ends."""
-    lease = client.grant(ttl_ms=20_000)
-    client.create("/k", lease=lease)
-    client.create("/e", mode=EPHEMERAL)
-
-    client.close()
-    assert world.stat("/k").ephemeral_owner == lease
-    assert not world.exists("/e")
-
-    world.pass_time(20_501)
-    assert not world.exists("/k")
-    assert world.machine.leases.table == {}
-
-
-def test_key_of_lease_cannot_have_children(client: Client) -> None:
-    """Clients without lease support see the key as an ephemeral znode."""
-    client.create("/k", lease=client.grant())
-
-    assert client.create("/k/a") == Code.NO_CHILDREN_FOR_EPHEMERALS
-
-
-def test_create_with_unknown_lease_is_refused(world: MachineWorld, client: Client) -> None:
-    """Only an existing plain lease is valid. It is checked before the path."""
-    lease = client.grant()
-    client.revoke(lease)
-
-    assert client.create("/k", lease=lease) == Code.NO_LEASE
-    assert client.create("no path", lease=4711) == Code.NO_LEASE
-    assert client.create("/k", lease=client.session) == Code.NO_LEASE
-
-
-def test_lease_keep_alive_returns_remaining_times(world: MachineWorld, client: Client) -> None:
-    """-1 means that the lease does not exist. Sessions cannot be renewed in this way."""
-    one, two = client.grant(2_000), client.grant(3_000)
-    client.revoke(two)
-
-    assert client.keep_lease_alive(one, two, client.session, 0) == [2_000, -1, -1, -1]
-    assert client.keep_lease_alive() == []
-
-
-def test_renewed_lease_does_not_expire(world: MachineWorld, client: Client) -> None:
-    lease = client.grant(2_000)
-    for _ in range(3):
-        world.pass_time(2_000)
-        client.keep_lease_alive(lease)
-
-    assert world.machine.leases.lease(lease) is not None
-
-
-def test_revoke_deletes_znodes(world: MachineWorld, client: Client) -> None:
-    """An ended lease and a session return NO_LEASE."""
-    lease = client.grant()
-    client.create("/k", lease=lease)
-
-    assert client.revoke(lease) is None
-    assert not world.exists("/k")
-    assert client.revoke(lease) == Code.NO_LEASE
-    assert client.revoke(client.session) == Code.NO_LEASE
-    assert client.is_alive
-
-
-def test_info_shows_name_remaining_time_and_znodes(world: MachineWorld, client: Client) -> None:
-    lease = client.grant(5_000, name="backup", meta=b"\0\1")
-    client.create("/b", lease=lease)
-    client.create("/a", lease=lease)
-    client.set_data("/b")
-    world.pass_time(1_500)
-
-    assert info_of(world, lease) == LeaseInfo(lease, "lease", "backup", 5_000, 3_500, [], b"\0\1", "", 2, 0, False)
-
-
-def test_remaining_time_excludes_grace(world: MachineWorld, client: Client) -> None:
-    """The result is never negative."""
-    lease = client.grant(2_000)
-    world.pass_time(2_100)
-
-    assert info_of(world, lease).remaining_ms == 0
+# Owned znodes
 
 
 def test_count_returns_sessions_leases_and_znodes(world: MachineWorld, client: Client) -> None:
     """`mntr` shows these numbers."""
-    client.create("/k", lease=client.grant())
+    client.create_key(client.lease())
     client.create("/e", mode=EPHEMERAL)
 
-    assert world.machine.leases.count() == (1, 1, 2)
+    assert world.machine.leases.count() == (1, 1, 3)
 
 
 def test_set_data_keeps_ephemeral_owner(world: MachineWorld, client: Client) -> None:
@@ -412,14 +329,14 @@ def test_set_data_keeps_ephemeral_owner(world: MachineWorld, client: Client) -> 
 
 
 def test_operator_ends_lease_and_its_keys(world: MachineWorld, client: Client) -> None:
-    lease = client.grant()
-    client.create("/k", lease=lease)
+    lease = client.lease()
+    client.create_key(lease, "/k")
     operator = world.session()
     operator.add_auth("super", "")
 
-    assert operator.end(lease) is None
+    assert operator.end(lease.id) is None
     assert not world.exists("/k")
-    assert operator.end(lease) == Code.NO_LEASE
+    assert operator.end(lease.id) == Code.NO_LEASE
     assert world.machine.departed == []
 
 
@@ -448,43 +365,40 @@ def test_operator_may_end_its_own_session(world: MachineWorld) -> None:
 
 def test_other_clients_cannot_end_leases(world: MachineWorld, client: Client) -> None:
     """Identities of other schemes do not count, even if they contain the name "super"."""
-    lease = client.grant()
+    lease = client.lease()
     stranger = world.session()
     stranger.add_auth("digest", "super:hash")
 
-    assert stranger.end(lease) == Code.NOT_OPERATOR
+    assert stranger.end(lease.id) == Code.NOT_OPERATOR
     assert stranger.end(client.session) == Code.NOT_OPERATOR
     assert stranger.end(4711) == Code.NOT_OPERATOR, "who may not end it need not learn whether it exists"
     assert client.is_alive
 
 
-# Many sessions and leases
+# Many sessions
 
 
-def test_mass_expiry_is_done_in_small_steps(world: MachineWorld, client: Client) -> None:
-    """The whole entry batch shares one count: many leases with few znodes are as much work as one lease with many."""
+def test_mass_expiry_is_done_in_small_steps(world: MachineWorld) -> None:
+    """The whole entry batch shares one count: many sessions with few znodes are as much work as one with many."""
     machine = world.machine
-    connection = client.session, client.epoch
-    grants = [make.lease_grant(*connection, 1_000 + number % 3, "", b"") for number in range(5 * STEP)]
-    granted = [lease.id for lease in world.apply(*grants) if isinstance(lease, Lease)]
-    keys = [make.create(*connection, f"/{lease}", b"", ANYONE, 0, lease) for lease in granted[::2]]
+    creates = [make.create_session(1_000 + number % 3, "10.0.0.1") for number in range(5 * STEP)]
+    created = [lease.id for lease in world.apply(*creates) if isinstance(lease, Lease)]
+    keys = [make.create(session, session, f"/{session}", b"", ANYONE, EPHEMERAL) for session in created[::2]]
     world.apply(*keys)
     world.clock_ms += 5_000
 
     left = [len(machine.znodes) + len(machine.leases.table) for _ in world.steps()]
 
-    assert len(left) >= (len(granted) + len(keys)) // STEP
+    assert len(left) >= (len(created) + len(keys)) // STEP
     assert max(before - after for before, after in pairwise(left)) <= STEP + 1
-    assert machine.leases.count() == (1, 0, 0)
-    assert [ended.lease.id for ended in machine.ended] == sorted(granted, key=lambda id_: (granted.index(id_) % 3, id_))
+    assert machine.leases.count() == (0, 0, 0)
+    assert [ended.lease.id for ended in machine.ended] == sorted(created, key=lambda id_: (created.index(id_) % 3, id_))
 
 
 def test_deadlines_are_compared_in_steps(world: MachineWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tree_leases, "MAX_HEAP_ENTRIES_PER_STEP", 10)
-    client = world.session(20_000)
-    connection = client.session, client.epoch
     ttls = [1_000 + 500 * (number % 7) for number in range(95)]
-    granted = world.apply(*(make.lease_grant(*connection, ttl, "", b"") for ttl in ttls))
+    created = world.apply(*(make.create_session(ttl, "10.0.0.1") for ttl in ttls))
     world.clock_ms += 3_000
 
     assert sum(1 for _ in world.steps()) >= 5
@@ -492,7 +406,7 @@ def test_deadlines_are_compared_in_steps(world: MachineWorld, monkeypatch: pytes
     check_invariants(world.machine)
     ended = [one.lease for one in world.machine.ended]
     assert ended == sorted(ended, key=lambda lease: (lease.deadline_ms, lease.id))
-    assert len(ended) == sum(ttl + grace_ms(ttl) < 3_000 for ttl in ttls) < len(granted)
+    assert len(ended) == sum(ttl + grace_ms(ttl) < 3_000 for ttl in ttls) < len(created)
 
 
 def test_sessions_that_grow_in_small_steps_leave_room_for_new_sessions(monkeypatch: pytest.MonkeyPatch) -> None:

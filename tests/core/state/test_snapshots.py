@@ -80,7 +80,12 @@ def decode_commands(random: Random, sessions: list[tuple[int, int]]) -> bytes:
         case 7:
             return make.attach_session(session, 1000, "10.0.0.2")
         case 8:
-            return make.lease_grant(session, epoch, 900, "lease", b"meta")
+            return random.choice(
+                [
+                    make.acquire_lease(session, epoch, "/lock", "job", 900),
+                    make.create_key(session, epoch, path, "/lock", "job"),
+                ]
+            )
         case 9:
             return make.add_auth(session, epoch, "digest", "bob:hash")
         case 10:
@@ -142,7 +147,7 @@ def small() -> MachineWorld:
     client.create("/a")
     client.create("/a/b", mode=1)
     client.set_data("/a", None)
-    client.grant(name="lease")
+    client.lease()
     return world
 
 
@@ -156,7 +161,7 @@ def test_loaded_state_shares_objects() -> None:
     assert machine.znodes["/a/b"].children is None
     znode = machine.znodes["/a/b"]
     assert znode.czxid is znode.mzxid is znode.pzxid
-    assert machine.leases.bound_ms == min(lease.deadline_ms for lease in machine.leases.table.values())
+    assert machine.leases.next_deadline_ms == min(lease.deadline_ms for lease in machine.leases.table.values())
 
 
 def test_pieces_are_small() -> None:
@@ -169,12 +174,12 @@ def test_pieces_are_small() -> None:
     assert max(sizes) < 5000 + 1500
 
 
-def test_pieces_with_acls_and_metadata_are_limited() -> None:
+def test_pieces_with_acls_and_leases_are_limited() -> None:
     world = MachineWorld()
     client = world.session()
     for number in range(30):
         client.create(f"/{number}", b"", [(1, "digest", f"user{number}:{'x' * 900}")])
-        client.grant(ttl_ms=100_000, meta=bytes(1000))
+        client.lease(f"/{number:0400}", "x" * 200)
     pieces = pieces_of(freeze(world.machine), 1000, 5000)
     assert max(map(len, pieces)) < 5000 + 1500
     assert loaded(pieces).digest() == world.machine.digest()
@@ -187,14 +192,14 @@ def test_state_is_copied_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     client = world.session()
     connection = client.session, client.epoch
     world.apply(*(make.create(*connection, f"/{number}", b"", ANYONE, 1) for number in range(95)))
-    world.apply(*(make.lease_grant(*connection, 5000, "", b"") for _ in range(99)))
+    world.apply(*(make.create_session(5000, "10.0.0.1") for _ in range(99)))
 
     frozen, steps = FrozenState(world.machine), 0
     while not frozen.is_whole:
         frozen.copy_some()
         steps += 1
 
-    assert steps == 20, "100 leases and 100 znodes"
+    assert steps == 20, "100 sessions and 100 znodes"
     assert loaded(pieces_of(frozen)).digest() == world.machine.digest()
 
 

@@ -87,12 +87,16 @@ CHANGES: dict[object, Callable[[Client, str, bytes], list[Outcome]]] = {
         client.world.do(make.contend(client.session, client.epoch, f"{lock}/a__lock__", data, root))
         for lock, root in ((path, ""), (f"{path}/new", ""), ("/free", f"{path}/new"))
     ],
+    bodies.AcquireLease: lambda client, path, data: [client.acquire(path), client.acquire(f"{path}/new")],
+    bodies.RenewLease: lambda client, path, data: [client.do(bodies.RenewLease(path, "job", 0, 1000))],
+    bodies.ReleaseLease: lambda client, path, data: [client.do(bodies.ReleaseLease(path, "job", 0))],
+    bodies.TakeOverLease: lambda client, path, data: [client.do(bodies.TakeOverLease(path, "job", 0))],
+    bodies.CreateWithLease: lambda client, path, data: [client.create_key(client.lease(), path, data)],
 }
 
 WITHOUT_PATH = {
     *(bodies.CloseSession, bodies.AddAuth, bodies.NameSession, MembersChange),
-    *(bodies.LeaseGrant, bodies.LeaseKeepAlive, bodies.LeaseRevoke, bodies.EndLease),
-    *(bodies.EraseHistory, bodies.Recall, bodies.NoSpace),
+    *(bodies.EndLease, bodies.EraseHistory, bodies.Recall, bodies.NoSpace),
 }
 
 
@@ -103,7 +107,6 @@ def test_each_command_of_a_client_that_names_a_znode_is_tried() -> None:
         *WITHOUT_PATH,
         bodies.Check,
         bodies.CheckChildren,
-        bodies.CheckLease,
         bodies.RaiseSequence,
     }
 
@@ -116,6 +119,7 @@ def test_client_without_admin_permission_changes_no_system_znode(
     if exist:
         for path, data in MEANINGFUL.items():
             assert isinstance(owner.create(path, data), Created)
+    owner.create("/lock")
     client = world.session(address=address)
     before = system_znodes(world)
 
@@ -200,7 +204,7 @@ def test_no_client_can_make_a_system_znode_disappear_later(
 ) -> None:
 
     assert owner.create(path, MEANINGFUL[path], mode=mode, ttl_ms=1000 if mode == TTL else 0) == Code.BAD_ARGUMENTS
-    assert owner.create(path, MEANINGFUL[path], lease=owner.grant()) == Code.BAD_ARGUMENTS
+    assert owner.create_key(owner.lease(), path, MEANINGFUL[path]) == Code.BAD_ARGUMENTS
 
 
 def test_acls_of_system_znodes_belong_to_the_administrator_of_the_root(

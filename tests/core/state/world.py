@@ -15,6 +15,7 @@ from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.znodes.acl import Acl
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
+from coord_protocol.leases import ANY_TOKEN
 from coord_protocol.queues import Health, Settlement
 from coord_protocol.records import STAT_STRUCT, EventType, Stat
 from tests.core.state import make
@@ -123,15 +124,9 @@ class Client:
         self.epoch = epoch
 
     def create(
-        self,
-        path: str,
-        data: bytes | None = b"",
-        acl: AclList = ANYONE,
-        mode: int = PERSISTENT,
-        lease: int = 0,
-        ttl_ms: int = 0,
+        self, path: str, data: bytes | None = b"", acl: AclList = ANYONE, mode: int = PERSISTENT, ttl_ms: int = 0
     ) -> Outcome:
-        return self.world.do(make.create(self.session, self.epoch, path, data, acl, mode, lease, ttl_ms=ttl_ms))
+        return self.world.do(make.create(self.session, self.epoch, path, data, acl, mode, ttl_ms))
 
     def delete(self, path: str, version: int = -1) -> Outcome:
         return self.world.do(make.delete(self.session, self.epoch, path, version))
@@ -153,16 +148,28 @@ class Client:
     ) -> Outcome:
         return self.world.do(make.claim(self.session, self.epoch, directory, holder, retry_delay_ms, health))
 
-    def grant(self, ttl_ms: int = 5_000, name: str = "", meta: bytes = b"") -> int:
-        lease = self.world.do(make.lease_grant(self.session, self.epoch, ttl_ms, name, meta))
-        assert isinstance(lease, Lease)
-        return lease.id
+    def do(self, body: bodies.Body) -> Outcome:
+        return self.world.do(make.command(body, self.session, self.epoch))
 
-    def keep_lease_alive(self, *leases: int) -> Outcome:
-        return self.world.do(make.command(bodies.LeaseKeepAlive([*leases]), self.session, self.epoch))
+    def acquire(self, lock: str = "/lock", owner: str = "job", ttl_ms: int = 5_000) -> Outcome:
+        return self.world.do(make.acquire_lease(self.session, self.epoch, lock, owner, ttl_ms))
 
-    def revoke(self, lease: int) -> Outcome:
-        return self.world.do(make.command(bodies.LeaseRevoke(lease), self.session, self.epoch))
+    def lease(self, lock: str = "/lock", owner: str = "job", ttl_ms: int = 5_000) -> Lease:
+        """Acquire a free lock, and return the lease."""
+        self.acquire(lock, owner, ttl_ms)
+        return self.world.machine.leases.by_owner[lock, owner]
+
+    def renew(self, lease: Lease, ttl_ms: int = 5_000, token: int = ANY_TOKEN) -> Outcome:
+        return self.do(bodies.RenewLease(lease.lock, lease.name, token, ttl_ms))
+
+    def release(self, lease: Lease, token: int = ANY_TOKEN) -> Outcome:
+        return self.do(bodies.ReleaseLease(lease.lock, lease.name, token))
+
+    def take_over(self, lease: Lease, token: int = ANY_TOKEN) -> Outcome:
+        return self.do(bodies.TakeOverLease(lease.lock, lease.name, token))
+
+    def create_key(self, lease: Lease, path: str = "/key", data: bytes | None = b"", token: int = ANY_TOKEN) -> Outcome:
+        return self.do(bodies.CreateWithLease(path, data, None, False, lease.lock, lease.name, token))
 
     def end(self, lease: int) -> Outcome:
         return self.world.do(make.command(bodies.EndLease(lease), self.session, self.epoch))

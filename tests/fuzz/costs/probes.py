@@ -21,11 +21,15 @@ from coord.core.state.subtrees.crdt.entries import Sum
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_protocol import extensions, locks, numbering, queues, requests
 from coord_protocol.errors import Code
+from coord_protocol.leases import (
+    LeaseResponse,
+)
 from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.queues import Settlement
 from coord_protocol.records import OPEN_ACL_UNSAFE as OPEN
 from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest, WatcherType
+from tests.core.sdk_requests import acquiring, creating_key, releasing, renewing, taking_over
 from tests.core.state import make
 from tests.core.state.world import adding, delaying, ensuring, settling
 from tests.fuzz.costs.scene import (
@@ -75,27 +79,19 @@ def _applies(command: Callable[[Scene], bytes]) -> Probe:
 # Requests that depend on earlier replies
 
 
-def _grant(scene: Scene) -> list[extensions.LeaseGrantResponse]:
-    replies = scene.ask([(OpCode.LEASE_GRANT, extensions.LeaseGrantRequest(60_000, "name", b""))])
-    return [extensions.LeaseGrantResponse.decode(reply) for reply in replies]
-
-
-def _life_of_leases(scene: Scene) -> None:
-    asked: list[Request] = []
-    for lease in _grant(scene):
-        proof = lease.lease_id, lease.secret
-        asked += [
-            (OpCode.CREATE_WITH_LEASE, extensions.CreateWithLeaseRequest(NEW, b"", OPEN, 0, *proof)),
-            (OpCode.LEASE_KEEP_ALIVE, extensions.LeaseKeepAliveRequest([extensions.LeaseAndSecret(*proof)])),
-            (OpCode.MULTI, encode_multi_request([(OpCode.CHECK_LEASE, extensions.CheckLeaseRequest(*proof))])),
-            (OpCode.LEASE_REVOKE, extensions.LeaseRevokeRequest(*proof)),
-        ]
-    scene.ask(asked, times=1)
+def _take_over_leases(scene: Scene) -> None:
+    for _ in range(3):
+        _, reply = scene.ask([acquiring(PARENT), taking_over(PARENT)], times=1)
+        scene.apply([scene.own.delete(f"{PARENT}/{LeaseResponse.decode(reply).contender}")])
 
 
 def _end_leases(scene: Scene) -> None:
-    asked = [(OpCode.END_LEASE, extensions.EndLeaseRequest(lease.lease_id)) for lease in _grant(scene)]
-    scene.ask(asked, scene.operator, times=1)
+    """End leases as an operator, and by deleting their contenders."""
+    by_owner = scene.machine.leases.by_owner
+    for _ in range(3):
+        scene.ask([acquiring(PARENT), acquiring(OWN)], times=1)
+        scene.ask([(OpCode.END_LEASE, extensions.EndLeaseRequest(by_owner[OWN, "job"].id))], scene.operator, times=1)
+        scene.apply([scene.own.delete(by_owner[PARENT, "job"].contender)])
 
 
 def _lease_info(scene: Scene, *, omits_znodes: bool) -> None:
@@ -210,9 +206,8 @@ def _search_expired_znodes(scene: Scene) -> None:
 
 def _expire_leases(scene: Scene) -> None:
     for _ in range(3):
-        (lease,) = scene.apply([make.lease_grant(*scene.own.ids, 1, "", b"")])
-        assert isinstance(lease, Lease)
-        scene.apply([scene.own.create(NEW, lease=lease.id)])
+        ids = scene.own.ids
+        scene.apply([make.acquire_lease(*ids, PARENT, "job", 1), make.create_key(*ids, NEW, PARENT, "job")])
         scene.world.pass_time(0.003)
         assert NEW not in scene.machine.znodes
 
@@ -374,7 +369,23 @@ PROBES: Final[dict[str, Probe]] = {
     "nameSession": _asks((OpCode.NAME_SESSION, extensions.NameSessionRequest("name"))),
     "connections": _life_of_connections,
     "opcodes that are no requests": _no_requests,
-    "leases": _life_of_leases,
+    "leases": _asks(
+        acquiring(PARENT),
+        acquiring(PARENT),
+        creating_key(PARENT, path=NEW),
+        renewing(PARENT, ttl_ms=90_000),
+        releasing(PARENT),
+    ),
+    "wait for a lease": _asks(
+        acquiring(PARENT, "holder"),
+        acquiring(PARENT, gives_up=True),
+        acquiring(PARENT),
+        (OpCode.LOCK_STATUS, locks.LockStatusRequest(f"{PARENT}/x__lock__", watch=True, lease_owner="job")),
+        releasing(PARENT, "holder"),
+        acquiring(PARENT),
+        releasing(PARENT),
+    ),
+    "takeOverLease": _take_over_leases,
     "endLease": _end_leases,
     "leaseInfo": partial(_lease_info, omits_znodes=True),
     "leaseInfo with znodes": partial(_lease_info, omits_znodes=False),

@@ -10,13 +10,13 @@ from typing import Final
 from coord.core.replica.leadership.tasks import MAX_CHECKED_ZNODES
 from coord.core.replica.reporting.status import MAX_SUBTREES
 from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.outcomes import MultiFailed, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.jute import Record
+from coord_protocol.leases import MAX_LEASE_TTL_MS
 from coord_protocol.paths import MAX_DEPTH
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, POLICY_PATH
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -60,8 +60,8 @@ class Session:
     def __init__(self, session: int) -> None:
         self.ids = session, session
 
-    def create(self, path: str, data: bytes = b"", mode: int = 0, lease: int = 0, ttl_ms: int = 0) -> bytes:
-        return make.create(*self.ids, path, data, OPEN_ACL_UNSAFE, mode, lease, ttl_ms)
+    def create(self, path: str, data: bytes = b"", mode: int = 0, ttl_ms: int = 0) -> bytes:
+        return make.create(*self.ids, path, data, OPEN_ACL_UNSAFE, mode, ttl_ms)
 
     def delete(self, path: str) -> bytes:
         return make.delete(*self.ids, path, -1)

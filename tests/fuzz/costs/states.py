@@ -8,13 +8,12 @@ from typing import Final
 
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import MAX_LEASE_TTL_MS
-from coord.core.state.sessions.leases import Lease
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Element
 from coord.core.state.znodes.acl import MAX_ID_LENGTH
 from coord_protocol.errors import Code
 from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.leases import MAX_LEASE_TTL_MS
 from coord_protocol.numbering import MAX_PENDING_WRITES
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.queues import item_prefix
@@ -64,7 +63,7 @@ def long_acls(entry: Callable[[int], tuple[str, str]], scene: Scene, size: int) 
 
 
 def expirable_znodes(scene: Scene, size: int) -> None:
-    modes = cycle([(commands.CONTAINER,), (commands.TTL_MODES[0], 0, _YEAR_MS)])
+    modes = cycle([(commands.CONTAINER,), (commands.TTL_MODES[0], _YEAR_MS)])
     scene.apply(scene.other.create(f"{PARENT}/expirable-{number}", b"", *next(modes)) for number in range(size))
 
 
@@ -85,7 +84,7 @@ def contenders(scene: Scene, size: int) -> None:
     mode, own = commands.EPHEMERAL | commands.SEQUENTIAL, scene.client.connection.caller
     for lock, marker in LOCKS.items():
         scene.apply([scene.other.create(f"{lock}/other{marker}", mode=mode)] * (size // 4 + 1))
-    create = make.create(own.session, own.epoch, f"{OTHERS}/own__lock__", b"", OPEN_ACL_UNSAFE, mode, 0)
+    create = make.create(own.session, own.epoch, f"{OTHERS}/own__lock__", b"", OPEN_ACL_UNSAFE, mode)
     scene.apply([create] * (size // 4 + 1))
 
 
@@ -100,7 +99,23 @@ def sessions(scene: Scene, size: int) -> None:
 
 
 def leases(scene: Scene, size: int) -> None:
-    scene.apply(make.lease_grant(*scene.other.ids, _YEAR_MS - number, "name", b"meta") for number in range(size))
+    ids = scene.other.ids
+    scene.apply(make.acquire_lease(*ids, f"{OTHERS}/lock-{number}", "job", _YEAR_MS - number) for number in range(size))
+
+
+def lease_waiters(scene: Scene, size: int) -> None:
+    """Add contenders that all wait for a lease of the client's owner, on another lock."""
+    lock = f"{OTHERS}/contended"
+    scene.apply([make.acquire_lease(*scene.other.ids, lock, "holder", _YEAR_MS)])
+    prefixes = [f"{lock}/{number}__lock__" for number in range(size)]
+    session = scene.new_session()
+    scene.apply(make.contend(*session.ids, prefix) for prefix in prefixes)
+
+    index = scene.machine.indexes.contenders
+    for prefix in prefixes:
+        contender = index.find(session.ids[0], prefix)
+        assert contender is not None
+        index.wait(contender, -1, "job")  # no real connection has a negative id
 
 
 def connections(scene: Scene, size: int) -> None:
@@ -137,8 +152,9 @@ def deleted_ephemerals(scene: Scene, size: int) -> None:
 
 
 def ended_leases(scene: Scene, size: int) -> None:
-    granted = scene.apply([make.lease_grant(*scene.other.ids, _YEAR_MS, "", b"")] * size)
-    scene.apply(make.command(bodies.LeaseRevoke(one.id), *scene.other.ids) for one in granted if isinstance(one, Lease))
+    locks = [f"{OTHERS}/released-{number}" for number in range(size)]
+    scene.apply(make.acquire_lease(*scene.other.ids, lock, "job", _YEAR_MS) for lock in locks)
+    scene.apply(make.command(bodies.ReleaseLease(lock, "job", 0), *scene.other.ids) for lock in locks)
 
 
 def policies(texts: Sequence[bytes], scene: Scene, size: int) -> None:
@@ -232,6 +248,7 @@ STATES: Final[dict[str, State]] = {
     "undone children": undone_children,
     "deleted ephemerals": deleted_ephemerals,
     "ended leases": ended_leases,
+    "waiters of one owner": lease_waiters,
     "contenders": contenders,
     **{f"policies {text.decode()}": partial(policies, [text]) for text in _TEXTS},
     "policies below the client's subtree": policies_below_own,

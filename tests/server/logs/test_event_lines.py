@@ -20,11 +20,12 @@ async def test_each_lost_holding_is_logged_once_also_after_a_restart(tmp_path: P
     async with running(tmp_path, 1) as cluster:
         async with connect(cluster.servers, name="orderly") as client:
             await client.create("/closed", ephemeral=True)
-            async with client.lease(10.0) as lease:
-                await lease.create("/released")
-            for name in names:
-                async with client.lease(1.0, name=name) as lease:
-                    lease.detach()
+            lease = client.lock("/lock").lease("orderly")
+            await lease.acquire(ttl=10.0)
+            await lease.create("/released")
+            await lease.release()
+            for number, name in enumerate(names):
+                await client.lock(f"/lock-{number}").lease(name).acquire(ttl=1.0)
         await until(lambda: names[-1] in cluster.log(1).read_text())
         await cluster.kill(1)
         await cluster.start(1)

@@ -99,6 +99,20 @@ def test_metrics_add_up_the_locks_of_each_quota_and_name_no_lock() -> None:
     }
 
 
+def test_oldest_hold_leaves_out_a_lease_and_counts_from_its_take_over() -> None:
+    world = MachineWorld()
+    client = world.session()
+    lease = client.lease(ttl_ms=600_000)
+    leased = lock_metrics(metrics_of(world, idle_ms=90_000), "/")
+
+    world.time_ms += 90_000
+    client.take_over(lease)
+    taken_over = lock_metrics(metrics_of(world, idle_ms=2000), "/")
+
+    assert (leased["coord_locks_held"], leased["coord_lock_oldest_hold_seconds"]) == (1, 0)
+    assert taken_over["coord_lock_oldest_hold_seconds"] == 2
+
+
 @pytest.mark.parametrize("name", ["3fa2__lock__", "_c_3fa2-lock-"], ids=["kazoo", "Curator"])
 def test_foreign_election_counts_as_a_lock_until_it_has_a_quota_of_its_own(name: str) -> None:
     world = MachineWorld()

@@ -15,9 +15,7 @@ from coord.server.configuration.settings import Settings
 from coord.server.security.secrets import Secrets
 from coord.server.security.unsafe_settings import exposed_files, read_security_status
 from coord.testing.local.cluster import running
-from coord_client import ACL
 from coord_client.sync import connect
-from coord_protocol.errors import NoAuth
 from tests import statuses
 from tests.certificates import Authority
 from tests.cli.commands import Shell
@@ -153,15 +151,6 @@ async def test_doctor_warns_of_plain_text_and_the_open_root_of_a_cluster(tmp_pat
     assert all(each["message"].startswith("members 1, 2, 3: ") for each in found[:2])
 
 
-@pytest.mark.e2e
-def test_client_that_gets_no_lease_is_told_which_permission_it_needs() -> None:
-    with coord.embedded() as server, connect(server.address) as client:
-        client.set_acl("/", [ACL(1, "world", "anyone")])
-
-        with pytest.raises(NoAuth, match="create a lease: it needs CREATE on the root"), client.lease():
-            pass
-
-
 @pytest.mark.ci
 @pytest.mark.e2e
 def test_cluster_of_init_gets_no_warning_about_security(tmp_path: Path) -> None:
@@ -169,7 +158,7 @@ def test_cluster_of_init_gets_no_warning_about_security(tmp_path: Path) -> None:
     clusters.coord("init", *clusters.local_hosts(3), "--folder", folder)
     with clusters.serving(folder):
         (profile,) = clusters.coord("app", "add", "shop", "--folder", folder, "--timeout=90").lines
-        with connect(profile=Path(profile)) as client, client.lease():
+        with connect(profile=Path(profile)) as client, client.lock("/lock"):
             options = "--profile", folder / "operator/profile.toml"
             findings = clusters.coord("doctor", "--json", *options).document["findings"]
 

@@ -28,6 +28,7 @@ import anyio
 
 from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
+from coord_client._operations.pages import read_lease
 from coord_client._operations.transaction import NO_SEQUENCE_NUMBER, Delete, Set, not_creatable_error
 from coord_client._runtime.event_loop import current_clock
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
@@ -41,6 +42,7 @@ from coord_protocol.errors import (
     BadArguments,
     ClusterReset,
     NoAuth,
+    NoLease,
     NoNode,
     QuotaExceeded,
     RequestTooLarge,
@@ -56,8 +58,9 @@ from coord_protocol.locks import (
     LockStatusResponse,
     count_holders,
     parse_contender,
+    parse_permits,
 )
-from coord_protocol.paths import join
+from coord_protocol.paths import SEQUENCE_DIGITS, join
 from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
 
@@ -94,7 +97,7 @@ class Contender(NamedTuple):
     """A client that holds a lock or is waiting for it.
 
     `name` is the name under which the client asked for the lock, `znode` is the path of its entry in the lock's queue,
-    and `session_id` identifies its session.
+    and `session_id` identifies its session. For a lease, `name` is the owner, and `session_id` is the lease's id.
     """
 
     name: str
@@ -102,6 +105,8 @@ class Contender(NamedTuple):
     """Fencing token that the contender has, or will have, as the holder. Tokens of one queue only increase."""
     znode: str
     session_id: int
+    remaining: float | None = None
+    """Seconds until the holder's lease expires, accurate to about 1 s; None unless a lease holds the lock."""
 
     @property
     def is_reader(self) -> bool:
@@ -307,6 +312,38 @@ class OwnContender:
                 return _Status.HOLDING
         return _Status.UNKNOWN
 
+    # For leases, whose own requests create and move the znode.
+
+    async def wait_for_lease(self, until: float) -> None:
+        """Wait until the znode holds the lock or is gone, the owner `name` has a lease, or it is the time `until`."""
+        record = LockStatusRequest(self._server_prefix, watch=True, lease_owner=self.name)
+        while anyio.current_time() < until:
+            granted = self._watch_for_grant()
+            self.changed = Watch()
+            try:
+                if await self._send(OpCode.LOCK_STATUS, record, self.changed) is not _Status.WAITING:
+                    return
+                if await self._wait_in_queue(granted, until) is _Status.HOLDING:
+                    return
+            except ClusterReset:
+                raise
+            except TEMPORARY:
+                await anyio.sleep(RETRY_PAUSE)
+            finally:
+                granted.cancel()
+                self.changed.cancel()
+
+    async def adopt(self, znode: str) -> bool:
+        """Stand for a znode that this session has taken over, and watch it. Return whether it still holds the lock."""
+        session = self._client.session
+        self.prefix = znode[:-SEQUENCE_DIGITS]
+        self._server_prefix = session.chroot.to_server(self.prefix)
+        self._may_exist = True
+
+        status = await self._send(OpCode.LOCK_STATUS, LockStatusRequest(self._server_prefix, watch=True), self.changed)
+        await session.wait_for_local_caches(self.lock_path)
+        return status is _Status.HOLDING and self.is_intact
+
     # Releasing.
 
     async def delete_znode(self, delete: Deletion | None = None) -> None:
@@ -436,14 +473,6 @@ async def read_contenders(client: BaseClient, lock_path: str) -> list[Contender]
     return await _read_znodes(client, queue)
 
 
-def parse_permits(znode: str) -> int:
-    """Return the number of permits in the name of a contender's znode."""
-    parsed = parse_contender(znode)
-    assert parsed is not None, "the znode is a contender"
-    _, permits = parsed
-    return permits
-
-
 async def _read_queue(client: BaseClient, lock_path: str) -> list[str]:
     """Return the znodes of all contenders, in queue order."""
     try:
@@ -465,6 +494,19 @@ async def _read_znodes(client: BaseClient, znodes: list[str]) -> list[Contender]
     contenders = []
     for znode in znodes:
         with suppress(NoNode):
-            data, stat = await client.get(znode)
-            contenders.append(Contender(data.decode(errors="replace"), stat.czxid, znode, stat.ephemeral_owner))
+            contenders.append(await _read_znode(client, znode))
     return contenders
+
+
+async def _read_znode(client: BaseClient, znode: str) -> Contender:
+    """Read one contender, and the remaining time of its lease. Raises `NoNode`."""
+    while True:
+        data, stat = await client.get(znode)
+        contender = Contender(data.decode(errors="replace"), stat.czxid, znode, stat.ephemeral_owner)
+        # The move to a lease raises the version, so an ordinary contender needs no second request.
+        if stat.version == 0 or not stat.ephemeral_owner or not client.session.has_extensions:
+            return contender
+
+        with suppress(NoLease):  # the znode was deleted or taken over between the two requests: read it again
+            info = await read_lease(client.session, stat.ephemeral_owner, with_znodes=False)
+            return contender._replace(remaining=info.remaining_ms / 1000) if info.kind == "lease" else contender

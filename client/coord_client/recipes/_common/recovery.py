@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from math import inf
 from typing import Final, TypeVar
 
 import anyio
@@ -13,22 +12,21 @@ from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Watch
-from coord_protocol.errors import ClientClosed, ClusterReset, CoordError, LockLost, NoLease, NoNode
+from coord_protocol.errors import ClientClosed, ClusterReset, CoordError, LockLost, NoNode
 
 T = TypeVar("T")
 
 REFUSAL_PAUSE: Final = 2.0
 """Seconds before a refused deletion is repeated. Its cause, such as an ACL or a full disk, needs an operator."""
 
-_ALREADY_GONE: Final = (NoNode, NoLease, LockLost, ClientClosed, ClusterReset)
+_ALREADY_GONE: Final = (NoNode, LockLost, ClientClosed, ClusterReset)
 """Errors that show that there is nothing left to delete."""
 
 
-async def delete_eventually(client: BaseClient, delete: Callable[[], Awaitable[None]], *, until: float = inf) -> None:
+async def delete_eventually(client: BaseClient, delete: Callable[[], Awaitable[None]]) -> None:
     """Run `delete` now if there is a connection, otherwise in the background as soon as possible. Never raises.
 
     If the servers refuse the deletion, a warning is logged, and the attempts continue while the session lasts.
-    The background attempts end at the time `until`.
     """
     is_done = False
     try:
@@ -39,28 +37,27 @@ async def delete_eventually(client: BaseClient, delete: Callable[[], Awaitable[N
                 is_done = True
     finally:
         if not is_done:  # there is no connection, or the attempt has failed, timed out or been cancelled
-            client.session.start_soon(_keep_deleting, client, delete, until)
+            client.session.start_soon(_keep_deleting, client, delete)
 
 
-async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None]], until: float) -> None:
-    """Retry `delete` until it succeeds, the session changes after a refusal, or the time `until` has come."""
+async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None]]) -> None:
+    """Retry `delete` until it succeeds, or until the session changes after a refusal."""
     session_id = client.session_id
     has_warned = False
-    with anyio.CancelScope(deadline=until):
-        while True:
-            try:
-                await retry_forever(delete)
-                return
-            except _ALREADY_GONE:
-                return
-            except CoordError as error:
-                if not has_warned:
-                    log.warning("a release was refused, and is repeated while the session lasts: %s", error)
-                    has_warned = True
+    while True:
+        try:
+            await retry_forever(delete)
+            return
+        except _ALREADY_GONE:
+            return
+        except CoordError as error:
+            if not has_warned:
+                log.warning("a release was refused, and is repeated while the session lasts: %s", error)
+                has_warned = True
 
-            await anyio.sleep(REFUSAL_PAUSE)
-            if client.session_id != session_id:
-                return
+        await anyio.sleep(REFUSAL_PAUSE)
+        if client.session_id != session_id:
+            return
 
 
 async def read_or_watch(

@@ -165,8 +165,6 @@ def _describe_owner(view: ClusterView, row: Row, owner: Owner) -> RenderableType
 
     if owner.info is not None and owner.info.data_length and not owner.stored_name:
         facts["its data is"] = _decode(owner.info.data) or f"{count(owner.info.data_length)} bytes long"
-    if lease.meta:
-        facts["lease metadata"] = _decode(lease.meta)
     return Group(*(make_line((f"   {label} ", LABEL), value) for label, value in facts.items()))
 
 

@@ -1,6 +1,6 @@
 """Content of the audit log: the client, its request, and the result. `coord/docs/guides/monitoring.md` has the fields.
 
-A record contains no data of znodes, no secret of a lease, and no digest of a password.
+A record contains no data of znodes, and no digest of a password.
 
 A record is shorter than 256 KiB as JSON, although an escaped character takes up to 12 bytes: long texts are truncated,
 and a long multi has several records.
@@ -17,12 +17,13 @@ from coord.core.frontend.request import BODY
 from coord.core.state.sessions.leases import EndedLease
 from coord.core.state.znodes.acl import Identity, is_admissible, without_passwords
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, LeaseGrantResponse, RaiseSequenceRequest
+from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, RaiseSequenceRequest
 from coord_protocol.frames import LENGTH, REPLY_HEADER
 from coord_protocol.jute import Record
+from coord_protocol.leases import AcquireLeaseRequest, LeaseResponse
 from coord_protocol.locks import LockStatusResponse
 from coord_protocol.multi import iterate_multi_request, iterate_multi_response
-from coord_protocol.paths import MAX_PATH_LENGTH
+from coord_protocol.paths import MAX_PATH_LENGTH, parent_of
 from coord_protocol.queues import ClaimResponse, Settlement, SettleRequest
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import CreateMode, CreateResponse, ErrorResponse, OpCode
@@ -50,7 +51,7 @@ such a request with 250,000 members."""
 
 _PUBLIC_SCHEMES: Final = ("world", "ip", "sasl", "x509", "app")
 
-_COPIED: Final = ("path", "ttl_ms", "name", "joining", "leaving", "new_members", "delay_ms")
+_COPIED: Final = ("path", "lock", "owner", "token", "ttl_ms", "name", "joining", "leaving", "new_members", "delay_ms")
 """Fields of requests that are recorded as they are, up to the length of a path."""
 
 _NAMES: Final = {int(op): "create" if op.name.startswith("CREATE") else op.name.lower() for op in OpCode}
@@ -127,9 +128,19 @@ def _with_arguments(fields: Fields, request: AuditedRequest, success: bytes | No
             fields["path"] = response.path(str(fields["path"]))
     elif success and request.opcode == OpCode.CLAIM:
         fields["claim"] = ClaimResponse.decode(success, _REPLY_BODY).path
-    elif success and request.opcode == OpCode.LEASE_GRANT:
-        fields["lease"] = hex(LeaseGrantResponse.decode(success, _REPLY_BODY).lease_id)
+    elif success and request.opcode == OpCode.ACQUIRE_LEASE:
+        fields |= _describe_acquisition(LeaseResponse.decode(success, _REPLY_BODY))
+    elif success and request.opcode in (OpCode.RENEW_LEASE, OpCode.TAKE_OVER_LEASE):
+        fields["token"] = LeaseResponse.decode(success, _REPLY_BODY).token
     return fields
+
+
+def _describe_acquisition(response: LeaseResponse) -> Fields:
+    if not response.contender:
+        return {"gave_up": True}
+    if response.session_id:
+        return {"waits": True}
+    return {"token": response.token}
 
 
 def record_of_end(ended: EndedLease) -> Fields:
@@ -209,6 +220,8 @@ def _describe_arguments(request: Record) -> Fields:
     if hasattr(request, "member"):
         fields["target"] = request.member
 
+    if isinstance(request, AcquireLeaseRequest):
+        fields["path"] = parent_of(fields["path"])  # the lock, as in the other records of a lease
     if isinstance(request, SettleRequest):
         fields["how"] = _SETTLEMENTS.get(request.how, "invalid")
     if isinstance(request, RaiseSequenceRequest):

@@ -14,8 +14,20 @@ from coord.core.frontend.request import BODY, Caller, LimitExceeded
 from coord.core.state.log.command_bodies import Contend, logged_acl
 from coord.core.state.outcomes import Created, GaveUp, Outcome
 from coord.core.state.znodes.watches import TooManyWatches
+from coord_protocol.leases import AcquireLeaseRequest
 from coord_protocol.locks import ContendRequest, LockStatusResponse
 from coord_protocol.paths import SEQUENCE_DIGITS
+
+
+def check_contend(rules: MultiRules, caller: Caller, request: ContendRequest | AcquireLeaseRequest) -> int:
+    """Apply the rules of a multi that creates the same znodes as the request. Return its number of operations."""
+    count = count_operations(caller, request.acl) * (weigh_path(request.root) + weigh_path(request.path))
+    if count > rules.max_operations:
+        raise LimitExceeded(
+            "a lock whose path or ACL is too long", f"limits.max_multi_operations = {rules.max_operations}"
+        )
+    rules.check_path(caller, request.path)
+    return count
 
 
 class Contending:
@@ -31,15 +43,8 @@ class Contending:
         )
 
     def _command(self, caller: Caller, frame: bytes) -> Proposal:
-        """Return the body of a contend. It has the limits of a multi that creates the same znodes."""
         request = ContendRequest.decode(frame, BODY)
-        max_operations = self._rules.max_operations
-        count = count_operations(caller, request.acl) * (weigh_path(request.root) + weigh_path(request.path))
-        if count > max_operations:
-            raise LimitExceeded(
-                "a lock whose path or ACL is too long", f"limits.max_multi_operations = {max_operations}"
-            )
-        self._rules.check_path(caller, request.path)
+        count = check_contend(self._rules, caller, request)
         return Contend(request.path, request.data, logged_acl(request.acl), request.root, request.gives_up), count
 
     def _watch_and_reply(self, caller: Caller, xid: int, zxid: int, outcome: Outcome) -> bytes:

@@ -42,6 +42,7 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
+from coord_protocol.leases import MAX_OWNER_LENGTH
 from coord_protocol.locks import FirstContenderRequest, FirstContenderResponse, LockStatusRequest, LockStatusResponse
 from coord_protocol.paths import split
 from coord_protocol.queues import ListItemsRequest
@@ -159,7 +160,7 @@ class ReadHandler:
                 return self._weigh_changes(ReadChangesRequest.decode(frame, BODY))
             if size is ReplySize.LEASE:
                 lease = self._machine.leases.table.get(LeaseInfoRequest.decode(frame, BODY).lease_id)
-                return 0 if lease is None else _weigh_page(len(lease.znodes), len(lease.meta))
+                return 0 if lease is None else _weigh_page(len(lease.znodes), len(lease.contender))
         except MarshallingError:
             return 0
         return sum(self._weigh_znode(size, path) for path in operation.paths(frame))
@@ -349,9 +350,11 @@ class ReadHandler:
 
     def _lock_status(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = LockStatusRequest.decode(frame, BODY)
-        return self.answer_lock_status(caller, xid, request.prefix, watch=request.watch)
+        if len(request.lease_owner) > MAX_OWNER_LENGTH:
+            return self._error(xid, Code.BAD_ARGUMENTS)
+        return self.answer_lock_status(caller, xid, request.prefix, request.lease_owner, watch=request.watch)
 
-    def answer_lock_status(self, caller: Caller, xid: int, prefix: str, *, watch: bool) -> bytes:
+    def answer_lock_status(self, caller: Caller, xid: int, prefix: str, lease_owner: str = "", *, watch: bool) -> bytes:
         """Return the reply to a `LockStatusRequest` with these fields. Raises `TooManyWatches`."""
         contenders = self._machine.indexes.contenders
         if not caller.has_session or (contender := contenders.find(caller.session, prefix)) is None:
@@ -361,11 +364,11 @@ class ReadHandler:
         if not (permits(znode.acl, READ, caller.identities) and permits(lock_znode.acl, READ, caller.identities)):
             return self._error(xid, Code.NO_AUTH)
 
-        is_holder = contenders.is_holder(contender)
+        is_holder = contenders.is_holder(contender) or (contender.lock, lease_owner) in self._machine.leases.by_owner
         if watch:
             self._watches.add_data(caller.connection, contender.path)
             if not is_holder:
-                contenders.wait(contender, caller.connection)
+                contenders.wait(contender, caller.connection, lease_owner)
         response = LockStatusResponse(
             contender.number, znode.czxid, znode.version, is_holder, has_given_up=False, holder_name=""
         )

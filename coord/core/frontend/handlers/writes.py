@@ -21,8 +21,6 @@ from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import (
     AddRequest,
     CheckChildrenRequest,
-    CheckLeaseRequest,
-    CreateWithLeaseRequest,
     EnsurePathRequest,
     NameSessionRequest,
     RaiseSequenceRequest,
@@ -67,9 +65,6 @@ class MultiRules(NamedTuple):
 
     check_path: Callable[[Caller, str], None]
     """Raises `RequestRefused` if a znode cannot be part of a multi."""
-
-    proven_lease: Callable[[bytes | None, int], int]
-    """Returns the id of a lease if the secret is correct, and otherwise an id that no lease has."""
 
     max_operations: int
 
@@ -152,15 +147,9 @@ def _create_with_ttl(caller: Caller, request: CreateTTLRequest) -> Proposal:
     return create_in_mode(caller, request, mode, ttl_ms=request.ttl_ms)
 
 
-def create_in_mode(
-    caller: Caller,
-    request: CreateRequest | CreateTTLRequest | CreateWithLeaseRequest,
-    mode: int,
-    lease: int = 0,
-    ttl_ms: int = 0,
-) -> Proposal:
+def create_in_mode(caller: Caller, request: CreateRequest | CreateTTLRequest, mode: int, ttl_ms: int = 0) -> Proposal:
     """Return the create of a request's znode. `mode` replaces the request's flags."""
-    body = bodies.Create(request.path, request.data, logged_acl(request.acl), mode, lease, ttl_ms)
+    body = bodies.Create(request.path, request.data, logged_acl(request.acl), mode, ttl_ms)
     return body, count_operations(caller, request.acl)
 
 
@@ -225,14 +214,9 @@ def _add_operations(rules: MultiRules, caller: Caller, frame: bytes, operations:
     """Append the encoded operations of a multi to `operations`. After each, yield the count of `Proposal` so far."""
     count = 0
     request: Any
-    body: Body
     for opcode, request in iterate_multi_request(frame, BODY):
-        if type(request) is CheckLeaseRequest:
-            body = bodies.CheckLease(rules.proven_lease(request.secret, request.lease_id))
-            weight = 1
-        else:
-            body, weight = _OPERATIONS[type(request)](caller, request)
-            rules.check_path(caller, request.path)
+        body, weight = _OPERATIONS[type(request)](caller, request)
+        rules.check_path(caller, request.path)
         operations.append(commands.encode_operation(opcode, body))
         count += weight
         if count > rules.max_operations:

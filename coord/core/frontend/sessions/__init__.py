@@ -5,5 +5,5 @@ keep_alives   tells the log which clients are alive
 deadlines     disconnects the clients that this server cannot serve
 read_only     accepts clients without a session while the server has no quorum
 logins        the secrets against which logins are checked
-passwords     derives the passwords of sessions, and the secrets of leases
+passwords     derives the passwords of sessions
 """

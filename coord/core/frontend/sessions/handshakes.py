@@ -21,10 +21,11 @@ from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.inputs import Opened
 from coord.core.frontend.request import Caller
 from coord.core.frontend.sessions.deadlines import ClientDeadlines
-from coord.core.frontend.sessions.passwords import PASSWORD_BYTES, password_of_session
+from coord.core.frontend.sessions.passwords import password_of_session
 from coord.core.frontend.turn.clock import TurnClock
 from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.frontend.turn.read_index import ReadIndexWaiters
+from coord.core.state.cluster.members import PASSWORD_BYTES
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine

@@ -1,4 +1,4 @@
-"""Passwords of sessions and secrets of leases. They are derived and need not be stored.
+"""Passwords of sessions. They are derived and need not be stored.
 
 A password is HMAC-SHA256(cluster secret, id), truncated to the 16 bytes that ZooKeeper's handshake has room for. The
 cluster secret is part of the replicated state; without the secret a client cannot forge the password of another
@@ -7,12 +7,8 @@ constant. A session that was imported from ZooKeeper keeps such a password until
 other.
 """
 
-import hmac
-
-from coord.core.state.cluster.members import ClusterIdentity
+from coord.core.state.cluster.members import PASSWORD_BYTES
 from coord.core.state.machine import Machine
-
-PASSWORD_BYTES = 16
 
 SECRET_BYTES = 32
 """Length of the cluster secret, which the first leader generates."""
@@ -23,12 +19,6 @@ _ZOOKEEPER_SECRET = 0xB3415C00  # `superSecret` in ZooKeeperServer.java
 _MULTIPLIER = 0x5DEECE66D
 _INCREMENT = 0xB
 _MASK = (1 << 48) - 1
-
-
-def is_password_of(password: bytes | None, cluster: ClusterIdentity, lease: int) -> bool:
-    """Return whether `password` belongs to the session or lease. The comparison takes constant time, so that the
-    response time reveals nothing."""
-    return hmac.compare_digest(password or b"", cluster.password_of(lease))
 
 
 def password_of_session(machine: Machine, session: int) -> bytes:

@@ -40,6 +40,9 @@ MAX_UNRECORDED_MS: Final = 60_000
 A new leader and a rebuild continue at the lease clock of the last entry, so they would add all idle time to each delay
 and each TTL."""
 
+MAX_UNRECORDED_LEASE_MS: Final = 1000
+"""Replaces `MAX_UNRECORDED_MS` while plain leases exist, because other clients may be waiting for their locks."""
+
 
 class Proposer:
     """The leader's queue of commands, and its lease clock. A proposer exists for one term."""
@@ -104,8 +107,9 @@ class Proposer:
         ends_ms = self._machine.next_deadline_ms
         indexes = self._machine.indexes
 
-        if indexes.queues.directories or indexes.expirable:
-            record_ms = self._machine.clock_ms + MAX_UNRECORDED_MS
+        has_leases = bool(self._machine.leases.by_owner)
+        if has_leases or indexes.queues.directories or indexes.expirable:
+            record_ms = self._machine.clock_ms + (MAX_UNRECORDED_LEASE_MS if has_leases else MAX_UNRECORDED_MS)
             ends_ms = record_ms if ends_ms is None else min(ends_ms, record_ms)
         if ends_ms is None or self._machine.clock_ms <= ends_ms < self._proposed_clock_ms:
             return inf  # nothing can expire, or an entry that is already proposed will end it

@@ -29,7 +29,9 @@ from coord.core.state.log.command_bodies import Body, Int64
 from coord.core.state.log.origins import CLUSTER_SENDER
 from coord.core.state.outcomes import MembersRefusal
 from coord_protocol.errors import Code
-from coord_protocol.extensions import LEASE_SECRET_BYTES
+
+PASSWORD_BYTES = 16
+"""Length of a session's password in ZooKeeper's handshake."""
 
 MAX_MEMBERS: Final[Annotated[int, Limit(smallest=12)]] = 255
 """Maximum number of members, including learners. A configuration of this size is still a small log entry."""
@@ -37,16 +39,16 @@ MAX_MEMBERS: Final[Annotated[int, Limit(smallest=12)]] = 255
 
 @dataclass(frozen=True, slots=True)
 class ClusterIdentity:
-    """Cluster id and secret, generated once by the cluster's first leader. Session and lease passwords derive from the
+    """Cluster id and secret, generated once by the cluster's first leader. Session passwords derive from the
     secret."""
 
     id: int
     secret: bytes
     """Empty in a state that was imported from ZooKeeper, until the first leader has generated the secret."""
 
-    def password_of(self, lease: int) -> bytes:
-        """Return the password of a session, or the secret of a lease, with the id `lease`."""
-        return hmac.digest(self.secret, lease.to_bytes(8, "big", signed=True), "sha256")[:LEASE_SECRET_BYTES]
+    def password_of(self, session: int) -> bytes:
+        """Return the password of the session with this id."""
+        return hmac.digest(self.secret, session.to_bytes(8, "big", signed=True), "sha256")[:PASSWORD_BYTES]
 
 
 class Joining(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -91,8 +91,8 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
     creates: int
     child_count: int
 
-    replaced: tuple[Data, int, int, int, int] | None
-    """For a write: the previous `data`, `mzxid`, `mtime_ms`, `version` and `creates`. None for other changes."""
+    replaced: tuple[Data, int, int, int, int, int] | None
+    """For a write: the previous `data`, `mzxid`, `mtime_ms`, `version`, `creates` and owner's id. Otherwise None."""
 
     @property
     def acl(self) -> Acl:
@@ -104,17 +104,19 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
 
     def znode(self) -> ZnodeVersion:
         """Return the znode that the fields from `data` on describe."""
-        return self._znode_with(self.data, self.mzxid, self.mtime_ms, self.version, self.creates)
+        owner = 0 if self.owner is None else self.owner.id
+        return self._znode_with(self.data, self.mzxid, self.mtime_ms, self.version, self.creates, owner)
 
     def old_znode(self) -> ZnodeVersion:
         """Return the znode before the change, which must not be a creation."""
         return self.znode() if self.replaced is None else self._znode_with(*self.replaced)
 
-    def _znode_with(self, data: Data, mzxid: int, mtime_ms: int, version: int, creates: int) -> ZnodeVersion:
+    def _znode_with(
+        self, data: Data, mzxid: int, mtime_ms: int, version: int, creates: int, owner: int
+    ) -> ZnodeVersion:
         zxids = (self.czxid, mzxid, self.pzxid)
         times = (self.ctime_ms, mtime_ms)
         counters = (version, self.aversion, creates)
-        owner = 0 if self.owner is None else self.owner.id
         value = None if isinstance(data, int) else data
         stat = Znode(value, self.acl, *zxids, *times, *counters, owner, NO_EXPIRY, None, self.child_count).stat()
         return ZnodeVersion(value, stat._replace(data_length=data) if isinstance(data, int) else stat)
@@ -192,7 +194,7 @@ class HistorySegment:
             mzxid=row.zxid,
             mtime_ms=row.time_ms,
             version=row.version,
-            replaced=(old.data, old.zxid, old.time_ms, old.version, first.creates),
+            replaced=(old.data, old.zxid, old.time_ms, old.version, first.creates, 0),  # no owner: see `repeat_write`
         )
 
     def index_of(self, position: Position) -> int:

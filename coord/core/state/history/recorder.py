@@ -59,7 +59,7 @@ class Recorder:
             znode.aversion,
             znode.creates,
             znode.child_count,
-            None if old is None else (old.data, old.mzxid, old.mtime_ms, old.version, old.creates),
+            None if old is None else (old.data, old.mzxid, old.mtime_ms, old.version, old.creates, old.owner),
         )
 
     def acl_replaced(self, path: str, zxid: int, old: Znode, author: Session) -> RecordedChange:

@@ -17,19 +17,14 @@ from coord.core.state.subtrees.crdt.delta import Delta
 from coord.core.state.znodes.acl import MAX_ID_LENGTH, OPEN, Acl, is_admissible, without_passwords
 from coord.core.state.znodes.znode import MAX_ZNODE_TTL_MS
 from coord_protocol.extensions import MAX_CHECKED_CHILDREN, MAX_NUMBER_LENGTH
+from coord_protocol.leases import MAX_LEASE_TTL_MS, MAX_OWNER_LENGTH
 from coord_protocol.queues import MAX_TEXT_LENGTH, Health, Settlement
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES
 
 # Limits of what clients may store besides znodes: every member holds these values in memory, and the lists of leases
 # show them.
 MAX_NAME_LENGTH: Final = 1024
-"""Maximum number of characters in the name of a session or lease, and in an address."""
-
-MAX_META_BYTES: Final = 64 * 1024
-"""Maximum size of a lease's metadata."""
-
-MAX_LEASE_TTL_MS: Final = 366 * 24 * 3600 * 1000
-"""Maximum TTL of a session or lease: one year."""
+"""Maximum number of characters in the name of a session, and in an address."""
 
 Int32 = Annotated[int, Meta(ge=-(2**31), le=2**31 - 1)]
 Int64 = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
@@ -37,6 +32,7 @@ UInt32 = Annotated[int, Meta(ge=0, lt=2**32)]
 _UInt64 = Annotated[int, Meta(ge=0)]  # msgpack has no larger integers
 _Ttl = Annotated[int, Meta(ge=0, le=MAX_LEASE_TTL_MS)]
 _Name = Annotated[str, Meta(max_length=MAX_NAME_LENGTH)]
+_Owner = Annotated[str, Meta(min_length=1, max_length=MAX_OWNER_LENGTH)]
 _IdentityPart = Annotated[str, Meta(max_length=MAX_ID_LENGTH)]
 _Delay = Annotated[int, Meta(ge=0, le=MAX_ZNODE_TTL_MS)]
 _Text = Annotated[str, Meta(max_length=MAX_TEXT_LENGTH)]
@@ -91,9 +87,6 @@ class Create(NewZnode, frozen=True, tag=0):
 
     mode: Int32
     """ZooKeeper's flags. An unknown mode is refused when the command is applied."""
-
-    lease: Int64 = 0
-    """Id of the lease that will own the znode, or 0."""
 
     ttl_ms: Int64 = 0
     """The TTL, if the mode has one."""
@@ -164,12 +157,6 @@ class CheckChildren(OnPath, frozen=True, tag=23):
 
     pzxid: Int64
     mzxids: Annotated[dict[str, Int64], Meta(max_length=MAX_CHECKED_CHILDREN)]
-
-
-class CheckLease(Body, frozen=True, tag=24):
-    """The id of a lease that must be alive."""
-
-    lease: Int64
 
 
 class RaiseSequence(OnPath, frozen=True, tag=14):
@@ -264,24 +251,44 @@ class CloseSession(Body, frozen=True, tag=6):
 # Leases
 
 
-class LeaseGrant(Body, frozen=True, tag=9):
-    """A lease to create."""
+class AcquireLease(OnPath, frozen=True, tag=9):
+    """A contender for a lease, whose path is `path` and a sequence number: see `AcquireLeaseRequest`."""
+
+    owner: _Owner
+    ttl_ms: _Ttl
+    acl: LoggedAcl
+    root: str
+    gives_up: bool
+
+
+class OnLease(OnPath, frozen=True):
+    """A body that names the lease of `owner` on the lock `path`. The token 0 matches any fencing token."""
+
+    owner: _Owner
+    token: Int64
+
+
+class RenewLease(OnLease, frozen=True, tag=10):
+    """The minimum time that a lease lasts from now."""
 
     ttl_ms: _Ttl
-    name: _Name
-    meta: Annotated[bytes, Meta(max_length=MAX_META_BYTES)]
 
 
-class LeaseKeepAlive(Body, frozen=True, tag=10):
-    """The ids of the leases to renew."""
-
-    leases: Annotated[list[Int64], _SHORT_LIST]
+class ReleaseLease(OnLease, frozen=True, tag=11):
+    """A lease to end."""
 
 
-class LeaseRevoke(Body, frozen=True, tag=11):
-    """The id of a lease to end. The client's server has checked the lease's secret."""
+class TakeOverLease(OnLease, frozen=True, tag=24):
+    """A lease whose contender moves to the command's session."""
 
-    lease: Int64
+
+class CreateWithLease(NewZnode, frozen=True, tag=26):
+    """A key of a lease: see `CreateWithLeaseRequest`."""
+
+    is_sequential: bool
+    lock: str
+    owner: _Owner
+    token: Int64
 
 
 class EndLease(Body, frozen=True, tag=12):

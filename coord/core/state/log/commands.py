@@ -31,7 +31,7 @@ from coord.core.state.subtrees.chain import LeaseRequest
 from coord_protocol.errors import CoordError, MarshallingError
 from coord_protocol.numbering import WriteNumber
 
-VERSION: Final = 6
+VERSION: Final = 7
 """Version of the format of entry batches, blocks and commands."""
 
 PERSISTENT: Final = 0
@@ -61,21 +61,17 @@ Write = (
     | bodies.Claim
     | bodies.NoSpace
     | bodies.EraseHistory
-    | bodies.LeaseGrant
-    | bodies.LeaseRevoke
+    | bodies.AcquireLease
+    | bodies.RenewLease
+    | bodies.ReleaseLease
+    | bodies.TakeOverLease
+    | bodies.CreateWithLease
     | bodies.EndLease
 )
 """Bodies of the commands that may have a number (`coord.core.state.sessions.remembered`)."""
 
 InSession = (
-    Write
-    | bodies.Contend
-    | bodies.AddAuth
-    | bodies.NameSession
-    | bodies.Recall
-    | bodies.CloseSession
-    | bodies.LeaseKeepAlive
-    | MembersChange
+    Write | bodies.Contend | bodies.AddAuth | bodies.NameSession | bodies.Recall | bodies.CloseSession | MembersChange
 )
 """Bodies of the commands that have a session."""
 
@@ -101,7 +97,6 @@ InMulti = (
     | bodies.SetData
     | bodies.Check
     | bodies.CheckChildren
-    | bodies.CheckLease
     | bodies.RaiseSequence
     | bodies.EnsurePath
     | bodies.CreateDelayed
@@ -115,7 +110,7 @@ KINDS: Final[dict[Any, type[Body]]] = {
 }
 """The types of all bodies, by their tags."""
 
-_GROWING: Final = (bodies.NewZnode, bodies.SetData, bodies.SetAcl, bodies.Add, bodies.LeaseGrant, bodies.NameSession)
+_GROWING: Final = (bodies.NewZnode, bodies.SetData, bodies.SetAcl, bodies.Add, bodies.AcquireLease, bodies.NameSession)
 """Bodies that can enlarge the state, and so need disk space beyond their own log entry."""
 
 _ALWAYS_VALID: Final = frozenset(

@@ -1,64 +1,224 @@
-"""The commands that grant, renew and end plain leases."""
+"""The commands that acquire, renew, take over and end leases. `coord_protocol.leases` describes them."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.outcomes import (
-    Outcome,
-    Steps,
-)
+from coord.core.state.log.command_bodies import requested_acl
+from coord.core.state.log.commands import EPHEMERAL, SEQUENTIAL
+from coord.core.state.outcomes import STEP, GaveUp, Outcome, Steps
 from coord.core.state.sessions.leases import EndReason, Lease, Session
-from coord.core.state.znodes.acl import APPLICATION, SUPER
-from coord.core.state.znodes.znode import ROOT
+from coord.core.state.znodes.acl import APPLICATION, CREATE, DELETE, READ, SUPER, WRITE, permits
+from coord.core.state.znodes.applications import session_may_write
+from coord.core.state.znodes.contenders import QueuedContender
+from coord.core.state.znodes.multi import give_up, join_queue
+from coord.core.state.znodes.transaction import Transaction
+from coord.core.state.znodes.znode import ROOT, wrap32
 from coord_protocol.errors import Code
-from coord_protocol.extensions import LEASE_ENDED
+from coord_protocol.leases import ANY_TOKEN, MAX_REPLY_NAME_LENGTH, LeaseResponse
+from coord_protocol.locks import parse_contender, parse_permits
+from coord_protocol.paths import SEQUENCE_DIGITS, is_valid_path, split
 
 if TYPE_CHECKING:
     from coord.core.state.machine import Machine
 
-LEASES_SHARE = 1 / 4
+LEASES_SHARE: Final = 1 / 4
 """Fraction of the limit of the state (`Tree.max_bytes`) that plain leases may fill."""
 
-_REVOKE_LEASES = "revoke some of the leases in `coord lease list`"
+_ON_LOCK: Final = (READ, CREATE, DELETE)
+_ON_CONTENDER: Final = (READ, WRITE)
+"""The permissions that each command for a lease needs."""
+
+_REVOKE_LEASES: Final = "revoke some of the leases in `coord lease list`"
 
 
-def lease_grant(machine: Machine, body: bodies.LeaseGrant, session: Session, zxid: int) -> Outcome:
-    # Only tenants may grant leases, because a lease can take memory for a year after its client has left.
-    if not machine.indexes.is_tenant(session.identities):
+def acquire(machine: Machine, body: bodies.AcquireLease, session: Session, zxid: int) -> Outcome | Steps:
+    """Apply acquireLease: renew the owner's lease, or contend for a new one."""
+    numbered_path = body.path + "0" * SEQUENCE_DIGITS
+    if not is_valid_path(numbered_path) or parse_contender(numbered_path) is None:
+        return Code.BAD_ARGUMENTS
+    lock, name = split(numbered_path)
+    if len(name) > MAX_REPLY_NAME_LENGTH:
+        return Code.BAD_ARGUMENTS
+
+    transaction = machine.begin_transaction(session, zxid)
+    lease = _find_lease(machine, session, lock, body.owner, ANY_TOKEN)
+    if lease is Code.NO_LEASE:
+        return _contend(machine, transaction, body)
+    if isinstance(lease, Code):
+        return lease
+    if parse_permits(lease.contender) != parse_permits(numbered_path):
+        return Code.NODE_EXISTS
+
+    # This session may have been waiting while another call for the same owner got the lease.
+    waiter = machine.indexes.contenders.find(session.id, body.path)
+    if waiter is not None and (refusal := transaction.delete(waiter.path)):
+        return refusal
+    machine.leases.extend(lease, body.ttl_ms, machine.clock_ms)
+    return transaction.finish(_describe(machine, lease.contender, session))
+
+
+def renew(machine: Machine, body: bodies.RenewLease, session: Session, zxid: int) -> Outcome:
+    lease = _find_lease(machine, session, body.path, body.owner, body.token)
+    if isinstance(lease, Code):
+        return lease
+    machine.leases.extend(lease, body.ttl_ms, machine.clock_ms)
+    return _describe(machine, lease.contender, session)
+
+
+def release(machine: Machine, body: bodies.ReleaseLease, session: Session, zxid: int) -> Outcome | Steps:
+    lease = _find_lease(machine, session, body.path, body.owner, body.token)
+    if isinstance(lease, Code):
+        return lease
+    return machine.end_lease(lease, EndReason.RELEASED, zxid, session)
+
+
+def take_over(machine: Machine, body: bodies.TakeOverLease, session: Session, zxid: int) -> Steps:
+    lease = _find_lease(machine, session, body.path, body.owner, body.token)
+    if isinstance(lease, Code):
+        return lease
+    if len(lease.znodes) > 1:  # moving the keys would be unbounded work, and deleting them would surprise the client
+        return Code.NOT_EMPTY
+
+    _move_contender(machine, lease.contender, to=session, author=session, zxid=zxid)
+    yield from machine.end_lease(lease, EndReason.RELEASED, zxid, session)
+    return _describe(machine, lease.contender, session)
+
+
+def create_key(machine: Machine, body: bodies.CreateWithLease, session: Session, zxid: int) -> Outcome:
+    lease = _find_lease(machine, session, body.lock, body.owner, body.token)
+    if isinstance(lease, Code):
+        return lease
+    # A rekey ends only the application's own leases. An operator's lease would keep an intruder's znodes.
+    if lease.application != session.application and SUPER not in session.identities:
         return Code.NO_AUTH
-    lease = Lease(zxid, body.ttl_ms, name=body.name, meta=body.meta)
-    lease.identities = tuple(identity for identity in session.identities if identity[0] == APPLICATION)
 
-    leases_bytes = machine.leases.plain_bytes
-    # No quota counts leases, so they have a limit of their own. Otherwise leases alone could fill the state.
-    if leases_bytes + lease.size > machine.tree.max_bytes * LEASES_SHARE:
-        return machine.tree.refuse(f"leases take their share of limits.max_state_bytes; {_REVOKE_LEASES}")
-    if machine.tree.refuses(ROOT, leases_bytes, overhead_bytes=lease.size):
-        return Code.QUOTA_EXCEEDED
-    if not machine.leases.add(lease, machine.clock_ms):
-        return machine.tree.refuse(f"the memory for leases (MAX_LEASES_BYTES) is full; {_REVOKE_LEASES}")
-    return lease
+    mode = EPHEMERAL | SEQUENTIAL if body.is_sequential else EPHEMERAL
+    transaction = machine.begin_transaction(session, zxid)
+    return transaction.finish(transaction.create(body.path, body.data, requested_acl(body.acl), mode, lease=lease))
 
 
-def lease_keep_alive(machine: Machine, body: bodies.LeaseKeepAlive, session: Session, zxid: int) -> Outcome:
-    remaining = []
-    for lease_id in body.leases:
-        lease = machine.leases.lease(lease_id)
-        if lease is not None:
-            lease.deadline_ms = machine.clock_ms + lease.span_ms
-        remaining.append(LEASE_ENDED if lease is None else lease.ttl_ms)
-    return remaining
-
-
-def lease_revoke(machine: Machine, body: bodies.LeaseRevoke, session: Session, zxid: int) -> Outcome | Steps:
-    lease = machine.leases.lease(body.lease)
-    return Code.NO_LEASE if lease is None else machine.end_lease(lease, EndReason.RELEASED, zxid, session)
-
-
-def end_lease(machine: Machine, body: bodies.EndLease, session: Session, zxid: int) -> Outcome | Steps:
+def revoke(machine: Machine, body: bodies.EndLease, session: Session, zxid: int) -> Outcome | Steps:
+    """Apply endLease, with which an operator ends any lease or session."""
     if SUPER not in session.identities:
         return Code.NOT_OPERATOR
     lease = machine.leases.table.get(body.lease)
     return Code.NO_LEASE if lease is None else machine.end_lease(lease, EndReason.REVOKED, zxid, session)
+
+
+def end_orphans(machine: Machine, zxid: int, author: Session | None) -> Iterator[None]:
+    """End the leases whose contenders the command `zxid` has deleted, so that no successor finds their keys."""
+    for lease in machine.leases.take_orphans():
+        yield from machine.end_lease(lease, EndReason.REVOKED, zxid, author)
+
+
+def _find_lease(machine: Machine, session: Session, lock: str, owner: str, token: int) -> Lease | Code:
+    """Return the lease that a command names, if the session may act on it."""
+    machine.indexes.note_access(lock)
+    # These checks come first, so that a client without access cannot find out which owners have a lease.
+    if not session_may_write(machine.znodes, session, lock):
+        return Code.NO_AUTH
+    if lock in machine.znodes and not _has_permissions(machine, session, lock, _ON_LOCK):
+        return Code.NO_AUTH
+
+    lease = machine.leases.by_owner.get((lock, owner))
+    if lease is None or token not in (ANY_TOKEN, machine.znodes[lease.contender].czxid):
+        return Code.NO_LEASE
+    if not _has_permissions(machine, session, lease.contender, _ON_CONTENDER):
+        return Code.NO_AUTH
+    return lease
+
+
+def _has_permissions(machine: Machine, session: Session, path: str, permissions: tuple[int, ...]) -> bool:
+    acl = machine.znodes[path].acl
+    return all(permits(acl, permission, session.identities) for permission in permissions)
+
+
+def _contend(machine: Machine, transaction: Transaction, body: bodies.AcquireLease) -> Steps:
+    """Join the queue for an owner that has no lease. Then begin the lease, wait, or give up."""
+    session = transaction.session
+    contend = bodies.Contend(body.path, body.owner.encode(), body.acl, body.root, body.gives_up)
+    contender = join_queue(transaction, contend)
+    if isinstance(contender, Code):
+        yield from transaction.revert()
+        return contender
+
+    # The ACL of the new znodes must allow the client to release its own lease.
+    may_use_lock = _has_permissions(machine, session, contender.lock, _ON_LOCK)
+    if not may_use_lock or not _has_permissions(machine, session, contender.path, _ON_CONTENDER):
+        yield from transaction.revert()
+        return Code.NO_AUTH
+
+    if machine.indexes.contenders.is_holder(contender):
+        return (yield from _begin_lease(machine, transaction, contender, body))
+    if not body.gives_up:
+        yield from transaction.commit()
+        return _describe(machine, contender.path, session)
+
+    outcome = yield from give_up(transaction, contender)
+    if isinstance(outcome, GaveUp):
+        return LeaseResponse("", 0, 0, 0, holder_name=outcome.holder_name[:MAX_REPLY_NAME_LENGTH])
+    return outcome
+
+
+def _begin_lease(
+    machine: Machine, transaction: Transaction, holder: QueuedContender, body: bodies.AcquireLease
+) -> Steps:
+    """Move a holding contender to a new lease, and finish the transaction that may have created the contender."""
+    session = transaction.session
+    zxid = transaction.zxid
+    lease = Lease(zxid, body.ttl_ms, name=body.owner, contender=holder.path)
+    lease.identities = tuple(identity for identity in session.identities if identity[0] == APPLICATION)
+    if refusal := _add_lease(machine, lease):
+        yield from transaction.revert()
+        return refusal
+
+    yield from transaction.commit()
+    _move_contender(machine, holder.path, to=lease, author=session, zxid=zxid)
+
+    # Other calls for this owner share the lease. If they kept waiting, they would take a new lease after its release.
+    waiters = machine.indexes.contenders.take_lease_waiters(holder.lock, body.owner)
+    for number, (waiter, connection) in enumerate(waiters, 1):
+        machine.watches.fire_lock_granted(connection, waiter.prefix, zxid)
+        if number % STEP == 0:
+            yield from machine.watches.pause_and_deliver()
+    return _describe(machine, holder.path, session)
+
+
+def _add_lease(machine: Machine, lease: Lease) -> Code | None:
+    """Add a lease to the table, or return the error code of a memory limit."""
+    tree = machine.tree
+    leases_bytes = machine.leases.plain_bytes
+    # Quotas count only the znodes of a lease, so the leases themselves have a limit of their own.
+    if leases_bytes + lease.size > tree.max_bytes * LEASES_SHARE:
+        return tree.refuse(f"leases take their share of limits.max_state_bytes; {_REVOKE_LEASES}")
+    if tree.refuses(ROOT, leases_bytes, overhead_bytes=lease.size):
+        return Code.QUOTA_EXCEEDED
+    if not machine.leases.add(lease, machine.clock_ms):
+        return tree.refuse(f"the memory for leases (MAX_LEASES_BYTES) is full; {_REVOKE_LEASES}")
+    return None
+
+
+def _move_contender(machine: Machine, path: str, *, to: Lease, author: Session, zxid: int) -> None:
+    """Give a contender to another session or lease. Fences, watches and the history see a write of the same data."""
+    old = machine.znodes[path]
+    znode = replace(old, owner=to.id, version=wrap32(old.version + 1), mzxid=zxid, mtime_ms=machine.time_ms, body=None)
+    machine.znodes[path] = znode
+    machine.leases.remove_znode(machine.leases.table[old.owner], path)
+    machine.leases.add_znode(to, path)
+    machine.indexes.on_moved(path, old, znode)
+
+    machine.history.record(machine.recorder.written(path, zxid, znode, old, author))
+    machine.watches.fire_data_changed(path, zxid, znode.acl)
+
+
+def _describe(machine: Machine, contender: str, session: Session) -> LeaseResponse:
+    """Return the reply that describes a contender to the client of `session`."""
+    znode = machine.znodes[contender]
+    _, name = split(contender)
+    session_id = session.id if znode.owner == session.id else 0
+    return LeaseResponse(name, znode.czxid, znode.version, session_id)

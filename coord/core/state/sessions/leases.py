@@ -1,18 +1,21 @@
 """Sessions and plain leases in one table, with the znodes that they own.
 
-A *session* is a lease that a connection keeps alive. A plain *lease* is kept alive by requests, which may come from any
-session. Both have a TTL, a deadline by the lease clock, a name, and znodes, which are deleted when the lease ends.
+A *session* is a lease that a connection keeps alive. A plain *lease* holds a lock for a fixed time, and any session
+may renew it (`coord_protocol.leases`). Both have a TTL, a deadline by the lease clock, a name, and znodes, which are
+deleted when the lease ends.
+
 Their ids share one range, the zxids of the commands that created them. Only *imported* sessions, which a cluster has
 taken over from ZooKeeper, have other ids: any 64-bit numbers except 0.
 
 The lease clock counts milliseconds; leaders write it into entry batches, and this module uses no other clock. A lease
 is alive while deadline_ms ≥ clock. It ends when the first entry batch with a later clock is applied, on every member
-alike.
+alike. If very many plain leases expire together, some of them end in later batches: see `EXPIRED_ZNODES_PER_MS`.
 
-Every command of a session moves its deadline, hundreds of times for each session that ever expires, so renewing a lease
-stores one number, and does not update the heap of deadlines. A lease's entry in the heap is a lower bound of its
-deadline, and is corrected when it reaches the top of the heap: about once per TTL, in 1 µs (measured). A scan of all
-leases instead would take quadratic time when they expire one after another.
+Every command of a session moves its deadline, hundreds of times for each session that ever expires, so renewing a
+session stores one number, and does not update the heap of deadlines. A session's entry in the heap is a lower bound of
+its deadline, and is corrected when it reaches the top of the heap: about once per TTL, in 1 µs (measured). A scan of
+all sessions instead would take quadratic time when they expire one after another. Plain leases are renewed rarely, so
+a sorted list has their exact deadlines.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -31,6 +34,7 @@ from coord.core.state.sessions.remembered import OutcomeMemory, SessionOutcomes
 from coord.core.state.znodes.acl import APPLICATION, SUPER, Identity
 from coord.core.state.znodes.sizes import compact
 from coord_protocol.extensions import LeaseInfo
+from coord_protocol.paths import parent_of
 
 _Item = TypeVar("_Item")
 
@@ -58,11 +62,11 @@ MAX_SESSIONS_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 
 """Memory limit for all sessions: about 350,000 sessions. More clients are not supported."""
 
 MAX_LEASES_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 1024
-"""Memory limit for all plain leases, with their names and metadata. It is separate from the limit for sessions, because
+"""Memory limit for all plain leases, with their owners and paths. It is separate from the limit for sessions, because
 clients can leave leases behind for a year, and such leases must not prevent new sessions."""
 
 SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2048
-"""Maximum memory of a small session or lease, in bytes. Larger ones, with long names or metadata, may fill only half
+"""Maximum memory of a small session or lease, in bytes. Larger ones, with long names or paths, may fill only half
 of `MAX_SESSIONS_BYTES` or `MAX_LEASES_BYTES`, so a few clients cannot prevent all other clients from having sessions
 and leases."""
 
@@ -76,10 +80,17 @@ MAX_SORTED: Final[Annotated[int, Limit(smallest=1)]] = 5000
 """Number of paths that are sorted between two pauses: a millisecond of work."""
 
 SPARE_DEADLINES: Final[Annotated[int, Limit(smallest=1)]] = 1000
-"""Number of entries that the heap of deadlines may have beyond two for each lease, before it is rebuilt."""
+"""Number of entries that the heap of deadlines may have beyond two for each session, before it is rebuilt."""
+
+EXPIRED_ZNODES_PER_MS: Final = 3
+"""Number of znodes of expired plain leases that are deleted for each millisecond of the lease clock. This rate leaves
+most of a member's time to its clients. All members must use the same rate, so changing it needs a new feature level."""
+
+MAX_EXPIRED_ZNODES: Final = 300
+"""Number of such znodes after which an entry batch ends no further lease, however far it advances the lease clock."""
 
 LEASE_BYTES: Final = 700
-"""Memory of a session or lease in bytes, without its name, metadata and identities (measured)."""
+"""Memory of a session or lease in bytes, without its name, contender and identities (measured)."""
 
 
 MAX_RECORDED_NAME: Final = 200
@@ -111,17 +122,17 @@ class Lease:
     """The lease is alive until the lease clock exceeds this. Every keep-alive sets it to clock + span_ms."""
 
     name: str = ""
-    """Name that the client has chosen, shown in lists."""
+    """Name that the client has chosen for its session, or the owner of a plain lease."""
 
-    meta: bytes = b""
-    """Metadata of a plain lease: any bytes that its client wants other clients to read."""
+    contender: str = ""
+    """Path of the znode with which a plain lease holds its lock; "" for a session."""
 
     epoch: int = 0
     """zxid at which the session got its current connection; 0 for a plain lease."""
 
     identities: tuple[Identity, ...] = ()
     """Identities of the session's client. Each attach resets them to the client's address. A plain lease has only
-    the identity of its application, if an application has granted it."""
+    the identity of its application, if an application has acquired it."""
 
     outcomes: SessionOutcomes = field(default_factory=SessionOutcomes)
     """Outcomes of the session's numbered writes that its client may still need."""
@@ -133,7 +144,7 @@ class Lease:
     """Number of znodes ever created with this owner, which is the creation number of the next znode."""
 
     heap_deadline_ms: int = field(default=NEVER_MS, compare=False, repr=False)
-    """Deadline in this lease's current entry in the heap of deadlines; never later than `deadline_ms`. Not
+    """Deadline in a session's current entry in the heap of deadlines; never later than `deadline_ms`. Not
     replicated."""
 
     is_shuffled: bool = False
@@ -159,11 +170,16 @@ class Lease:
 
     @property
     def application(self) -> str:
-        """Name of the application that has the session, or has granted the lease; "" for other clients."""
+        """Name of the application that has the session, or has acquired the lease; "" for other clients."""
         for scheme, name in self.identities:
             if scheme == APPLICATION:
                 return name
         return ""
+
+    @property
+    def lock(self) -> str:
+        """Path of the lock that a plain lease holds; "" for a session."""
+        return "" if self.is_session else parent_of(self.contender)
 
     @property
     def kind(self) -> str:
@@ -201,7 +217,7 @@ class Lease:
     @property
     def size(self) -> int:
         """Memory of the lease in bytes, without its znodes, which count for `Indexes.memory`."""
-        return LEASE_BYTES + len(self.meta) + _max_text_bytes(self.name) + _size_of_identities(self.identities)
+        return LEASE_BYTES + _max_text_bytes(self.name + self.contender) + _size_of_identities(self.identities)
 
     def info(self, clock_ms: int) -> LeaseInfo:
         """Return the description of the lease, without its znodes."""
@@ -213,7 +229,7 @@ class Lease:
             # The client must not rely on the grace, so it is left out.
             remaining_ms=max(0, self.deadline_ms - clock_ms - (self.span_ms - self.ttl_ms)),
             znodes=[],
-            meta=self.meta,
+            lock=self.lock,
             address=self.address,
             znode_count=len(self.znodes),
             older_znodes=0,
@@ -236,10 +252,11 @@ class EndReason(StrEnum):
     """The client closed its session."""
 
     RELEASED = "released"
-    """A client that knows the lease's secret has ended the lease."""
+    """A client has released the lease, or has taken it over."""
 
     REVOKED = "revoked"
-    """An operator has ended the session or lease, or has replaced its application's certificate."""
+    """An operator has ended the session or lease, or has replaced its application's certificate. A lease also
+    ends in this way if a client deletes its contender."""
 
 
 class EndedLease(NamedTuple):
@@ -274,6 +291,12 @@ class Leases:
         self.table: dict[int, Lease] = {}
         """Sessions and leases by id, in the order in which they were added."""
 
+        self.by_owner: dict[tuple[str, str], Lease] = {}
+        """Plain leases by (lock, owner). Derived."""
+
+        self.orphans: list[Lease] = []
+        """Plain leases whose contenders the current command has removed: see `take_orphans`."""
+
         self.imported: set[int] = set()
         """Ids of the sessions in `table` that were imported from ZooKeeper. They keep their passwords and timeouts."""
 
@@ -281,11 +304,14 @@ class Leases:
         """The keys of `table` by kind, so that a listing can continue after any id without a scan. Derived."""
 
         self.bound_ms = NEVER_MS
-        """Lower bound of all deadlines, by the lease clock. Not replicated: members may have different bounds."""
+        """Lower bound of the sessions' deadlines, by the lease clock. Not replicated: members may have other bounds."""
 
         self._deadlines: list[tuple[int, int]] = []
-        """Heap of (deadline, id). An entry is obsolete if its lease has ended, or if its deadline differs from the
-        lease's `heap_deadline_ms`. Not replicated."""
+        """Heap of the sessions' (deadline, id). An entry is obsolete if its session has ended, or if its deadline
+        differs from the session's `heap_deadline_ms`. Not replicated."""
+
+        self._plain_deadlines: SortedList[tuple[int, int]] = SortedList()
+        """(deadline, id) of each plain lease. Derived."""
 
         self.bytes_by_kind = {"session": 0, "lease": 0}
         """Memory of all sessions, and of all plain leases, by `Lease.kind`."""
@@ -300,13 +326,21 @@ class Leases:
         """Memory of all plain leases, which counts for the limit of the state."""
         return self.bytes_by_kind["lease"]
 
+    @property
+    def next_deadline_ms(self) -> int:
+        """Lower bound of the deadlines of all sessions and plain leases; `NEVER_MS` if there are none."""
+        deadline_ms = self.bound_ms if self._sessions else NEVER_MS
+        if self._plain_deadlines:
+            plain_deadline_ms, _ = self._plain_deadlines[0]
+            return min(deadline_ms, plain_deadline_ms)
+        return deadline_ms
+
     def session(self, session_id: int) -> Session | None:
         lease = self.table.get(session_id)
         return lease if lease is not None and lease.epoch else None
 
     def lease(self, lease_id: int) -> Lease | None:
-        """Return the plain lease with this id, or None. A session is not returned, because lease requests must not
-        renew or end sessions."""
+        """Return the plain lease with this id, or None."""
         lease = self.table.get(lease_id)
         return lease if lease is not None and not lease.epoch else None
 
@@ -336,7 +370,9 @@ class Leases:
         self._znodes -= 1
 
     def remove_znode(self, lease: Lease, path: str) -> None:
-        """Remove a deleted znode from the lease that owned it."""
+        """Remove a deleted or moved znode from the lease that owned it."""
+        if path == lease.contender:
+            self.orphans.append(lease)
         del lease.znodes[path]
         compact(lease.znodes)
         self._znodes -= 1
@@ -349,6 +385,13 @@ class Leases:
         lease.is_shuffled = True
         self._znodes += 1
 
+    def take_orphans(self) -> list[Lease]:
+        """Return the leases that have lost their contenders, and empty `orphans`. The caller must end them."""
+        orphans = self.orphans
+        self.orphans = []
+        # A take-over has already ended its lease, and a failed multi has restored the contender.
+        return [lease for lease in orphans if lease.id in self.table and lease.contender not in lease.znodes]
+
     def add(self, lease: Lease, clock_ms: int) -> bool:
         """Add a new lease. Return False if the memory limit is reached (`MAX_SESSIONS_BYTES`, `MAX_LEASES_BYTES`), or
         if an imported session has the id. The next attempt then has another zxid, and so another id."""
@@ -358,10 +401,8 @@ class Leases:
         assert lease.epoch in (0, lease.id), "a session is created with its first connection"
         if not self._reserve(lease, lease.size):
             return False
-        self.table[lease.id] = lease
-        self._ids[lease.kind].add(lease.id)
-        self._sessions += lease.is_session
-        self.renew(lease, lease.ttl_ms, clock_ms)
+        self._insert(lease, clock_ms + lease.ttl_ms + grace_ms(lease.ttl_ms))
+        self._schedule_rebuild(clock_ms)
         return True
 
     def rename(self, session: Session, name: str) -> bool:
@@ -380,8 +421,6 @@ class Leases:
         """
         added_bytes = _size_of_identities(identities) - _size_of_identities(session.identities)
         if identities[1:] in ((), (SUPER,)):
-            # The kind is not always "session": a faulty member can name a plain lease, with epoch 0, as a command's
-            # session.
             self.bytes_by_kind[session.kind] += added_bytes
         elif len(identities) > MAX_IDENTITIES or not self._reserve(session, added_bytes):
             return False
@@ -393,19 +432,27 @@ class Leases:
     def restore(self, lease: Lease, deadline_ms: int) -> None:
         """Add a lease from a snapshot."""
         assert not lease.span_ms, "a restored lease has not been added or renewed before"
-        lease.span_ms = lease.ttl_ms + grace_ms(lease.ttl_ms)
-        lease.deadline_ms = deadline_ms
         creation_numbers = lease.znodes.values()
         is_ascending = all(map(lt, creation_numbers, islice(creation_numbers, 1, None)))
         lease.is_shuffled = not is_ascending
 
+        self.bytes_by_kind[lease.kind] += lease.size
+        self._znodes += len(lease.znodes)
+        self._insert(lease, deadline_ms)
+
+    def _insert(self, lease: Lease, deadline_ms: int) -> None:
+        """Put a lease into the table and the indexes."""
+        lease.span_ms = lease.ttl_ms + grace_ms(lease.ttl_ms)
+        lease.deadline_ms = deadline_ms
         self.table[lease.id] = lease
         self._ids[lease.kind].add(lease.id)
-        self.bytes_by_kind[lease.kind] += lease.size
-        self._sessions += lease.is_session
-        self._znodes += len(lease.znodes)
-        self._push_deadline(lease)
-        self.bound_ms = min(self.bound_ms, deadline_ms)
+        if lease.is_session:
+            self._sessions += 1
+            self._push_deadline(lease)
+            self.bound_ms = min(self.bound_ms, deadline_ms)
+        else:
+            self.by_owner[lease.lock, lease.name] = lease
+            self._plain_deadlines.add((deadline_ms, lease.id))
 
     def remove(self, lease: Lease) -> None:
         """Remove an ended lease. The caller deletes its znodes."""
@@ -416,29 +463,61 @@ class Leases:
         self.imported.discard(lease.id)
         self._ids[lease.kind].remove(lease.id)
         self.bytes_by_kind[lease.kind] -= lease.size
-        self._sessions -= lease.is_session
+        if lease.is_session:
+            self._sessions -= 1
+        else:
+            del self.by_owner[lease.lock, lease.name]
+            compact(self.by_owner)
+            self._plain_deadlines.remove((lease.deadline_ms, lease.id))
         self._znodes -= len(lease.znodes)
         assert min(self.bytes_by_kind[lease.kind], self._sessions, self._znodes) >= 0, (
             "no more leases are removed than were added"
         )
 
-    def renew(self, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
-        """Renew a lease, possibly with another TTL. If the TTL is the same, callers may just set deadline_ms."""
+    # The deadlines of plain leases
+
+    def extend(self, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
+        """Renew a plain lease, unless that would shorten it: another process may rely on the later deadline."""
+        span_ms = ttl_ms + grace_ms(ttl_ms)
+        if clock_ms + span_ms <= lease.deadline_ms:
+            return
+        self._plain_deadlines.remove((lease.deadline_ms, lease.id))
         lease.ttl_ms = ttl_ms
-        lease.span_ms = ttl_ms + grace_ms(ttl_ms)
-        lease.deadline_ms = clock_ms + lease.span_ms
-        if lease.deadline_ms < lease.heap_deadline_ms:
-            self._push_deadline(lease)
-        self.bound_ms = min(self.bound_ms, lease.deadline_ms)
-        if self._needs_rebuild():
-            # This method cannot pause. The lower bound makes the next batch with a later clock call `collect_expired`,
-            # which rebuilds the heap with pauses.
-            self.bound_ms = min(self.bound_ms, clock_ms)
+        lease.span_ms = span_ms
+        lease.deadline_ms = clock_ms + span_ms
+        self._plain_deadlines.add((lease.deadline_ms, lease.id))
 
-    def collect_expired(self, clock_ms: int) -> Generator[None, None, Iterator[Lease]]:
-        """Take the leases whose deadline has passed off the heap, with pauses, and update `bound_ms`.
+    def find_expired_plain(self, clock_ms: int, elapsed_ms: int) -> list[Lease]:
+        """Return the plain leases that end in an entry batch that has advanced the clock by `elapsed_ms`.
 
-        Return an iterator over these leases, in the order of (deadline, id). The caller must `remove` them from the
+        The other expired leases keep their locks, and can be renewed, until a later batch ends them.
+        """
+        znodes_left = min(elapsed_ms * EXPIRED_ZNODES_PER_MS, MAX_EXPIRED_ZNODES)
+        expired = []
+        for deadline_ms, lease_id in self._plain_deadlines:
+            if deadline_ms >= clock_ms or znodes_left <= 0:
+                break
+            lease = self.table[lease_id]
+            expired.append(lease)
+            znodes_left -= len(lease.znodes)
+        return expired
+
+    # The deadlines of sessions
+
+    def renew(self, session: Session, ttl_ms: int, clock_ms: int) -> None:
+        """Renew a session, possibly with another TTL. If the TTL is the same, callers may just set deadline_ms."""
+        session.ttl_ms = ttl_ms
+        session.span_ms = ttl_ms + grace_ms(ttl_ms)
+        session.deadline_ms = clock_ms + session.span_ms
+        if session.deadline_ms < session.heap_deadline_ms:
+            self._push_deadline(session)
+        self.bound_ms = min(self.bound_ms, session.deadline_ms)
+        self._schedule_rebuild(clock_ms)
+
+    def collect_expired(self, clock_ms: int) -> Generator[None, None, Iterator[Session]]:
+        """Take the sessions whose deadline has passed off the heap, with pauses, and update `bound_ms`.
+
+        Return an iterator over these sessions, in the order of (deadline, id). The caller must `remove` them from the
         table.
         """
         if self._needs_rebuild():
@@ -452,7 +531,7 @@ class Leases:
             handled += 1
             if handled % MAX_HEAP_ENTRIES_PER_STEP == 0:
                 if heap_deadline_ms >= clock_ms:
-                    break  # no other lease is overdue; more work would only raise `bound_ms`
+                    break  # no other session is overdue; more work would only raise `bound_ms`
                 yield
 
             lease = self.table.get(id_)
@@ -468,7 +547,7 @@ class Leases:
                 break
 
         self.bound_ms = heap[0][0] if heap else NEVER_MS
-        assert self.bound_ms >= clock_ms, "no remaining lease has a deadline in the past"
+        assert self.bound_ms >= clock_ms, "no remaining session has a deadline in the past"
         return _drain(list(reversed(ended.values())))
 
     def _push_deadline(self, lease: Lease) -> None:
@@ -476,17 +555,22 @@ class Leases:
         heappush(self._deadlines, (lease.deadline_ms, lease.id))
 
     def _needs_rebuild(self) -> bool:
-        """Return whether most entries of the heap are left from ended leases and shortened TTLs."""
-        return len(self._deadlines) > 2 * len(self.table) + SPARE_DEADLINES
+        """Return whether most entries of the heap are left from ended sessions and shortened TTLs."""
+        return len(self._deadlines) > 2 * self._sessions + SPARE_DEADLINES
+
+    def _schedule_rebuild(self, clock_ms: int) -> None:
+        """If the heap needs a rebuild, leave it to `collect_expired` in the next batch, which can pause."""
+        if self._needs_rebuild():
+            self.bound_ms = min(self.bound_ms, clock_ms)
 
     def _rebuild(self) -> Iterator[None]:
-        """Empty the heap of deadlines and refill it with one entry per lease, with pauses."""
+        """Empty the heap of deadlines and refill it with one entry per session, with pauses."""
         heap = self._deadlines
         while heap:
             del heap[-MAX_HEAP_ENTRIES_PER_STEP:]
             yield
-        for lease in self.table.values():
-            self._push_deadline(lease)
+        for session_id in self._ids["session"]:
+            self._push_deadline(self.table[session_id])
             if len(heap) % MAX_HEAP_ENTRIES_PER_STEP == 0:
                 yield
 

@@ -3,14 +3,13 @@
 from itertools import starmap
 from typing import Final
 
-from coord.core.state.cluster.members import ClusterIdentity
-from coord.core.state.log.command_bodies import Body
+from coord.core.state.log.command_bodies import AcquireLease, Body, OnLease
 from coord.core.state.log.commands import BodyDecoders, decode_operations, path_of
 from coord.core.state.outcomes import Claimed, Created, MultiDone, MultiFailed, Outcome
-from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.znode import Znode
-from coord_protocol.extensions import AddResponse, LeaseGrantResponse, LeaseKeepAliveResponse
+from coord_protocol.extensions import AddResponse
 from coord_protocol.frames import LENGTH
+from coord_protocol.leases import MAX_REPLY_NAME_LENGTH, LeaseResponse
 from coord_protocol.multi import END, encode_multi_failure, encode_result
 from coord_protocol.queues import ClaimResponse
 from coord_protocol.requests import OpCode
@@ -18,9 +17,15 @@ from coord_protocol.requests import OpCode
 _FIXED_BYTES: Final = 100
 """Upper bound for the fields of one result other than the path of its command."""
 
+_LEASE_RESPONSE_BYTES: Final = _FIXED_BYTES + 4 * MAX_REPLY_NAME_LENGTH
+"""Upper bound for a `LeaseResponse`, in which one of the two names is always empty."""
+
 
 def body_fits(command: Body, max_bytes: int, decoders: BodyDecoders) -> bool:
     """Return whether each outcome of a command has a `body_of` of at most `max_bytes` bytes."""
+    if isinstance(command, AcquireLease | OnLease):
+        return max_bytes >= _LEASE_RESPONSE_BYTES
+
     size = len(END)
     for operation in decode_operations(command, decoders):
         size += _FIXED_BYTES + len(path_of(operation).encode())
@@ -29,7 +34,7 @@ def body_fits(command: Body, max_bytes: int, decoders: BodyDecoders) -> bool:
     return size <= max_bytes
 
 
-def body_of(outcome: Outcome, cluster: ClusterIdentity | None) -> bytes:
+def body_of(outcome: Outcome) -> bytes:
     """Return the record of the reply with this outcome; no bytes for an error.
 
     The record of a claim omits the item's data, which may be long, and which the client can read from the tree.
@@ -43,11 +48,8 @@ def body_of(outcome: Outcome, cluster: ClusterIdentity | None) -> bytes:
             return encoded_path(outcome) + outcome.znode.stat_bytes()
         case Claimed():
             return ClaimResponse(outcome.path, outcome.attempt, None, "", is_watched=False).encode()
-        case Lease():
-            assert cluster is not None, "a cluster that has sessions has a secret"
-            return LeaseGrantResponse(outcome.id, outcome.ttl_ms, cluster.password_of(outcome.id)).encode()
-        case list():
-            return LeaseKeepAliveResponse(outcome).encode()
+        case LeaseResponse():
+            return outcome.encode()
         case _:
             return b""
 

@@ -93,7 +93,7 @@ def keep_alive(machine: Machine, body: bodies.KeepAlive, zxid: int) -> Outcome:
     clock_ms = machine.clock_ms
     for session_id, epoch in body.touches:
         session = sessions.get(session_id)
-        if session is not None and session.epoch == epoch:
+        if session is not None and session.epoch == epoch and session.is_session:
             session.deadline_ms = clock_ms + session.span_ms
     return None
 

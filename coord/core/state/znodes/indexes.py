@@ -15,13 +15,13 @@ from coord.core.limits import Limit
 from coord.core.state.alerts import Alert, CounterNearOverflow, WritesRefused
 from coord.core.state.queues.queue_index import QueueIndex
 from coord.core.state.subtrees.policies import Policies
-from coord.core.state.znodes.acl import CREATE, READ, Acl, Identity, LongAcl, permits
+from coord.core.state.znodes.acl import READ, Acl, permits
 from coord.core.state.znodes.contenders import Contenders
 from coord.core.state.znodes.lock_statistics import LockStatistics
-from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, Quotas
+from coord.core.state.znodes.quotas import QUOTA_PATH, Quotas
 from coord.core.state.znodes.sizes import DATA_BYTE, ZNODE, Sizes, count_overhead
 from coord.core.state.znodes.sorted_children import ChildIndexes
-from coord.core.state.znodes.znode import APPS_PATH, NEAR_OVERFLOW, ROOT, SYSTEM_ROOT, Znode
+from coord.core.state.znodes.znode import APPS_PATH, NEAR_OVERFLOW, ROOT, Znode
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.locks import MARKER_END, MARKER_ENDS
 from coord_protocol.paths import parent_of
@@ -97,9 +97,6 @@ class Indexes:
         self._ancestor_acls: dict[str, AncestorAcls] = {}
         """Results of `ancestor_acls` by the path of the parent, with "" for the root."""
 
-        self._tenant_acl: LongAcl | None = None
-        """Union of the ACLs of the top-level znodes and the quota roots; None until `is_tenant` builds it."""
-
         # Alerts for the operator.
         self.alerts: list[Alert] = []
         """Alerts since the last call of `take_alerts`."""
@@ -116,8 +113,6 @@ class Indexes:
         if length > self.longest_data:
             self.longest_data = length
 
-        if self._tenant_acl is not None:
-            self._invalidate_tenant_acl(path, parent_path)
         if parent_path in self.child_indexes.by_parent:
             self.child_indexes.on_added(parent_path, path)
         if path[MARKER_END] in MARKER_ENDS:  # may be a lock's contender
@@ -145,8 +140,6 @@ class Indexes:
         if parent_path == APPS_PATH:
             self.old_application_records.setdefault(path, znode.data)
 
-        if self._tenant_acl is not None:
-            self._invalidate_tenant_acl(path, parent_path)
         if parent_path in self.child_indexes.by_parent:
             self.child_indexes.on_removed(parent_path, path)
         if path[MARKER_END] in MARKER_ENDS:  # may be a lock's contender
@@ -171,7 +164,6 @@ class Indexes:
         length = len(znode.data or b"")
         if znode.acl is not old.acl:
             self._ancestor_acls.clear()
-            self._invalidate_tenant_acl(path, parent_of(path))
 
         if path != ROOT:  # the root is not below any znode
             overhead = 0 if znode.acl is old.acl else count_overhead(path, znode.acl) - count_overhead(path, old.acl)
@@ -187,6 +179,13 @@ class Indexes:
             self.quotas.on_changed(path)
         if self.policies is not None:
             self.touches_chain |= self.policies.on_changed(path, znode.data)
+
+    def on_moved(self, path: str, old: Znode, znode: Znode) -> None:
+        """Update the derived values after a contender has moved between a session and a lease."""
+        self.contenders.remove(path, old.owner)
+        self.contenders.add(path, znode.owner)
+        self.lock_statistics.restart_hold(path, znode.mtime_ms)
+        self.on_changed(path, old, znode)
 
     def update_stats(self) -> None:
         """Write the usage of the quotas into their stats znodes. The machine calls this after each command, so that a
@@ -218,7 +217,6 @@ class Indexes:
         The loader fills the other indexes piece by piece, because they need a visit of each znode.
         """
         self.memory = self._count_memory()
-        self._tenant_acl = None
         self.old_application_records = {}
         self.quotas = Quotas(self.znodes, self.sizes) if self.znodes[QUOTA_PATH].children else None
         self.policies = Policies(self.znodes) if POLICY_PATH in self.znodes else None
@@ -264,25 +262,6 @@ class Indexes:
             if len(parent_path) <= MAX_CACHED_PARENT_LENGTH:
                 self._ancestor_acls[parent_path] = acls
         return acls
-
-    def is_tenant(self, identities: tuple[Identity, ...]) -> bool:
-        """Return whether a client may create children under the root, a top-level znode, or a quota's root. These are
-        the places that an operator gives to applications."""
-        znodes = self.znodes
-        if permits(znodes[ROOT].acl, CREATE, identities):
-            return True
-        if self._tenant_acl is None:  # cached, so that an unauthorized client cannot cause repeated scans
-            paths = list(znodes[ROOT].children or ())
-            if self.quotas is not None:
-                paths += self.quotas.limits
-            acls = (znodes[path].acl for path in paths if path in znodes and path != SYSTEM_ROOT)
-            self._tenant_acl = LongAcl(tuple({entry for acl in acls for entry in acl}))
-        return self._tenant_acl.permits(CREATE, identities)
-
-    def _invalidate_tenant_acl(self, path: str, parent_path: str) -> None:
-        """Clear the cache of `is_tenant` if it depends on a znode that was created or deleted, or has a new ACL."""
-        if parent_path == ROOT or (self.quotas is not None and (path in self.quotas.limits or path.endswith(LIMITS))):
-            self._tenant_acl = None
 
     # Alerts
 

@@ -31,7 +31,7 @@ class TrackedContender(msgspec.Struct, frozen=True, gc=False):
 
     is_holder: bool
     since_ms: int
-    """Cluster time at which the hold or the wait began. For a holder from a snapshot, this is the znode's ctime."""
+    """Cluster time at which the hold or the wait began. For a holder from a snapshot, this is the znode's mtime."""
 
 
 @dataclass(slots=True)
@@ -82,6 +82,11 @@ class LockStatistics:
                 yield
             yield
 
+    def restart_hold(self, path: str, time_ms: int) -> None:
+        """Measure a hold from now, so that a session that takes a lease over does not appear to be stuck."""
+        if path in self.tracked:
+            self.tracked[path] = msgspec.structs.replace(self.tracked[path], since_ms=time_ms)
+
     def count_timeout(self, contender: QueuedContender, quotas: Quotas | None) -> None:
         """Count a contender that has given up. Call this for a failed try-lock, which `update` cannot see."""
         if parse_mark(contender.path) not in _IGNORED_MARKS:
@@ -111,7 +116,7 @@ class LockStatistics:
         if znode is None or parse_mark(contender.path) in _IGNORED_MARKS:
             return
         is_holder = self._contenders.is_holder(contender)
-        self.tracked[contender.path] = TrackedContender(contender.lock, znode.czxid, is_holder, znode.ctime_ms)
+        self.tracked[contender.path] = TrackedContender(contender.lock, znode.czxid, is_holder, znode.mtime_ms)
         if not is_holder:
             self._waiters.add(contender)
         elif znode.czxid >= first_zxid:  # an older znode comes from a snapshot

@@ -69,17 +69,21 @@ def apply_multi(transaction: Transaction, multi: bodies.Multi, decode: BodyDecod
 def apply_contend(transaction: Transaction, body: bodies.Contend) -> Steps:
     """Apply contend, with pauses: see `ContendRequest`."""
     tree = transaction.tree
-    contender = _join_queue(transaction, body)
+    contender = join_queue(transaction, body)
     if isinstance(contender, Code):
         yield from transaction.revert()
         return contender
 
-    znode = tree.znodes[contender.path]
     if not body.gives_up or tree.indexes.contenders.is_holder(contender):
         yield from transaction.commit()
-        return Created(contender.path, znode)
+        return Created(contender.path, tree.znodes[contender.path])
+    return (yield from give_up(transaction, contender))
 
-    # A try-lock has found the lock taken.
+
+def give_up(transaction: Transaction, contender: QueuedContender) -> Steps:
+    """Remove the contender of a try-lock that has found the lock taken, and finish the transaction."""
+    tree = transaction.tree
+    znode = tree.znodes[contender.path]
     outcome = GaveUp(_read_holder_name(transaction, contender.lock))
     if znode.czxid == transaction.zxid:  # a failed try-lock leaves no trace in the state
         tree.indexes.lock_statistics.count_timeout(contender, tree.indexes.quotas)
@@ -92,7 +96,7 @@ def apply_contend(transaction: Transaction, body: bodies.Contend) -> Steps:
     return outcome
 
 
-def _join_queue(transaction: Transaction, body: bodies.Contend) -> QueuedContender | Code:
+def join_queue(transaction: Transaction, body: bodies.Contend) -> QueuedContender | Code:
     """Return the session's contender. Create it and its parents if they are missing."""
     tree = transaction.tree
     session = transaction.session
@@ -130,7 +134,7 @@ def _read_holder_name(transaction: Transaction, lock: str) -> str:
 
 
 def _create(transaction: Transaction, body: bodies.Create) -> Outcome:
-    return transaction.create(body.path, body.data, requested_acl(body.acl), body.mode, body.lease, body.ttl_ms)
+    return transaction.create(body.path, body.data, requested_acl(body.acl), body.mode, body.ttl_ms)
 
 
 def _delete(transaction: Transaction, body: bodies.Delete) -> Outcome:
@@ -147,10 +151,6 @@ def _check(transaction: Transaction, body: bodies.Check) -> Outcome:
 
 def _check_children(transaction: Transaction, body: bodies.CheckChildren) -> Outcome:
     return transaction.check_children(body.path, body.pzxid, body.mzxids)
-
-
-def _check_lease(transaction: Transaction, body: bodies.CheckLease) -> Outcome:
-    return Code.NO_LEASE if transaction.leases.lease(body.lease) is None else None
 
 
 def _raise_sequence(transaction: Transaction, body: bodies.RaiseSequence) -> Outcome:
@@ -215,7 +215,6 @@ _OPERATIONS: Final[dict[type, Callable[[Transaction, Any], Outcome]]] = {
     bodies.SetData: _set_data,
     bodies.Check: _check,
     bodies.CheckChildren: _check_children,
-    bodies.CheckLease: _check_lease,
     bodies.RaiseSequence: _raise_sequence,
     bodies.EnsurePath: _ensure_path,
     bodies.Add: _add,

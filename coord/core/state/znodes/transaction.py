@@ -15,7 +15,7 @@ from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.history.changes import RecordedChange
 from coord.core.state.history.recorder import Recorder
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, STEP, Created, Outcome
-from coord.core.state.sessions.leases import Leases, Session
+from coord.core.state.sessions.leases import Lease, Leases, Session
 from coord.core.state.znodes import system, znode_operations
 from coord.core.state.znodes.acl import Acl
 from coord.core.state.znodes.tree import Tree
@@ -95,7 +95,7 @@ class Transaction:
     # Operations of clients, with all checks of `znode_operations`
 
     def create(
-        self, path: str, data: bytes | None, acl: Acl, mode: int, lease_id: int = 0, ttl_ms: int = 0
+        self, path: str, data: bytes | None, acl: Acl, mode: int, ttl_ms: int = 0, lease: Lease | None = None
     ) -> Created | Code:
         """Create a znode. A system znode is created together with its missing parents."""
         tree = self.tree
@@ -107,7 +107,7 @@ class Transaction:
                 self.add(missing, b"", tree.znodes[parent_of(missing)].acl, expiry=AUTOMATIC_EXPIRY)
         parent = tree.znodes.get(parent_path)
         outcome = znode_operations.create(
-            tree, self.leases, session, path, data, acl, mode, lease_id, ttl_ms, self.zxid, self._time_ms
+            tree, self.leases, session, path, data, acl, mode, ttl_ms, self.zxid, self._time_ms, lease
         )
         if isinstance(outcome, Created):
             assert parent is not None, "a created znode has a parent"

@@ -60,20 +60,19 @@ def create(
     data: bytes | None,
     acl: Acl,
     mode: int,
-    lease_id: int,
     ttl_ms: int,
     zxid: int,
     time_ms: int,
+    lease: Lease | None = None,
 ) -> Created | Code:
     """Apply create, create2, createContainer, createTTL or createWithLease.
 
-    If `lease_id` is not 0, that lease owns the znode, even if the mode is ephemeral. Containers and znodes with a TTL
-    have no owner. `ttl_ms` is used only by the modes with a TTL.
+    An ephemeral znode belongs to `lease`, or else to the session. `ttl_ms` is used only by the modes with a TTL.
     """
     if tree.indexes.policies is not None:
         tree.indexes.note_access(path)
 
-    # The mode and the lease decide the znode's expiry and owner.
+    # The mode decides the znode's expiry and owner.
     owner = renewed_ms = 0
     expiry = NO_EXPIRY
     if not 0 <= mode <= _LAST_PLAIN_MODE:  # a container, an automatic parent, or a znode with a TTL
@@ -84,15 +83,7 @@ def create(
             return Code.BAD_ARGUMENTS
         renewed_ms = tree.clock_ms if mode in TTL_MODES else 0
         mode &= SEQUENTIAL
-        lease_id = 0
-    owning_lease: Lease | None = session if mode & EPHEMERAL else None
-    if lease_id:
-        owning_lease = leases.lease(lease_id)
-        # A rekey ends only the application's own leases. Another lease would keep an intruder's znodes.
-        if owning_lease is None or (
-            owning_lease.application != session.application and SUPER not in session.identities
-        ):
-            return Code.NO_LEASE
+    owning_lease = (lease or session) if mode & EPHEMERAL else None
 
     # Check the request, and the permission on the parent.
     before_slash, slash, _ = path.rpartition("/")

@@ -45,7 +45,15 @@ from tests.core.features.chain.world import (
     take_code,
     take_data,
 )
-from tests.core.sdk_requests import claiming, ensuring
+from tests.core.sdk_requests import (
+    acquiring,
+    claiming,
+    creating_key,
+    ensuring,
+    releasing,
+    renewing,
+    taking_over,
+)
 from tests.core.world import TIMEOUT_MS, World
 
 Request = tuple[OpCode, Record | bytes]
@@ -76,6 +84,14 @@ WRITES: dict[str, Request] = {
     "setACL": SET_ACL,
     "mixed multi": multi(SET_PLAIN, SET),
     "claim": claiming("/c"),
+    "acquireLease": acquiring("/c/new"),
+    "renewLease": renewing("/c/lock"),
+    "releaseLease": releasing("/c/lock"),
+    "takeOverLease": taking_over("/c/lock"),
+    "key of a lease in the chain": creating_key("/c/lock"),
+    "key in the chain": creating_key(path="/c/new"),
+    "release of a lease with a key in the chain": releasing(),
+    "deletion of that lease's contender": (OpCode.DELETE, DeleteRequest("/lock/x__lock__0000000000", -1)),
     "ensurePath of an existing znode": multi(ensuring("/c/a")),
     "add": multi((OpCode.ADD, AddRequest("/c", "1", "0", False))),
     "check": multi((OpCode.CHECK, CheckVersionRequest("/c/a", 0)), SET_PLAIN),
@@ -94,6 +110,8 @@ def test_write_is_visible_at_every_member_when_it_is_answered(size: int) -> None
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
 def test_committed_write_is_answered_only_when_the_tail_has_it(write: Request) -> None:
     world, (head, _, tail) = start()
+    for request in acquiring("/c/lock"), acquiring(), creating_key(path="/c/key"):
+        assert head.ask(*request)[0] == Code.OK
     applied = world.leader.machine.applied_index
     world.partitioned.add(tail.member)
 

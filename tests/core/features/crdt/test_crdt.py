@@ -48,6 +48,7 @@ from tests.core.crdt_subtrees import (
     write,
 )
 from tests.core.membership import operator
+from tests.core.sdk_requests import acquiring, creating_key
 from tests.core.state import make
 from tests.core.world import Client, World
 
@@ -261,8 +262,10 @@ def refusal(client: Client, opcode: OpCode, request: Record | bytes) -> str:
             Code.BAD_ARGUMENTS,
             "choose another path",
         ),
+        (*acquiring("/m/lock"), Code.BAD_ARGUMENTS, "choose another path"),
+        (*creating_key(path="/m/key"), Code.BAD_ARGUMENTS, "must be persistent"),
     ],
-    ids=["absolute", "version", "delete", "ephemeral", "multi", "lock"],
+    ids=["absolute", "version", "delete", "ephemeral", "multi", "lock", "lease", "key"],
 )
 def test_operations_that_cannot_be_merged_are_refused(
     opcode: OpCode, request_: Record | bytes, code: Code, reason: str
