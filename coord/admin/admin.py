@@ -144,8 +144,8 @@ class Admin:
 
         Requires operator rights.
 
-        The client of a revoked session gets `SessionExpired` at once. The holder of a revoked lease only finds out at
-        its next lease renewal. Until then, the old holder and a new holder may both rely on the same path.
+        The client of a revoked session gets `SessionExpired` at once. The owner of a revoked lease is not notified: its
+        next `renew` or fenced transaction raises `LockLost`. Until then, it may work at the same time as a new holder.
 
         Arguments:
 

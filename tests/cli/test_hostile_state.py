@@ -9,7 +9,6 @@ import pytest
 
 import coord
 from coord.admin import operators
-from coord.core.state.log.command_bodies import MAX_META_BYTES
 from coord.core.state.znodes.acl import digest_of
 from coord_client import ACL, Create
 from coord_client._session import connection
@@ -52,6 +51,10 @@ USES: Final = {
     "queue list": "/jobs",
     "queue retry": "/jobs --dead",
     "queue drop": "/jobs item-100-0000000000 --yes",
+    "lease acquire": "/staging --owner run-1 --ttl 1h",
+    "lease renew": "/staging --owner run-1 --ttl 1h",
+    "lease revoke --owner run-1": "/staging",
+    "lease release": "/staging --owner run-1",
     "lease list": "--json",
     "lease show": "{session}",
     "lease revoke": "{lease}",
@@ -99,10 +102,10 @@ def flood(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Flood
         for _ in range(MANY):
             with suppress(ValueError), jobs.take():
                 raise ValueError(NAME)
-        for _ in range(MAX_FRAME_BYTES // MAX_META_BYTES + 2):
-            with client.lease(60, meta=b"\x1b" * MAX_META_BYTES) as lease:
-                lease.detach()
-        yield Flood(Shell(coord_address), hex(client.session_id), hex(lease.id))
+        for number in range(MANY):
+            client.lock(f"/leased/{number}{WIDE}").lease("owner").acquire(600)
+        lease = client.leases.list("lease", with_znodes=False)[0]
+        yield Flood(Shell(coord_address), hex(client.session_id), hex(lease.lease_id))
 
 
 def test_each_command_is_tried_or_reads_no_list() -> None:
@@ -126,7 +129,7 @@ def test_long_lists_are_complete(flood: Flood) -> None:
     ask = flood.shell.ask
 
     assert len(ask("ls", "/flood").lines) == 2 * MANY
-    assert len(ask("lease", "list", "--json").document) == MAX_FRAME_BYTES // MAX_META_BYTES + 2
+    assert len(ask("lease", "list", "--json").document) == MANY
     (session,) = ask("session", "list", "--json").document
     assert session["znodes"] == [f"/flood/owned{number}{WIDE}" for number in range(MANY)]
 

@@ -107,6 +107,9 @@ ROWS: Final = [
     Row("queue drop {long} item-100-0000000000 --yes", "dropped 1 item"),
     Row("watch {long} --initial", LONG, -signal.SIGTERM, stop_at=f"INITIAL {LONG}"),
     Row(f"watch /a --initial {LINGERS}", "", -signal.SIGTERM, stop_at="started"),
+    Row("lease acquire /l --owner run-1 --ttl 1h", "\n"),
+    Row("lease renew /leased --owner {long} --ttl 1h", "\n"),
+    Row("lease release /leased --owner {long}", ""),
     Row("lease list", LONG),
     Row("lease show {lease}", LONG),
     Row("lease revoke {lease}", ""),
@@ -170,11 +173,12 @@ def lab(row: Row, coord_address: str, tmp_path: Path) -> Iterator[Lab]:
         if row.line.startswith("queue"):
             client.queue(LONG).put(b"job")
         client.create(f"{LONG}/held", ephemeral=True)
-        lease = stack.enter_context(client.lease(600, name=LONG))
+        client.lock("/leased").lease(LONG).acquire(600)
+        (lease,) = client.leases.list("lease")
         yield Lab(
             shell,
             tmp_path,
-            {"port": free_ports(1)[0], "long": LONG, "lease": lease.id, "session": client.session_id},
+            {"port": free_ports(1)[0], "long": LONG, "lease": lease.lease_id, "session": client.session_id},
         )
 
 

@@ -22,18 +22,31 @@ class EphemeralZnode:
     """One ephemeral znode. `creation` and `deletion` are None unless these changes were read."""
 
     path: str
+
     owner: Actor
+    """Latest owner. A contender can move from a session to a lease, and from there to another session."""
+
     data: bytes
 
     token: int
     """Zxid of the znode's creation."""
 
     created_ms: int
+
+    owner_zxid: int
+    """Zxid at which `owner` is known to have owned the znode."""
+
     creation: PastChange | None = None
     deletion: PastChange | None = None
 
     is_timed_out: bool = False
     """Whether the owner marked the znode as lost in the transaction that deleted it."""
+
+    lease: Actor | None = None
+    """Lease that owned the znode in a change that was read."""
+
+    take_over: PastChange | None = None
+    """Write that moved the znode from its lease to a session."""
 
     @property
     def part(self) -> RecipePart:

@@ -106,7 +106,7 @@ class ClusterHistory:
 
         Arguments:
 
-        - `path`: path of the recipe, or of any ephemeral znode, such as the znode of a lease.
+        - `path`: path of the recipe, or of any ephemeral znode, such as a key of a lease.
         - `since`: start of the period. Defaults to the beginning of the history.
         - `until`: end of the period. Defaults to now.
         - `recursive`: include the holders of everything below `path`, which reads all znodes of the subtree. This is

@@ -72,7 +72,10 @@ class PastChange(NamedTuple):
 
 
 class Tenure(NamedTuple):
-    """The period in which one session or lease held a lock, a leadership, a permit or an ephemeral znode."""
+    """The period in which one session or lease held a lock, a leadership, a permit or an ephemeral znode.
+
+    A take-over ends the tenure of a lease, and begins the tenure of a session with the same `token` and `znode`.
+    """
 
     path: str
     """Path of the recipe, or of the znode itself if `kind` is LEASE or ZNODE."""
@@ -84,7 +87,8 @@ class Tenure(NamedTuple):
     """Name of the held item or partition; "" for other kinds."""
 
     name: str
-    """Name that the contender has stored in its znode, or else the name of `owner`; "" if it has neither."""
+    """Name that the contender has stored in its znode, or else the name of `owner`; "" if it has neither.
+    The tenure after a take-over has the name of its session."""
 
     token: int
     """Fencing token of the holder: the zxid at which its znode was created."""
@@ -96,13 +100,13 @@ class Tenure(NamedTuple):
     """Session or lease that owns the znode."""
 
     joined: datetime
-    """Time at which the znode was created. A contender waited from `joined` until `since`."""
+    """Time at which the znode was created or taken over. A contender waited from `joined` until `since`."""
 
     since: datetime | None
     """Time at which the contender became the holder; None if that was before the history begins."""
 
     until: datetime | None
-    """Time at which the znode was deleted; None while it exists."""
+    """Time at which the znode was deleted or taken over; None while the tenure lasts."""
 
     reason: DeletionReason | None
     """Reason why the tenure ended; None while it lasts."""
@@ -122,8 +126,13 @@ class Tenure(NamedTuple):
 
     @property
     def is_loss(self) -> bool:
-        """Whether the tenure ended without the holder releasing it or closing its session."""
-        return self.reason not in (None, DeletionReason.RELEASED, DeletionReason.SESSION_CLOSED)
+        """Whether the tenure ended other than by a release, a take-over, or the holder closing its session."""
+        return self.reason not in (
+            None,
+            DeletionReason.RELEASED,
+            DeletionReason.TAKEN_OVER,
+            DeletionReason.SESSION_CLOSED,
+        )
 
 
 class Gap(NamedTuple):

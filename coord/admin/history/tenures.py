@@ -7,9 +7,9 @@ contenders are then replayed and forgotten, so memory does not grow with the num
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from coord.admin.history.holders import EphemeralZnode, PastHolder, find_holders
@@ -27,6 +27,7 @@ from coord_protocol.records import EventType
 
 MAX_NAME_BYTES: Final = 4096  # limit for a znode's data, which is read only to get the contender's name
 
+
 _NO_OWNER: Final = Actor(0, "", "", "")
 """Owner of a persistent znode with the name of a contender. Such a znode blocks its lock, but no client holds it."""
 
@@ -39,11 +40,18 @@ class EphemeralZnodes(dict[tuple[str, int], EphemeralZnode]):
         version = change.old or change.new
         if version is None or change.owner is None or change.type == EventType.NONE:
             return
-        key = change.path, version.stat.czxid
+        stat = version.stat
+        key = change.path, stat.czxid
         if key not in self:
-            self[key] = EphemeralZnode(change.path, change.owner, b"", version.stat.czxid, version.stat.ctime)
+            self[key] = EphemeralZnode(change.path, change.owner, b"", stat.czxid, stat.ctime, change.zxid)
 
         znode = self[key]
+        if change.zxid > znode.owner_zxid:  # a contender may have moved after the scan read it
+            znode.owner = change.owner
+            znode.owner_zxid = change.zxid
+        if change.owner.kind == "lease":
+            znode.lease = change.owner
+
         # The oldest data has the name, because Curator's `Revoker` overwrites it.
         znode.data = (version.data or b"")[:MAX_NAME_BYTES]
         if change.type == EventType.CREATED:
@@ -53,6 +61,15 @@ class EphemeralZnodes(dict[tuple[str, int], EphemeralZnode]):
         elif znode.deletion and change.zxid == znode.deletion.zxid and change.new and not change.new.stat.data_length:
             # Emptying the znode in the transaction that deletes it is how a holder reports a loss (`loss_mark`).
             znode.is_timed_out = True
+        elif is_move(change) and change.owner.kind == "session":
+            znode.take_over = change
+
+
+def is_move(change: PastChange) -> bool:
+    """Return whether a change has moved a contender between a session and a lease."""
+    if change.old is None or change.new is None:
+        return False
+    return change.old.stat.ephemeral_owner != change.new.stat.ephemeral_owner
 
 
 class BusyPeriod(NamedTuple):
@@ -154,7 +171,8 @@ class BusyPeriodReader:
                 owner = _NO_OWNER
             if owner is not None:
                 period = self._open.setdefault(_period_key(path), _OpenPeriod())
-                period.znodes[path, stat.czxid] = EphemeralZnode(path, owner, data or b"", stat.czxid, stat.ctime)
+                znode = EphemeralZnode(path, owner, data or b"", stat.czxid, stat.ctime, stat.mzxid)
+                period.znodes[path, stat.czxid] = znode
 
     def _add_change(self, change: PastChange) -> None:
         """Add the next older change, and finish its busy period if the change began that period."""
@@ -206,7 +224,29 @@ class BusyPeriodReader:
         holders = [holder for holder in find_holders(znodes) if holder.znode in owned]
         owned -= {holder.znode for holder in holders}
         waiters = [znode for znode in reported if znode in owned and not znode.part.is_bookkeeping]
-        self._take_period(BusyPeriod(holders, waiters))
+        split_holders = [split for holder in holders for split in self._split_at_take_over(holder)]
+        self._take_period(BusyPeriod(split_holders, waiters))
+
+    def _split_at_take_over(self, holder: PastHolder) -> Iterator[PastHolder]:
+        """Yield a lease and the session that took it over, if they are in the period. Yield other holders unchanged."""
+        znode, part, grant = holder
+        take_over = znode.take_over
+        if take_over is None:
+            yield holder
+            return
+
+        if _is_after(take_over, self._until):
+            yield PastHolder(replace(znode, owner=znode.lease or znode.owner), part, grant)
+            return
+
+        # The lease is unknown if it began before the history does.
+        if znode.lease is not None and (self._since is None or _is_after(take_over, self._since)):
+            end = take_over._replace(reason=DeletionReason.TAKEN_OVER)
+            yield PastHolder(replace(znode, owner=znode.lease, deletion=end), part, grant)
+
+        # The session has not waited, and the name in the znode is the lease's owner.
+        assert take_over.new is not None, "a take-over is a write"
+        yield PastHolder(replace(znode, data=b"", created_ms=take_over.new.stat.mtime), part, take_over)
 
 
 async def read_tenures(
@@ -267,12 +307,13 @@ def _begins_after(holder: PastHolder, until: Bound | None) -> bool:
 
 
 def _may_be_released(znode: EphemeralZnode) -> bool:
-    """Return whether the deletion of a lease's znode may really have been a release.
+    """Return whether the deletion of a lease's key may really have been a release.
 
     The server does not know which session holds a lease, so it records a plain deletion even if the holder made it.
     """
     deletion = znode.deletion
-    return znode.owner.kind == "lease" and deletion is not None and deletion.reason == DeletionReason.DELETED
+    is_key = znode.owner.kind == "lease" and parse_contender(znode.path) is None
+    return is_key and deletion is not None and deletion.reason == DeletionReason.DELETED
 
 
 def make_tenure(holder: PastHolder) -> Tenure:
@@ -308,7 +349,7 @@ def make_tenure(holder: PastHolder) -> Tenure:
 def _find_reason(znode: EphemeralZnode, *, is_plain: bool) -> DeletionReason | None:
     """Return why a tenure ended, or None while it lasts.
 
-    This refines the server's reason in two cases. A lease's znode that its creator deleted was released, and a recipe's
+    This refines the server's reason in two cases. A lease's key that its creator deleted was released, and a recipe's
     znode that was released with a loss mark timed out.
     """
     if znode.deletion is None:

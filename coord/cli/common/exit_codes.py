@@ -45,6 +45,7 @@ EXIT_CODES: Final = """\
      needs, or it failed.
 74   The input could not be read, or the output could not be written completely, as on a full disk. A change that the
      command has made is not undone.
+75   The lease has ended, so `coord lease renew` could not renew it.
 130  Ctrl-C. After SIGTERM, SIGHUP or a closed pipe, the command ends by that signal, which a shell reports as 143, 129
      or 141.
 

@@ -42,8 +42,8 @@ def _choose_tail(name: str, width: int) -> str:
         max_tail_width = width // 2
 
     tail = name[len(name) - max_tail_width :]
-    while cell_len(tail) > max_tail_width:  # some characters take two cells
-        tail = tail[1:]
+    while (excess := cell_len(tail) - max_tail_width) > 0:  # some characters take two cells
+        tail = tail[max(excess // 2, 1) :]
     if separator := re.search(separator_pattern, tail):
         tail = tail[separator.start() :]
     return tail

@@ -48,12 +48,12 @@ def parse_item_name(queue: str, text: str) -> str:
     return item.name
 
 
-def znode_path(parse: Callable[[str], str] = parse_path) -> Parsed[str]:
+def znode_path(parse: Callable[[str], object] = parse_path) -> Parsed[object]:
     """Return the parameter type of a znode path, which the shell completes."""
-    return Parsed("PATH", lambda text: parse(_as_utf8(text)), complete=_complete)
+    return Parsed("PATH", lambda text: parse(as_utf8(text)), complete=_complete)
 
 
-def _as_utf8(argument: str) -> str:
+def as_utf8(argument: str) -> str:
     """Read an argument as UTF-8 if it is valid UTF-8, so that a path that `coord ls` prints works in each locale."""
     try:
         return os.fsencode(argument).decode()

@@ -3,48 +3,32 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from signal import Signals
-from typing import Literal, get_args
 
 import click
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
-from coord.cli.common.parameters import Duration
+from coord.cli.common.lock_options import Layout, check_layout, layout_option, shared_option, wait_timeout_option
 from coord.cli.common.signals import on_signals
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import GuardedCommand
-from coord.cli.locks.options import (
-    ENDING_SIGNALS,
-    FORWARDED_SIGNALS,
-    MIN_CONNECT_TIMEOUT,
-    LockOptions,
-    command_argument,
-    lock_options,
-)
+from coord.cli.locks.options import ENDING_SIGNALS, FORWARDED_SIGNALS, LockOptions, command_argument, lock_options
 from coord_client import Client, Held
 from coord_protocol.errors import LockLost, WaitTimeout
 
-Layout = Literal["kazoo", "curator"]
 Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
 """Function that returns the scope of a lock. The scope yields None if the command is to be skipped."""
 
 
 @click.command()
 @path_argument
-@click.option("--shared", is_flag=True, help="Share the lock with other --shared holders; by default it is exclusive.")
-@click.option(
-    "--timeout", type=Duration(min=0),
-    help="Seconds to wait for the lock; 0 for a try-lock, which does not wait. Also limits the time to find a server, "
-    f"but not to less than {MIN_CONNECT_TIMEOUT:g} s.",
-)  # fmt: skip
+@shared_option
+@wait_timeout_option
 @click.option(
     "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=int(ExitCode.NO), show_default=True,
     help="Exit code if the lock is not acquired in time.",
 )  # fmt: skip
-@click.option(
-    "--layout", type=click.Choice(get_args(Layout)), default="kazoo", show_default=True,
-    help="Naming scheme of the znodes. Use curator to share the lock with Curator's InterProcessMutex or go-zookeeper.",
-)  # fmt: skip
+@layout_option
 @lock_options
 @command_argument
 def lock(
@@ -85,8 +69,7 @@ def lock(
     the lock is not acquired in time, 3 if no server answers, 75 if the command was stopped because the lock was lost,
     126 if the command cannot be run, and 127 if it does not exist.
     """
-    if shared and layout == "curator":
-        raise click.UsageError("Curator's InterProcessMutex has no shared holders: leave out --shared or --layout")
+    check_layout(layout, shared=shared)
 
     def acquire(client: Client) -> AbstractAsyncContextManager[Held]:
         return client.lock(path, shared=shared, name=options.name, timeout=timeout, layout=layout)

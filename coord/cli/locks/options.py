@@ -11,6 +11,7 @@ import click
 
 from coord.cli.common.acl_option import acl_option
 from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.common.lock_options import MIN_CONNECT_TIMEOUT
 from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_paths import path_variable
 from coord.cli.locks.command_guard import SLACK
@@ -22,9 +23,6 @@ from coord_client._session.options import DEFAULT_DRIFT, default_name
 T = TypeVar("T")
 
 DEFAULT_SESSION_TIMEOUT: Final = 10.0
-# Seconds allowed for connecting, however short --timeout is. Even a healthy cluster may have servers that do not
-# answer, and each of them costs half a second.
-MIN_CONNECT_TIMEOUT: Final = 2.0
 DEFAULT_KILL_AFTER: Final = 2.0  # seconds; limited to KILL_AFTER_SHARE of a short session timeout
 KILL_AFTER_SHARE: Final = 0.2  # fraction of the session timeout
 # Fraction of the session timeout that a command gets by default to stop before its lock expires. The client cannot use

@@ -1,23 +1,38 @@
-"""`coord lease` and `coord session`: list leases and sessions, and revoke any of them."""
+"""`coord lease` and `coord session`: hold a lock for a fixed time, and list and revoke leases and sessions."""
 
 import json
 from collections.abc import Sequence
+from contextlib import nullcontext
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, Literal
 
 import click
 
 from coord.admin import Admin
+from coord.admin.operators import require_operator
 from coord.cli.common.chroot import within_chroot
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
-from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.cluster import ClusterOptions, cluster_options, connection_options, json_option
+from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
 from coord.cli.common.formatting import duration
+from coord.cli.common.lock_options import (
+    MIN_CONNECT_TIMEOUT,
+    Layout,
+    check_layout,
+    layout_option,
+    shared_option,
+    wait_timeout_option,
+)
 from coord.cli.common.parameters import Parsed
+from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
 from coord.cli.common.znode_documents import format_id
+from coord.cli.common.znode_paths import as_utf8, parse_path, path_argument, znode_path
+from coord.server.configuration.durations import parse_duration
 from coord_client import Client, LeaseInfo
 from coord_protocol.errors import NoLease
+from coord_protocol.leases import validate_owner, validate_ttl
 
 Kind = Literal["lease", "session"]
 
@@ -43,22 +58,130 @@ def parse_id(text: str) -> int:
     return number
 
 
+def _parse_owner(text: str) -> str:
+    owner = as_utf8(text)  # the steps of a job may run in different locales
+    validate_owner(owner)
+    return owner
+
+
+def _parse_ttl(text: str) -> float:
+    seconds = parse_duration(text)
+    validate_ttl(seconds)
+    return seconds
+
+
+def _parse_path_or_id(text: str) -> str | int:
+    return parse_path(text) if "/" in text else parse_id(text)
+
+
+_OWNER: Final = Parsed("ID", _parse_owner)
+
 id_argument = click.argument("lease_id", type=Parsed("ID", parse_id), metavar="ID")
+owner_option = click.option(
+    "--owner", type=_OWNER, required=True, help="Unique id of the holder, such as the id of a CI run or a machine."
+)
+ttl_option = click.option(
+    "--ttl", type=Parsed("DURATION", _parse_ttl), required=True,
+    help="Time to hold the lock, such as 30m; from 1 s to 366 days.",
+)  # fmt: skip
 
 
 @click.group()
 def lease() -> None:
-    """List and show leases, and revoke any of them.
+    """Hold a lock for a fixed time, from any process; list, show and revoke leases.
 
-    Requires coord servers, because ZooKeeper has no leases. If --servers has a ROOT, only znodes below it are shown.
+    \b
+        coord lease acquire /deploy/staging --owner run-4812 --ttl 30m
+        coord lease renew /deploy/staging --owner run-4812 --ttl 30m
+        coord lease release /deploy/staging --owner run-4812
+
+    A lease excludes other owners and ordinary holders of the lock, but not the processes that share its owner. Nothing
+    renews a lease in the background, and its expiry stops no program.
+
+    Requires coord servers, because ZooKeeper has no leases. If --servers has a ROOT, only paths below it are shown.
     """
+
+
+@lease.command()
+@path_argument
+@owner_option
+@ttl_option
+@wait_timeout_option
+@shared_option
+@click.option(
+    "--permits", type=click.IntRange(min=1), default=1, show_default=True,
+    help="Maximum number of holders. All contenders should use the same number.",
+)  # fmt: skip
+@layout_option
+@connection_options
+def acquire(
+    cluster: ClusterOptions,
+    *,
+    path: str,
+    owner: str,
+    ttl: float,
+    timeout: float | None,
+    shared: bool,
+    permits: int,
+    layout: Layout,
+) -> None:
+    """Wait for the lock at PATH, print its fencing token, and exit while the lock stays held.
+
+    If the owner already has the lease, the command renews it. After an expiry, the command begins a new lease, so the
+    later steps of a job must use `coord lease renew`.
+
+    Exits with 1 if the lock is not acquired in time, and with 3 if no server answers. After exit code 3 or a signal,
+    the owner may have the lease: repeat the command, or release the lease.
+    """
+    check_layout(layout, shared=shared)
+    if timeout is not None:
+        cluster = replace(cluster, timeout=max(timeout, MIN_CONNECT_TIMEOUT))
+
+    async def wait_for_lease(client: Client) -> int:
+        with checking_arguments():
+            lock = client.lock(path, shared=shared, permits=permits, timeout=timeout, layout=layout)
+        # A `KeyboardInterrupt` could end the connection's task, and the contender would then stay in the queue.
+        signal_handling = nullcontext() if cluster.is_in_shell else cancelled_by_signals()
+        async with signal_handling, cluster.reporting_trouble(client, only_outages=True):
+            return await lock.lease(owner).acquire(ttl)
+
+    token = cluster.run(wait_for_lease, writes=True, reports_waits=True)
+    click.echo(token)
+
+
+@lease.command()
+@path_argument
+@owner_option
+@ttl_option
+@cluster_options
+def renew(cluster: ClusterOptions, *, path: str, owner: str, ttl: float) -> None:
+    """Hold the lock at PATH for at least --ttl from now, and print its fencing token.
+
+    A renewal never shortens the lease. Exits with 75 if the owner's lease has ended.
+    """
+    token = cluster.write(lambda client: client.lock(path).lease(owner).renew(ttl))
+    click.echo(token)
+
+
+@lease.command()
+@path_argument
+@owner_option
+@cluster_options
+def release(cluster: ClusterOptions, *, path: str, owner: str) -> None:
+    """End the owner's lease on the lock at PATH.
+
+    Exits with 0 even if the owner has no lease, so the command can run in a cleanup step, or at each boot.
+    """
+    was_held = cluster.write(lambda client: client.lock(path).lease(owner).release())
+    if not was_held:
+        click.echo(f"note: {owner!r} has no lease on {path}", err=True)
 
 
 @lease.command(name="list")
 @json_option
 @cluster_options
 def list_leases(cluster: ClusterOptions, *, as_json: bool) -> None:
-    """List all leases, the oldest first."""
+    """List all leases with their paths, owners and remaining times, the oldest first."""
     _read_and_print_all(cluster, "lease", as_json=as_json)
 
 
@@ -83,7 +206,11 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
     table = PlainTable("field", "value")
     table.add_row("id", format_id(info.lease_id))
     table.add_row("kind", info.kind)
-    table.add_row("name", info.name)
+    if info.kind == "lease":
+        table.add_row("path", info.lock)
+        table.add_row("owner", info.name)
+    else:
+        table.add_row("name", info.name)
     if info.application:
         table.add_row("application", info.application)
     if info.address:
@@ -96,18 +223,24 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
 
 
 @lease.command()
-@id_argument
+@click.argument("target", type=znode_path(_parse_path_or_id), metavar="PATH|ID")
+@click.option("--owner", type=_OWNER, help="Revoke only this owner's lease. Required if PATH has several leases.")
 @cluster_options
-def revoke(cluster: ClusterOptions, *, lease_id: int) -> None:
-    """Revoke any client's lease, and delete its znodes.
+def revoke(cluster: ClusterOptions, *, target: str | int, owner: str | None) -> None:
+    """Revoke the lease on the lock at PATH, or the lease with this ID, and delete its znodes.
 
-    The holder finds out at its next lease renewal, up to a third of the TTL later. Exits with 1 if there is no such
-    lease.
+    The owner is not notified, and finds out at its next renewal or fenced write. The command never ends a session.
+    Exits with 1 if there is no such lease, or if several leases match.
 
     Requires operator rights. On a server's machine, root and the server's user are operators. Elsewhere, use the
     operator's profile, or set COORD_AUTH=digest:super:PASSWORD and use COORD_PROFILE instead of --profile.
     """
-    _revoke(cluster, lease_id, "lease")
+    if isinstance(target, str):
+        cluster.write(partial(_revoke_by_path, path=target, owner=owner), is_list=True)
+    elif owner is None:
+        _revoke(cluster, target, "lease")
+    else:
+        raise click.UsageError("--owner needs a PATH, because an ID already names one lease")
 
 
 @click.group()
@@ -158,8 +291,17 @@ def _read_and_print_all(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -
     leases = cluster.read(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
     if _is_any_filtered(leases):
         click.echo(HIDDEN_BY_ACLS, err=True)
+    leases = _drop_leases_outside(leases, cluster.chroot)
     _apply_chroot(leases, cluster.chroot)
     _print_all(leases, kind, as_json=as_json)
+
+
+def _drop_leases_outside(leases: Sequence[LeaseInfo], chroot: str) -> list[LeaseInfo]:
+    """Leave out the leases on locks outside of the chroot, with a warning."""
+    kept = [info for info in leases if not info.lock or within_chroot([info.lock], chroot)]
+    if outside := len(leases) - len(kept):
+        click.echo(f"warning: leases outside of {chroot} are left out: {outside}", err=True)
+    return kept
 
 
 def _apply_chroot(leases: Sequence[LeaseInfo], chroot: str) -> None:
@@ -169,6 +311,9 @@ def _apply_chroot(leases: Sequence[LeaseInfo], chroot: str) -> None:
         visible = within_chroot(info.znodes, chroot)
         outside += len(info.znodes) - len(visible)
         info.znodes = visible
+        if info.lock:
+            locks = within_chroot([info.lock], chroot)
+            info.lock = locks[0] if locks else ""
     if outside:
         click.echo(f"warning: znodes outside of {chroot} are left out: {outside}", err=True)
 
@@ -190,9 +335,7 @@ def _print_table(leases: Sequence[LeaseInfo], kind: Kind) -> None:
     headings = ["id", "ttl", "remaining", "znodes"]
     if any(info.application for info in leases):
         headings.append("application")
-    headings.append("name")
-    if kind == "session":  # a lease has no address
-        headings.append("address")
+    headings += ["path", "owner"] if kind == "lease" else ["name", "address"]
 
     table = PlainTable(*headings, numbers=4)
     for info in leases:
@@ -202,6 +345,8 @@ def _print_table(leases: Sequence[LeaseInfo], kind: Kind) -> None:
             "remaining": duration(info.remaining_ms / 1000),
             "znodes": str(info.znode_count),
             "application": info.application,
+            "path": info.lock,
+            "owner": info.name,
             "name": info.name,
             "address": info.address,
         }
@@ -214,14 +359,17 @@ def _build_document(info: LeaseInfo) -> dict[str, Any]:
 
     The id is a string, because a JavaScript number cannot hold 64 bits.
     """
+    if info.kind == "lease":
+        holder = {"path": info.lock, "owner": info.name}
+    else:
+        holder = {"name": info.name, "address": info.address}
     return {
         "id": format_id(info.lease_id),
         "kind": info.kind,
-        "name": info.name,
+        **holder,
         "ttl_ms": info.ttl_ms,
         "remaining_ms": info.remaining_ms,
         "znodes": info.znodes,
-        "address": info.address,
         "application": info.application,
     }
 
@@ -248,3 +396,20 @@ def _revoke(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
         await Admin(client).revoke_lease(lease_id)
 
     cluster.write(end)
+
+
+async def _revoke_by_path(client: Client, *, path: str, owner: str | None) -> None:
+    """End a lease on the lock `path` as an operator. Raises `Failure` unless exactly one lease matches."""
+    await require_operator(client)  # otherwise a lease that ACLs hide would be reported as missing
+    leases = await read_unfiltered(
+        client, lambda reader: reader.leases.list("lease", with_znodes=False), _is_any_filtered
+    )
+    server_path = client.session.chroot.to_server(path)
+    matches = [info for info in leases if info.lock == server_path and owner in (None, info.name)]
+
+    if not matches:
+        raise Failure(f"{path}: no such lease; `coord history {path}` shows the lock's holders", ExitCode.NO)
+    if len(matches) > 1:
+        owners = ", ".join(repr(info.name) for info in matches)
+        raise Failure(f"{path} has {len(matches)} leases; choose one with --owner: {owners}", ExitCode.NO)
+    await Admin(client).revoke_lease(matches[0].lease_id)

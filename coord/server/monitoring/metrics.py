@@ -93,7 +93,9 @@ TOPICS: Final = {
             "gauge", "Time for which the oldest current waiter has waited, or 0.", ("subtree",)
         ),
         "coord_lock_oldest_hold_seconds": Metric(
-            "gauge", "Time for which the oldest current holder has held its lock, or 0.", ("subtree",)
+            "gauge",
+            "Time for which the oldest current holder has held its lock, or 0. Leases do not count.",
+            ("subtree",),
         ),
     },
     "Quotas and queues": {

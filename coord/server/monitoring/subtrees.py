@@ -64,12 +64,15 @@ def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics
         return subtrees[ROOT]
 
     # Count the locks. This loop and the next iterate over copies, because the state changes during a pause.
-    for contender in list(indexes.lock_statistics.tracked.values()):
+    for path, contender in indexes.lock_statistics.tracked.copy().items():
         subtree = find_subtree(contender.lock)
         age_ms = time_ms - contender.since_ms
         if contender.is_holder:
             subtree.holders += 1
-            subtree.oldest_hold_ms = max(subtree.oldest_hold_ms, age_ms)
+            znode = machine.znodes.get(path)
+            # A lease is meant to last long, and ends by itself, so it must not fire the alert for stuck locks.
+            if znode is not None and machine.leases.lease(znode.owner) is None:
+                subtree.oldest_hold_ms = max(subtree.oldest_hold_ms, age_ms)
         else:
             subtree.waiters += 1
             subtree.longest_wait_ms = max(subtree.longest_wait_ms, age_ms)

@@ -55,7 +55,7 @@ def test_server_client_and_history_find_the_same_holders(history: list[Step]) ->
             present.pop(path).deletion = change._replace(type=EventType.DELETED, reason=DeletionReason.RELEASED)
         else:
             contenders.add(path, OWNER.id)
-            present[path] = EphemeralZnode(path, OWNER, b"", zxid, 0, creation=change)
+            present[path] = EphemeralZnode(path, OWNER, b"", zxid, 0, zxid, creation=change)
             znodes.append(present[path])
 
         queue = sort_queue(list(present))

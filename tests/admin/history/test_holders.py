@@ -221,23 +221,97 @@ async def test_waiter_behind_a_persistent_contender_is_no_holder() -> None:
 
 
 @on_both_backends
-async def test_znode_of_a_lease_is_released_only_by_its_creator() -> None:
+async def test_key_of_a_lease_is_released_only_by_its_creator() -> None:
     async with scene() as at:
         client, other = at.clients["a"], at.clients["b"]
-        async with client.lease(5, name="nightly") as lease:
-            await lease.create(PATH, b"db7")
-            created = at.server.zxid
-            await client.delete(PATH)
-            await lease.create(PATH)
-            await other.delete(PATH)
-            _, stat = await lease.create(PATH, include_stat=True)
-            lease.detach()
+        lease = client.lock("/other").lease("nightly")
+        await lease.acquire(5)
+        await lease.create(PATH, b"db7")
+        created = at.server.zxid
+        await client.delete(PATH)
+        await lease.create(PATH)
+        await other.delete(PATH)
+        _, stat = await client.get(await lease.create(PATH))
         await anyio.sleep(30)
 
         tenures = await at.holders(since=created)
 
         assert ends(tenures) == [("nightly", RELEASED), ("nightly", DELETED), ("nightly", EXPIRED)]
-        assert (tenures[-1].kind, tenures[-1].token, tenures[-1].owner.id) == (RecipeKind.LEASE, stat.czxid, lease.id)
+        assert (tenures[-1].kind, tenures[-1].token) == (RecipeKind.LEASE, stat.czxid)
+        assert tenures[-1].owner.id == stat.ephemeral_owner
+
+
+@on_both_backends
+async def test_tenure_of_a_lease_has_its_owner_its_token_and_its_end() -> None:
+    async with scene() as at:
+        client = at.clients["a"]
+        lock = client.lock(PATH)
+        tokens = [await lock.lease("released").acquire(60)]
+        await at.clients["b"].lock(PATH).lease("released").release()
+        tokens.append(await lock.lease("expired").acquire(5))
+        tokens.append(await lock.lease("revoked").acquire(60))  # waits under its session
+        (info,) = await client.leases.list("lease")
+        await Admin(at.observer).revoke_lease(info.lease_id)
+        tokens.append(await lock.lease("deleted").acquire(60))
+        (info,) = await client.leases.list("lease")
+        await client.delete(info.znodes[0])
+        tokens.append(await lock.lease("held").acquire(60))
+
+        tenures = await at.holders()
+
+        assert [tenure.name for tenure in tenures] == ["released", "expired", "revoked", "deleted", "held"]
+        assert [tenure.reason for tenure in tenures] == [RELEASED, EXPIRED, DeletionReason.REVOKED, DELETED, None]
+        assert [tenure.token for tenure in tenures] == tokens
+        assert {tenure.owner.kind for tenure in tenures} == {"lease"}
+        assert tenures[2].since == tenures[1].until
+
+
+@on_both_backends
+async def test_take_over_ends_the_tenure_of_the_lease_and_begins_another() -> None:
+    async with scene() as at:
+        token = await at.clients["a"].lock(PATH).lease("task").acquire(60)
+        leased = at.server.zxid
+        await anyio.sleep(10)
+        async with at.clients["b"].lock(PATH).lease("task").take_over():
+            taken = at.server.zxid
+            assert ends(await at.holders()) == [("task", DeletionReason.TAKEN_OVER), ("b", None)]
+
+        lease, session = await at.holders()
+
+        assert (lease.owner.kind, lease.token, lease.ended_by, lease.is_loss) == ("lease", token, session.owner, False)
+        assert (session.token, session.since, session.reason) == (token, lease.until, RELEASED)
+        assert session.waited == timedelta(0)
+        assert await at.holders(since=leased) == [lease, session]
+        assert await at.holders(since=taken) == [session]
+        assert await at.holders(until=leased) == [lease]
+
+
+@on_both_backends
+async def test_take_over_begins_a_tenure_even_if_the_lease_is_older_than_the_history() -> None:
+    async with scene() as at:
+        await at.clients["a"].lock(PATH).lease("task").acquire(60)
+        await Admin(at.observer).erase_history()
+        await anyio.sleep(10)
+        async with at.clients["b"].lock(PATH).lease("task").take_over():
+            await anyio.sleep(2)
+
+        (tenure,) = await at.holders()
+
+        assert (tenure.name, tenure.reason, tenure.since) == ("b", RELEASED, tenure.joined)
+        assert tenure.until is not None
+        assert round((tenure.until - tenure.joined).total_seconds()) == 2
+
+
+@on_both_backends
+async def test_holder_that_rewrites_its_znode_has_one_tenure() -> None:
+    async with scene() as at:
+        client = at.clients["a"]
+        znode = await client.create(f"{PATH}/lock-", b"job", ephemeral=True, sequence=True, make_parents=True)
+        await client.set(znode, b"job")
+        await client.set(znode, b"job")
+        await client.delete(znode)
+
+        assert ends(await at.holders()) == [("job", RELEASED)]
 
 
 @on_both_backends

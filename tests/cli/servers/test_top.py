@@ -99,7 +99,9 @@ async def test_chroot_has_its_own_paths_and_its_trouble_without_any_worker(coord
         assert result.exit_code == 0, result.output
         return result.stdout
 
-    async with connect(coord_address) as client, client.lock("/shopping"), client.lease(60.0) as lease:
+    async with connect(coord_address) as client, client.lock("/shopping"):
+        lease = client.lock("/shop/staging").lease("run-1")
+        await lease.acquire(60)
         await client.queue("/shop/unserved").put(b"job")
         await client.queue("/shop/failed").put(b"job")
         with suppress(ValueError):
@@ -107,7 +109,7 @@ async def test_chroot_has_its_own_paths_and_its_trouble_without_any_worker(coord
                 raise ValueError("503")
         for path in "/shop/up", "/elsewhere":
             await lease.create(path)
-        await coord_in("", "quota", "set", "/shop", "--max-znodes", "12")
+        await coord_in("", "quota", "set", "/shop", "--max-znodes", "14")
 
         top = json.loads(await coord_in("/shop", "top", "--json", "--slow", "0.001"))
         (listed,) = json.loads(await coord_in("/shop", "lease", "list", "--json"))
@@ -116,9 +118,10 @@ async def test_chroot_has_its_own_paths_and_its_trouble_without_any_worker(coord
         ("quota", "/", ["quota"]),
         ("queue", "/failed", ["dead_letters"]),
         ("queue", "/unserved", ["long_wait"]),
+        ("lock", "/staging", []),
         ("lease", "/up", []),
     ]
-    assert listed["znodes"] == ["/up"]
+    assert listed["znodes"][1:] == ["/up"]  # after the contender
 
 
 async def test_one_sample_says_that_it_lacks_queues_and_a_pipe_gets_no_padding(coord_address: str) -> None:

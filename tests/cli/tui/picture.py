@@ -54,8 +54,7 @@ async def main(path: Path) -> None:
             await trio.sleep_until(begun + BAD_JOBS_AT)
             await add_bad_jobs(client)
             await trio.run_process([*coord, "quota", "set", "/webhooks", "--max-znodes", str(MAX_ZNODES), *servers])
-            async with client.lease(900.0, name="maintenance by ada") as notice:
-                notice.detach()
+            await client.lock("/maintenance").lease("ada").acquire(900)
             await trio.sleep_until(begun + POD_DIES_AT)
             processes[next(name for name in PODS if name.startswith("api"))].kill()
             await trio.sleep_until(begun + PICTURE_AT - SESSION_TIMEOUT / 2)

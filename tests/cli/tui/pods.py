@@ -60,14 +60,12 @@ async def bill(client: Client) -> None:
 
 
 async def serve(client: Client) -> None:
-    async with client.lease(30.0, name=client.name) as lease:
-        await client.ensure_path("/services/api")
-        await lease.create(f"/services/api/{client.name.rpartition('-')[2]}")
-        for number in count():
-            async with client.lock("/accounts/acme/settings"):
-                await client.queue("/webhooks/deliveries").put(_event("acme", number))
-                await client.queue("/mail/outbox").put(b"welcome")
-                await trio.sleep(1.5)
+    await client.create(f"/services/api/{client.name.rpartition('-')[2]}", ephemeral=True, make_parents=True)
+    for number in count():
+        async with client.lock("/accounts/acme/settings"):
+            await client.queue("/webhooks/deliveries").put(_event("acme", number))
+            await client.queue("/mail/outbox").put(b"welcome")
+            await trio.sleep(1.5)
 
 
 async def index(client: Client) -> None:

@@ -107,7 +107,7 @@ def lease_info(
     """Return a session or lease. Times are in seconds."""
     address = f"10.0.1.{lease_id % 250}" if kind == "session" else ""
     return LeaseInfo(
-        lease_id, kind, name, round(ttl * 1000), round(remaining * 1000), list(keys), b"", address, len(keys), 0, False
+        lease_id, kind, name, round(ttl * 1000), round(remaining * 1000), list(keys), "", address, len(keys), 0, False
     )
 
 
@@ -140,7 +140,7 @@ LEASES: Final = [
     lease_info(0x2C, "loader 2", kazoo("/downloads", 2, PERMIT)),
     lease_info(0x2D, "loader 3", kazoo("/downloads", 3, PERMIT)),
     lease_info(0x30, "maintenance window", remaining=512.0, ttl=900.0, kind="lease"),
-    lease_info(0x31, "api-7", "/services/api/10.0.2.7:8080", remaining=2.9, ttl=15.0, kind="lease"),
+    lease_info(0x31, "api-7", "/services/api/10.0.2.7:8080", remaining=2.9, ttl=15.0),
 ]
 
 OLD_EVENTS: Final = [

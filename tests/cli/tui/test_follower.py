@@ -6,12 +6,13 @@ from collections.abc import AsyncIterator
 import pytest
 import trio
 
-from coord.admin import Admin
+from coord.admin import Admin, RecipeKind
 from coord.cli.tui.data import events
 from coord.cli.tui.data import follower as history
 from coord.cli.tui.data.follower import HistoryFollower
+from coord.cli.tui.data.page_readers import read_timeline
 from coord.cli.tui.data.rows import build_rows
-from coord.cli.tui.data.view import ClusterView, Topic
+from coord.cli.tui.data.view import ClusterView, HolderTimeline, Topic
 from coord_client import ACL, Client, connect
 from coord_protocol.records import Permission
 from tests.e2e.clusters import TEST_TIMEOUT
@@ -59,18 +60,39 @@ async def test_holders_before_the_start_and_between_two_updates_are_events(clien
 
 
 async def test_loss_names_the_lock_and_the_reason_but_no_waiting_client(client: Client) -> None:
-    await client.ensure_path(LOCK)
-    async with client.lease(60.0) as lease:
-        holder = await lease.create(f"{LOCK}/lock-", b"holder", sequence=True)
-        await client.delete(await client.create(f"{LOCK}/lock-", b"waiter", ephemeral=True, sequence=True))
-        await Admin(client).revoke_lease(lease.id)
-        lease.detach()
+    await client.lock(LOCK).lease("holder").acquire(60)
+    await client.delete(await client.create(f"{LOCK}/lock-", b"waiter", ephemeral=True, sequence=True))
+    (lease,) = await client.leases.list("lease")
+    (holder,) = lease.znodes
+    await Admin(client).revoke_lease(lease.lease_id)
 
     model = await updated(HistoryFollower(), client)
 
     assert stories(model) == [f"holder hand-over {LOCK}", f"holder loss {LOCK}"]
     assert "revoked" in model.events[-1].why
     assert not any(holder in event.text for event in model.events)
+
+
+async def test_take_over_is_an_event_and_restarts_the_hold(client: Client) -> None:
+    follower = HistoryFollower()
+    lease = client.lock(LOCK).lease("task")
+    await lease.acquire(60)
+    await updated(follower, client)
+    timeline = await read_timeline(client, HolderTimeline(LOCK), RecipeKind.LOCK)
+    await trio.sleep(0.01)  # the cluster's time has a resolution of 1 ms
+
+    async with lease.take_over() as held:
+        _, stat = await client.get(held.znode)
+        model = await updated(follower, client)
+        timeline = await read_timeline(client, timeline, RecipeKind.LOCK)
+
+    assert model.held_since == {held.znode: stat.mtime}
+    assert {event.text: event.why for event in model.events} == {
+        f"task acquired {LOCK}": "",
+        f"task handed over {LOCK}": "taken over by web",
+        f"web acquired {LOCK}": "",
+    }
+    assert [tenure.name for tenure in timeline.tenures] == ["web", "task"]
 
 
 async def test_consumed_items_cause_no_events(client: Client, coord_address: str) -> None:

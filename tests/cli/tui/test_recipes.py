@@ -73,12 +73,26 @@ async def test_own_name_of_a_contender_precedes_the_name_of_its_session(coord_ad
         client.lock("/a", name="a1"),
         client.election("/b", name="b1"),
         client.lock("/c", permits=2, name="c1"),
-        client.lease(10.0, name="e1") as lease,
     ):
+        lease = client.lock("/d").lease("e1")
+        await lease.acquire(60)
         await lease.create("/e")
         seen = summary(await observed(client))
 
-    assert seen == {"/a": "lock a1", "/b": "election b1", "/c": "semaphore c1", "/e": "lease e1"}
+    assert seen == {"/a": "lock a1", "/b": "election b1", "/c": "semaphore c1", "/d": "lock e1", "/e": "lease e1"}
+
+
+async def test_age_of_a_contender_is_not_the_exact_hold_after_a_take_over(coord_address: str) -> None:
+    async with connect(coord_address) as client:
+        lease = client.lock("/a").lease("task")
+        await lease.acquire(60)
+        async with lease.take_over():
+            model = await observed(client)
+
+    (holder,) = [row.holders[0] for row in model.rows if row.path == "/a"]
+    hold = model.find_hold(holder)
+    assert hold is not None
+    assert not hold.is_exact
 
 
 async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address: str, kazoo: KazooClient) -> None:

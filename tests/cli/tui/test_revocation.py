@@ -30,8 +30,7 @@ def remote_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[
 
 async def granted(client: Client) -> tuple[LeaseInfo, str]:
     """Grant the only lease. Return it and the id of the cluster."""
-    async with client.lease(600.0, name="maintenance") as lease:
-        lease.detach()
+    await client.lock("/staging").lease("maintenance").acquire(600)
     (info,) = await client.leases.list("lease")
     return info, (await Admin(client).status()).cluster_id or ""
 

@@ -94,6 +94,33 @@ def test_long_hold_is_trouble_at_any_path_even_without_a_waiter(path: str, marke
     assert trouble(model) == [(path, ["long hold"]), ("/jobs", [])]
 
 
+def test_old_lease_is_no_trouble_even_with_a_waiter_and_near_its_end() -> None:
+    model = seen(
+        lease_info(1, "run-1", kazoo("/staging", 1), remaining=1.0, kind="lease"),
+        lease_info(2, "run-2", kazoo("/staging", 2)),
+    )
+
+    assert trouble(model) == [("/staging", [])]
+
+
+def test_long_hold_next_to_a_lease_names_the_session() -> None:
+    model = seen(
+        lease_info(1, "run-1", kazoo("/shared", 1, "__rlock__"), kind="lease"),
+        lease_info(2, "hung", kazoo("/shared", 2, "__rlock__")),
+    )
+
+    assert trouble(model) == [("/shared", ["long hold"])]
+    assert model.rows[0].holders[0].name == "hung"
+
+
+def test_contender_that_moves_during_a_sample_is_shown_once() -> None:
+    contender = kazoo("/staging", 1)
+
+    (row,) = seen(lease_info(1, "web", contender), lease_info(2, "run-1", contender, kind="lease")).rows
+
+    assert [owner.name for owner in row.owners] == ["run-1"]
+
+
 def test_hung_periodic_job_is_trouble_but_an_owned_partition_is_not() -> None:
     model = with_ages(
         {f"/report/lock/{Mark.JOB}__lock__{0:010}": 61, f"/shards/owners/1/{Mark.PARTITION}__lock__{0:010}": 61}

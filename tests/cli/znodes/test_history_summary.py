@@ -72,6 +72,27 @@ async def test_longest_hold_of_each_slowest_lock_is_listed() -> None:
 
 
 @on_both_backends
+async def test_lease_is_no_long_hold_and_its_moves_are_not_listed() -> None:
+    async with open_clients("worker") as (server, [client]):
+        await client.lock("/expired").lease("run-1").acquire(20)
+        lease = client.lock("/taken").lease("task")
+        await lease.acquire(600)
+        await anyio.sleep(30)
+        before_take_over = server.zxid
+        async with lease.take_over():
+            await anyio.sleep(2)
+
+        report = await summarize(client)
+        earlier = await summarize(client, until=before_take_over)
+
+    assert list_holds(report) == [("/taken", 2)]
+    assert [loss.example.tenure.name for loss in report.losses] == ["run-1"]
+    assert not report.longest_waits
+    assert not report.changes
+    assert not earlier.longest_holds
+
+
+@on_both_backends
 async def test_holds_and_waits_count_up_to_the_end_of_the_period() -> None:
     async with open_clients("holder", "waiter") as (server, [holder, waiter]):
         await join_queue(holder, "/lock")

@@ -107,7 +107,8 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
             continue
         if tenure.since is not None and tenure.reason is DeletionReason.RELEASED:
             why = f"held for {duration((tenure.until - tenure.since).total_seconds())}"
-        yield ClusterEvent(until_ms, order + 1, Topic.HAND_OVER, f"{name} released {what}", why, tenure.path)
+        verb = "handed over" if tenure.reason is DeletionReason.TAKEN_OVER else "released"
+        yield ClusterEvent(until_ms, order + 1, Topic.HAND_OVER, f"{name} {verb} {what}", why, tenure.path)
 
     for (loss, recipe), parts in lost_parts.items():
         what = describe_part(recipe, ", ".join(sorted(filter(None, parts))))
@@ -126,5 +127,7 @@ def describe_end(tenure: Tenure) -> str:
             return f"{tenure.owner.kind} revoked{by}"
         case DeletionReason.DELETED:
             return f"deleted{by}"
+        case DeletionReason.TAKEN_OVER:
+            return f"taken over{by}"
         case reason:
             return reason.name.lower().replace("_", " ")

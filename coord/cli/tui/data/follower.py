@@ -196,7 +196,7 @@ class HistoryFollower:
         part = znode.part
         recipe = part.recipe
         self._summaries.remember(recipe)
-        change = znode.deletion or znode.creation
+        change = znode.deletion or znode.take_over or znode.creation
         if change is None or part.is_bookkeeping:
             return
         unread.until_ms = min(unread.until_ms, to_epoch_ms(change.time))
@@ -210,7 +210,7 @@ class HistoryFollower:
             return
 
         if recipe.kind in KINDS_WITH_CONTENDERS:
-            since = (znode.creation or change).zxid - 1
+            since = (znode.creation or znode.take_over or change).zxid - 1
             changed = self._changed_locks.setdefault(recipe, _ChangedLock(since))
             changed.since = min(changed.since, since)
             if tenure.is_loss:

@@ -1,7 +1,7 @@
 """Group the znodes of all sessions and leases into rows: one for each recipe, and one for each other znode."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from enum import IntEnum, auto
 from functools import lru_cache
 from types import MappingProxyType
@@ -14,6 +14,8 @@ from coord.core.state.znodes.quotas import QuotaUse
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.locks import MAX_PERMITS, count_holders, parse_contender
 from coord_protocol.paths import parent_of
+
+MIN_TAKE_OVER_VERSION = 2  # the moves to the lease and from the lease each raise the contender's version
 
 
 class ZnodeInfo(NamedTuple):
@@ -29,6 +31,9 @@ class ZnodeInfo(NamedTuple):
 
     data_length: int
     """Length of the data on the server."""
+
+    version: int = 0
+    """Version of the data when it was read. Each move of a contender to or from a lease raises it."""
 
 
 class Owner(NamedTuple):
@@ -53,8 +58,11 @@ class Owner(NamedTuple):
 
     @property
     def may_have_waited(self) -> bool:
-        """Whether the znode may be older than its hold. The very first contender of a lock cannot have waited."""
-        return self.number != 0
+        """Whether the znode may be older than its hold. A lock's very first contender is so only after a take-over."""
+        if self.number != 0:
+            return True
+        is_contender = self.permits != 0
+        return is_contender and self.info is not None and self.info.version >= MIN_TAKE_OVER_VERSION
 
     @property
     def stored_name(self) -> str:
@@ -145,16 +153,19 @@ class Row(NamedTuple):
         return min((holder.lease.remaining_ms for holder in self.holders), default=None)
 
 
-def build_rows(leases: Iterable[LeaseInfo], infos: Mapping[str, ZnodeInfo]) -> list[Row]:
+def build_rows(leases: Sequence[LeaseInfo], infos: Mapping[str, ZnodeInfo]) -> list[Row]:
     """Return the rows for all sessions and leases, in no particular order. `infos` has the znodes that were read."""
     # A plain znode gets its own row at once. Claims are grouped by queue, and contenders by lock.
     rows = []
     claims: defaultdict[Recipe, list[Owner]] = defaultdict(list)
     contenders: defaultdict[str, list[Owner]] = defaultdict(list)
+    leased_znodes = {znode for lease in leases if lease.kind == "lease" for znode in lease.znodes}
     for lease in leases:
         if not lease.znodes:
             rows.append(Row("", RecipeKind(lease.kind), [Owner(lease)]))
         for znode in lease.znodes:
+            if lease.kind == "session" and znode in leased_znodes:
+                continue  # the contender has moved to its lease after the sessions were listed
             part, number, permits = _parse_path(znode)
             owner = Owner(lease, znode, infos.get(znode), part, number, permits)
             if part is None:

@@ -45,15 +45,19 @@ def flag_trouble(view: ClusterView, rules: TroubleRules) -> ClusterView:
 
 
 def is_running_low(owner: Owner) -> bool:
-    """Return whether a session or lease is about to expire."""
-    return owner.lease.remaining_ms < LOW_TIME_SHARE * owner.lease.ttl_ms
+    """Return whether a session is about to expire. Nothing renews a lease in the background, so it may run out."""
+    return owner.lease.kind == "session" and owner.lease.remaining_ms < LOW_TIME_SHARE * owner.lease.ttl_ms
 
 
 def _flag_row(view: ClusterView, row: Row, slow: float) -> Row:
     trouble = dict(_find_trouble(view, row, slow))
     if not trouble:
         return row
-    holders = sorted(row.holders, key=lambda holder: (is_running_low(holder), view.hold_seconds(holder)), reverse=True)
+
+    def rank(holder: Owner) -> tuple[bool, bool, float]:
+        return is_running_low(holder), holder.lease.kind == "session", view.hold_seconds(holder)
+
+    holders = sorted(row.holders, key=rank, reverse=True)
     return row._replace(trouble=trouble, holders=holders)
 
 
@@ -64,9 +68,12 @@ def _find_trouble(view: ClusterView, row: Row, slow: float) -> Iterator[tuple[Tr
     if row.quota:
         yield Trouble.QUOTA, f"{row.quota.fraction:.0%} full"
 
-    if row.kind in LOCK_KINDS:
+    # A lease is meant to last long, and ends by itself, so neither its hold nor the wait for it is trouble.
+    sessions = [holder for holder in row.holders if holder.lease.kind == "session"]
+    is_leased = bool(row.holders) and not sessions
+    if row.kind in LOCK_KINDS and not is_leased:
         # The hold alone counts, because waiters with a timeout come and go, and try-locks never join the queue.
-        if view.longest_hold(row) >= slow:
+        if any(view.hold_seconds(holder) >= slow for holder in sessions):
             waiting = f", {count(len(row.waiters))} waiting" if row.waiters else ""
             yield Trouble.LONG_HOLD, f"long hold{waiting}"
         elif row.waiters and (waited := view.age(row.waiters[0])) >= slow:

@@ -363,5 +363,5 @@ class ClusterView:
 
 
 def identify_tenure(tenure: Tenure) -> str:
-    """Return an identifier that stays the same when the tenure ends."""
-    return f"{tenure.token} {tenure.znode}"
+    """Return an identifier that stays the same when the tenure ends. After a take-over, only `joined` differs."""
+    return f"{tenure.token} {tenure.znode} {tenure.joined}"

@@ -24,7 +24,7 @@ MAX_DATA_BYTES: Final = 1024  # longer data is not a name, and is not read
 
 
 class _Key(NamedTuple):
-    """A znode with its owner. With another owner, the znode has been created again, possibly with other data."""
+    """A znode with its owner. With another owner, the znode has been created again, or is a moved contender."""
 
     path: str
     lease_id: int
@@ -88,4 +88,4 @@ async def _read_info(client: Client, path: str, known: ZnodeInfo | None) -> Znod
             data, stat = await client.get(path)
     if stat is None:
         return None
-    return ZnodeInfo(stat.czxid, stat.ctime, data[:MAX_DATA_BYTES], stat.data_length)
+    return ZnodeInfo(stat.czxid, stat.ctime, data[:MAX_DATA_BYTES], stat.data_length, stat.version)

@@ -39,7 +39,8 @@ def render_confirmation(view: ClusterView, target: Owner) -> RenderableType:
         return Group(*lines, make_line(f" {reason}", style=TROUBLE))
     if target.znode and target.znode not in current.znodes:
         lines.append(make_line(" it no longer has the selected znode", style=TROUBLE))
-    lines.append(make_line(" its client may not stop at once"))
+    warning = "its owner is not notified" if lease.kind == "lease" else "its client may not stop at once"
+    lines.append(make_line(f" {warning}"))
     lines.append(make_line(f" znodes that will be deleted: {count(current.znode_count)}"))
     lines += [Padding.indent(make_line(znode), INDENT) for znode in current.znodes[:MAX_LISTED_ZNODES]]
     return Group(*lines)

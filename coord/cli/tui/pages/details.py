@@ -26,7 +26,7 @@ from coord.cli.tui.widgets.times import format_clock, format_hold
 from coord_protocol.paths import split
 
 MAX_OTHER_PATHS: Final = 8  # limit for the other paths that a contender holds or waits for
-MAX_DATA_BYTES: Final = 240  # limit for a znode's or a lease's data
+MAX_DATA_BYTES: Final = 240  # limit for a znode's data
 
 HOLDER_VERBS: Final = {RecipeKind.ELECTION: "leads", RecipeKind.JOB: "runs"}
 

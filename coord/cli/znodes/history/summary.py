@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from coord.admin import DeletionReason, PastChange, RecipeKind, Tenure
 from coord.admin.history.items import ItemEvent, ItemEventKind, find_item_events
 from coord.admin.history.results import from_epoch_ms
-from coord.admin.history.tenures import BusyPeriod, make_tenure
+from coord.admin.history.tenures import BusyPeriod, is_move, make_tenure
 from coord.admin.recognition import LOCK_KINDS, Recipe, is_kazoo_queue_entry, recognize_ephemeral, recognize_persistent
 from coord.cli.znodes.history.changes import ChangeTree, RemovalFinder, is_empty_creation, is_empty_expiry
 from coord_client import EventType
@@ -109,8 +109,8 @@ def recognize_change(change: PastChange) -> Recipe | None:
         data = version.data if version else None
         return recognize_persistent(change.path, change.type, data or b"")
 
-    is_emptied = change.type is EventType.DATA_CHANGED and change.new and not change.new.stat.data_length
-    if change.type in (EventType.CREATED, EventType.DELETED) or is_emptied:  # see `loss_mark`
+    is_loss_mark = change.type is EventType.DATA_CHANGED and change.new and not change.new.stat.data_length
+    if change.type in (EventType.CREATED, EventType.DELETED) or is_loss_mark or is_move(change):
         part = recognize_ephemeral(change.path)
         return part.recipe if part else None
     return None
@@ -240,6 +240,8 @@ def _rank_example(hold: Hold) -> tuple[bool, bool, float]:
 
 def _keep_longest(holds: dict[Recipe, Hold], hold: Hold) -> None:
     """Add a hold to `holds`, which keeps only the `SLOW_LOCKS` longest holds, at most one per lock."""
+    if hold.tenure.owner.kind == "lease":
+        return  # leases are meant to last long, and would displace the stuck locks
     lock = hold.tenure.recipe
     if lock not in holds or hold.seconds > holds[lock].seconds:
         holds[lock] = hold

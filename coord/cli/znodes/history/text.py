@@ -72,7 +72,7 @@ def _make_loss_table(losses: Sequence[Loss]) -> PlainTable:
         lost = describe_part(tenure.recipe, tenure.part)
         if loss.count > 1:
             lost += f" and {count(loss.count - 1)} more"
-        holder = format_client(tenure.owner, tenure.name)
+        holder = _format_holder(tenure)
         table.add_row(lost, holder, format_time(tenure.until), duration(loss.example.seconds), _format_end(tenure))
     return table
 
@@ -80,7 +80,7 @@ def _make_loss_table(losses: Sequence[Loss]) -> PlainTable:
 def _make_hold_table(holds: Sequence[Hold]) -> PlainTable:
     table = PlainTable("longest holds", "held", "holder", "from", "end")
     for tenure, seconds in holds:
-        holder = format_client(tenure.owner, tenure.name)
+        holder = _format_holder(tenure)
         end = _format_end(tenure) or "(still held)"
         table.add_row(tenure.path, duration(seconds), holder, _format_since(tenure), end)
     return table
@@ -114,7 +114,7 @@ def _make_holder_table(report: Report, root: str) -> PlainTable:
             held = duration((holder.until - holder.since).total_seconds())
         cells = [
             str(holder.token),
-            format_client(holder.owner, holder.name),
+            _format_holder(holder),
             "" if holder.waited is None else duration(holder.waited.total_seconds()),
             _format_since(holder),
             format_time(holder.until) if holder.until else "(still held)",
@@ -127,6 +127,11 @@ def _make_holder_table(report: Report, root: str) -> PlainTable:
     return table
 
 
+def _format_holder(tenure: Tenure) -> str:
+    name = format_client(tenure.owner, tenure.name)
+    return f"{name} (lease)" if tenure.owner.kind == "lease" else name
+
+
 def _format_since(tenure: Tenure) -> str:
     return format_time(tenure.since) if tenure.since else "(unknown)"
 
@@ -134,7 +139,7 @@ def _format_since(tenure: Tenure) -> str:
 def _format_end(tenure: Tenure) -> str:
     """Return why a tenure has ended, and which other client has ended it; "" while it lasts."""
     end = describe_reason(tenure.reason) or ""
-    if tenure.ended_by and tenure.reason in (DeletionReason.DELETED, DeletionReason.REVOKED):
+    if tenure.ended_by and tenure.reason in (DeletionReason.DELETED, DeletionReason.REVOKED, DeletionReason.TAKEN_OVER):
         end += f" by {_format_actor(tenure.ended_by)}"
     return end
 
