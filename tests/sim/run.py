@@ -29,6 +29,7 @@ from coord.core.features.crdt import exchange
 from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.raft.types import Integrity, MemberId
 from coord.core.state.log.commands import CannotApply
+from coord.core.state.sessions.leases import EndReason
 from coord.core.state.znodes.znode import CONTAINER_EXPIRY, Znode
 from coord.testing.sim.hosts import Host
 from coord.testing.sim.profile import LEASE_DRIFT
@@ -63,7 +64,7 @@ from tests.sim.generator.swarm import (
     draw_for_recipes,
     with_workloads,
 )
-from tests.sim.programs import following, locks, once
+from tests.sim.programs import following, leases, locks, once
 from tests.sim.programs.contention import Contention
 from tests.sim.programs.program import Difference, Program
 from tests.sim.programs.replicated import replicated
@@ -95,7 +96,8 @@ WORKLOADS: dict[str, Workload] = {
 PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     one.__name__: one
     for one in (
-        *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.lease, locks.threads),
+        *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.threads),
+        *(leases.lease, leases.abandoned_lease),
         locks.mixed_grants,
         locks.partitioner,
         *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, replicated, changes),
@@ -250,6 +252,7 @@ class Simulation:
             self.timeline,
             profile.rates[1],
             self.beginning.log_id,
+            slowest=profile.rates[0],
             pauses_batches="pipelines" in profile.workloads,
         )
         self.cluster = CheckedCluster(
@@ -688,6 +691,7 @@ def _play(simulation: Simulation) -> RunResult:
 
 
 def _figures(simulation: Simulation) -> dict[str, int]:
+    tenures = simulation.invariants.leases.tenures.values()
     return {
         "requests answered": sum(call.error is not None for call in simulation.world.calls),
         "operations on recipes": simulation.world.steps,
@@ -695,6 +699,7 @@ def _figures(simulation: Simulation) -> dict[str, int]:
         "leaders": len(simulation.invariants.consensus.leaders),
         "locks won": simulation.world.exclusivity.won,
         "leases ended": len(simulation.world.book.ended),
+        "fixed-time leases expired": sum(tenure.end_reason is EndReason.EXPIRED for tenure in tenures),
         "linearizable operations": sum(map(len, simulation.world.history.operations.values())),
         "outcomes compared": simulation.invariants.exactly_once.checked,
         "keys undecided": simulation.undecided,

@@ -25,6 +25,7 @@ from tests.sim.faults.kinds import (
     Kill,
     KillAll,
     LoseWrites,
+    PauseClient,
     SetWall,
     SlowDisk,
     Split,
@@ -163,7 +164,6 @@ def recipe(name: str, *faults: Fault) -> Scenario:
 _EXPIRIES = [CutClient(0.5 + client / 2, client, 0, 2.0) for client in (1, 2, 3)]
 
 LOCK = recipe("lock")
-LEASE = recipe("lease").but(duration=12.0)
 SERVICES = recipe("services")
 COUNTER = recipe("counter")
 JOBS = recipe("jobs")
@@ -175,9 +175,6 @@ LOCK_EXPIRES = recipe("lock", CutClient(1.0, 1, 0, 2.0), CutClient(3.0, 2, 0, 2.
     think=0.02, duration=5.0, session_timeout=(1.0, 1.0)
 )
 LOCK_RECONNECTS = recipe("lock", *breaks(3, times(0.5, 0.15, 20))).but(client_delay=0.02, **LONG_SESSIONS)
-LEASE_EXPIRES = recipe(
-    "lease", *[CutClient(at, client, 0, 2.0) for at in times(2.0, 4.0, 3) for client in (1, 2, 3)]
-).but(duration=12.0)
 ELECTION_EXPIRES = recipe("election", *_EXPIRIES)
 SERVICES_EXPIRE = recipe("services", *_EXPIRIES)
 SETTINGS_EXPIRE = recipe("settings", *_EXPIRIES)
@@ -215,6 +212,18 @@ CHANGES_WITH_WRONG_CLOCKS = recipe("changes", *_WRONG_CLOCKS).but(
     think=0.02, limits={"core.replica.cluster_time.JUMP_DELAY": 1}
 )
 CHANGES_DURING_EXPIRIES = recipe("changes", *_EXPIRIES).but(think=0.04)
+
+# -- fixed-time leases
+
+LEASES = recipe("lease").but(duration=12.0, think=0.05, **LONG_SESSIONS)
+LEASES_WITH_LATE_REPLIES = LEASES.but(client_delay=0.05, session_timeout=(6.0, 6.0)).with_faults(
+    *[PauseClient(at, client, 1.5) for at in times(1.5, 2.5, 4) for client in (1, 2, 3)]
+)
+IDLE_LEASES = scenario("abandoned_lease", 6.0, kill(5.0, LEADER, 1.0))
+IDLE_LEASES_IN_RESTART = IDLE_LEASES.but(members=1)
+CONTENDED_LEASES = scenario(
+    "", 0.0, members=1, lock_load=LockLoad(session_timeout=6.0, styles=("lease", "block"), calls=30, rate=100)
+)
 
 # -- liveness of locks
 

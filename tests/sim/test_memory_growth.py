@@ -114,7 +114,9 @@ async def use_and_release(host: Host, client: Client, total: Replicated[Total], 
     """Use a new session, locks, a lease and watches with new paths, and leave none of them behind."""
     async with host.connect([number % 3 + 1]) as visitor, visitor.lock(f"/locks/short-{number}"):
         await visitor.exists_and_watch(f"/never/{number}")
-    async with client.lock(f"/locks/long-{number}"), client.lease(2):
+    lease = client.lock(f"/locks/long-{number}").lease(f"job-{number}")
+    await lease.acquire(ttl=30)
+    async with lease.take_over():
         path = f"/watched-{number}"
         await client.session.call(Request(OpCode.ADD_WATCH, AddWatchRequest(path, AddWatchMode.PERSISTENT).encode()))
         await total.update(add_one)

@@ -1,4 +1,4 @@
-"""The failures that locks and leases survive, and the table of outages in `coord/docs/concepts/locks.md`."""
+"""The failures that locks survive, and the table of outages in `coord/docs/concepts/locks.md`."""
 
 from random import Random
 
@@ -104,21 +104,6 @@ async def test_clients_do_not_move_back_to_a_follower_that_hears_its_leader_but_
         await trio.sleep(20)
 
         assert max(client.session.connections for client in clients) == 2
-
-
-async def test_short_lease_survives_while_a_long_lease_waits_for_a_silent_server() -> None:
-    async with coord.simulated() as world:
-        client = await world.connect(session_timeout=60, prefer_near=False)
-        assert client.session.transport is not None
-        server = int(client.session.transport.address.host.rpartition(".")[2])
-
-        async with client.lease(ttl=30):
-            await trio.sleep(9.5)  # the long lease is due after 10 s
-            async with client.lease(ttl=6) as short:
-                world.pause(server)
-                await trio.sleep(12)
-
-                assert short.lost is None
 
 
 async def test_drift_counts_against_the_margin() -> None:

@@ -64,6 +64,7 @@ def test_seeds_reach_all_rare_situations() -> None:
     assert figures["requests answered"] > 20_000
     assert figures["locks won"] > 150
     assert figures["leases ended"] > 700
+    assert figures["fixed-time leases expired"] > 10
     assert figures["linearizable operations"] > 1_500
     assert figures["digests compared"] > 1_000
     assert figures["outcomes compared"] > 5_000
@@ -82,4 +83,5 @@ def test_seeds_reach_all_rare_situations() -> None:
         "read lease refused for lag", "outcome recalled", "write sent again", "served during lasting faults",
         "clone started", "liveness of locks checked",
         "long frame on a slow link",
+        "lease renewed", "lease released", "lease taken over", "lease key created", "write fenced by a lease",
     }  # fmt: skip

@@ -32,6 +32,11 @@ def test_all_kinds_of_subtrees_break_no_rule(mixed: Scenario, situation: str) ->
     mixed.but(has_chain=True, think=0.2).reach(situation)
 
 
+@pytest.mark.parametrize("idle", [scenarios.IDLE_LEASES, scenarios.IDLE_LEASES_IN_RESTART])
+def test_lease_expires_on_time_when_an_idle_leader_fails(idle: Scenario) -> None:
+    assert idle.reach("lease acquired").figures["fixed-time leases expired"] == 1
+
+
 def test_emptied_majority_of_the_founders_rejoins() -> None:
     assert scenarios.FOUNDERS_ARE_WIPED.reach("data restored").reached["several members wiped"]
 

@@ -67,7 +67,8 @@ def each_departure_grants_the_lock(patch: pytest.MonkeyPatch) -> None:
         for place in removed:
             self._waiting.pop(place, None)
         if self._waiting:
-            yield self._waiting.popitem(0)
+            contender, wait = self._waiting.popitem(0)
+            yield contender, wait.connection
 
     patch.setattr(Contenders, "take_grants", take_grants)
 

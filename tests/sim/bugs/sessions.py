@@ -23,7 +23,7 @@ from coord.core.replica.leadership.proposer import Proposer
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.machine import Machine
-from coord.core.state.sessions import lease_operations, session_operations
+from coord.core.state.sessions import session_operations
 from coord.core.state.sessions.leases import Lease, Leases
 from coord_protocol.frames import PING_XID
 from coord_protocol.paths import parent_of
@@ -172,25 +172,25 @@ def leases_expire_only_with_other_writes(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.IDLE_SESSIONS, "no lease ends while its holder believes in it")
 def leases_end_early(patch: pytest.MonkeyPatch) -> None:
     """A client still believes in its lock when another one gets it."""
-    renew = Leases.renew
+    insert = Leases._insert
 
-    def renew_for_less(self: Leases, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
-        renew(self, lease, ttl_ms, clock_ms)
-        lease.span_ms = ttl_ms * 6 // 10
+    def insert_for_less(self: Leases, lease: Lease, deadline_ms: int) -> None:
+        insert(self, lease, deadline_ms)
+        lease.span_ms = lease.ttl_ms * 6 // 10
 
-    patch.setattr(Leases, "renew", renew_for_less)
+    patch.setattr(Leases, "_insert", insert_for_less)
 
 
 @bug(scenarios.QUEUE, "sessions and leases expire in time")
 def leases_end_a_second_late(patch: pytest.MonkeyPatch) -> None:
     """Ephemeral znodes of an expired session must be deleted at most 1 s after its timeout."""
-    renew = Leases.renew
+    insert = Leases._insert
 
-    def renew_for_more(self: Leases, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
-        renew(self, lease, ttl_ms, clock_ms)
+    def insert_for_more(self: Leases, lease: Lease, deadline_ms: int) -> None:
+        insert(self, lease, deadline_ms)
         lease.span_ms += 1500
 
-    patch.setattr(Leases, "renew", renew_for_more)
+    patch.setattr(Leases, "_insert", insert_for_more)
 
 
 # -- commands and replies
@@ -282,30 +282,13 @@ def replies_carry_the_zxid_of_the_commit(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReplyQueue, "answer_of", with_next_zxid)
 
 
-# -- plain leases, and the ends of sessions
-
-
-@bug(scenarios.LEASE, "no lease ends while its holder believes in it", is_slow=True)
-def keep_alive_of_a_lease_renews_nothing(patch: pytest.MonkeyPatch) -> None:
-    """Keep-alives of plain leases are confirmed, and the lease expires nevertheless."""
-
-    def keep_alive(self: Machine, body: bodies.LeaseKeepAlive, *_: object) -> Any:
-        leases = [self.leases.lease(lease_id) for lease_id in body.leases]
-        return [-1 if lease is None else lease.ttl_ms for lease in leases]
-
-    patch.setattr(lease_operations, "lease_keep_alive", keep_alive)
+# -- the ends of sessions
 
 
 @bug(scenarios.IDLE_RECONNECTS, "no lease ends while its holder believes in it")
 def reconnecting_does_not_renew_the_session(patch: pytest.MonkeyPatch) -> None:
     """The session of a client that has just been accepted again expires."""
-    renew = Leases.renew
-
-    def renew_once(self: Leases, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
-        if not lease.deadline_ms:
-            renew(self, lease, ttl_ms, clock_ms)
-
-    patch.setattr(Leases, "renew", renew_once)
+    patch.setattr(Leases, "renew", lambda self, session, ttl_ms, clock_ms: None)
 
 
 @bug(scenarios.LOCK_EXPIRES, "every wait ends")
@@ -318,16 +301,3 @@ def expiry_is_not_reported(patch: pytest.MonkeyPatch) -> None:
         self.indexes.contenders.removed.clear()
 
     patch.setattr(Machine, "_remove", remove)
-
-
-@bug(scenarios.LEASE, "every ephemeral has a living owner")
-def znodes_outlive_their_lease(patch: pytest.MonkeyPatch) -> None:
-    """A client that revokes its lease keeps the lock for ever."""
-
-    def revoke(self: Machine, body: bodies.LeaseRevoke, *_: object) -> None:
-        lease = self.leases.lease(body.lease)
-        if lease is not None:
-            lease.znodes.clear()
-            self.leases.remove(lease)
-
-    patch.setattr(lease_operations, "lease_revoke", revoke)

@@ -84,7 +84,7 @@ class ExactlyOnce:
             known = self._applied.get((session.id, number))
             if known is None:
                 code = int(outcome) if isinstance(outcome, Code) else 0
-                self._on_applied(session.id, number, _Applied(zxid, code, body_of(outcome, machine.cluster)))
+                self._on_applied(session.id, number, _Applied(zxid, code, body_of(outcome)))
             elif known.zxid != zxid:
                 raise Violation(ONCE, f"write {number} of session {session.id} is applied at {known.zxid} and {zxid}")
             self._breaks.on_step(Step.APPLIED, session.id, number, member)

@@ -5,7 +5,7 @@ It ends when the client releases the lock, or when its session or lease may have
 claim never becomes valid again. Two claims therefore overlap only if one begins while the other is valid, and it is
 enough to check when a claim begins.
 
-When the servers end a session or lease, two more conditions are checked: the holder must no longer believe in it, and a
+When the servers end a session, two more conditions are checked: the holder must no longer believe in it, and a
 client that treats every reply as proof of a live session must have had time to notice.
 """
 
@@ -27,6 +27,8 @@ class Claim:
     limit: float = 1
     """Number of clients that may hold the lock together with this claim: infinite for a reader. Claims with
     different limits exclude each other."""
+    continues: bool = False
+    """Whether the claim renews or takes over a lease, and so repeats that lease's token."""
 
 
 @dataclass(slots=True)
@@ -50,7 +52,8 @@ class Exclusivity:
                 "never too many believers of one lock",
                 f"{claim.who} won {lock} with {claim.token}, {' and '.join(one.who for one in others)} still believes",
             )
-        if self.is_promised and claim.token <= last:
+        min_token = last if claim.continues else last + 1
+        if self.is_promised and claim.token < min_token:
             raise Violation(
                 "fencing tokens strictly increase",
                 f"{claim.who} won {lock} with token {claim.token} after {last}",
@@ -66,14 +69,14 @@ class Exclusivity:
 
 @dataclass(frozen=True, slots=True)
 class Belief:
-    """A client's view of its own session or lease."""
+    """A client's view of its own session."""
 
     who: str
     believes: Callable[[], bool]
     """Returns whether the client acts as the holder now."""
 
     is_given_up: Callable[[], bool]
-    """Returns whether the client itself has asked to end the session or lease."""
+    """Returns whether the client itself has asked to end the session."""
 
 
 def belief_in(session: Session, id_: int, who: str, closed: Container[int] = ()) -> Belief:
@@ -96,7 +99,7 @@ at least half of the timeout remains.
 
 @dataclass(slots=True)
 class LeaseBook:
-    """Clients' views of the sessions and leases that were granted to them."""
+    """Clients' views of the sessions that were granted to them."""
 
     is_promised: bool
     beliefs: dict[int, Belief] = field(default_factory=dict)

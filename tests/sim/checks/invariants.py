@@ -6,6 +6,7 @@ Raft's invariants are in `tests.sim.checks.consensus`. This module checks the ot
 - Every ephemeral znode has a living owner.
 - A session accepts commands only from its newest connection.
 - No lease ends while its holder believes that it has it.
+- A fixed-time lease expires neither early nor late (`leases`).
 - A member numbers its commands as the state expects.
 - A level or a policy is active only if all members support it.
 - Reads are answered only by a leader that has committed an entry of its own term.
@@ -72,6 +73,7 @@ from tests.sim.checks.exactly_once import ExactlyOnce
 from tests.sim.checks.exclusivity import LeaseBook
 from tests.sim.checks.growth import surplus
 from tests.sim.checks.lease_clock import LeaseClock
+from tests.sim.checks.leases import LeaseChecks
 from tests.sim.checks.merges import Merges
 from tests.sim.checks.quorums import Quorums
 from tests.sim.checks.views import ProcessView
@@ -95,6 +97,7 @@ class Invariants:
         fastest: float,
         beginning: LogId = BEGINNING,
         *,
+        slowest: float = 1.0,
         pauses_batches: bool = False,
     ) -> None:
         """`beginning`: position at which the cluster's log begins, if the cluster was recovered from another one.
@@ -119,6 +122,7 @@ class Invariants:
         self._book = book
         self._timeline = timeline
         self._lease_clock = LeaseClock(fastest)
+        self.leases = LeaseChecks(timeline, slowest, fastest)
         self.frontier = beginning.index
         """Highest index that ends an entry batch that any process has applied."""
         self.answered = 0
@@ -249,6 +253,7 @@ class Invariants:
         self._configurations[server.member] = raft.configuration, raft.configuration
         self.merges.observe(parts)
         self.exactly_once.observe_machine(server.member, machine)
+        self.leases.observe_machine(machine)
         steps, adopt, end, take_ready = machine.steps, machine.adopt, machine.end_lease, replica.take_ready
 
         def observed_take_ready() -> ReplicaReady:
@@ -279,6 +284,7 @@ class Invariants:
         def observed_end(lease: Lease, how: EndReason, zxid: int, author: Lease | None) -> Steps:
             if how is EndReason.CLOSED:
                 self._closed.add(lease.id)
+            self.leases.on_end(lease.id, how)
             return end(lease, how, zxid, author)
 
         machine.end_lease = observed_end  # type: ignore[method-assign]
@@ -455,6 +461,7 @@ class Invariants:
             self.frontier = batch.last
             self._on_new_state(machine)
             self.chain.on_new_state(machine, server.environment.trace)
+            self.leases.check_keys(machine.znodes)
             _check_departed(machine)
             if batch.is_configuration:
                 self._check_voters(machine.members.membership.configuration)
@@ -523,6 +530,7 @@ class Invariants:
             _check_numbering(server.process.replica)
         if server.process is not None and server.process.replica.raft.is_leader:
             self._lease_clock.on_turn(server, self._timeline.now)
+            self.leases.on_leader_turn(server.process.replica)
 
 
 def _check_departed(machine: Machine) -> None:

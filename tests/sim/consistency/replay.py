@@ -20,7 +20,6 @@ from typing import NamedTuple, TypeAlias
 
 from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
-from coord_protocol.extensions import CreateWithLeaseRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import Operation, decode_multi_response, find_failure, iterate_multi_request
 from coord_protocol.records import Stat
@@ -44,14 +43,13 @@ from coord_protocol.requests import (
 )
 from tests.sim.workloads.session import SimulatedRequest
 
-Create: TypeAlias = CreateRequest | CreateTTLRequest | CreateWithLeaseRequest
-CREATES = (CreateRequest, CreateTTLRequest, CreateWithLeaseRequest)
+Create: TypeAlias = CreateRequest | CreateTTLRequest
+CREATES = (CreateRequest, CreateTTLRequest)
 
 WRITES: dict[int, type[Record]] = {
     OpCode.CREATE: CreateRequest,
     OpCode.CREATE2: CreateRequest,
     OpCode.CREATE_TTL: CreateTTLRequest,
-    OpCode.CREATE_WITH_LEASE: CreateWithLeaseRequest,
     OpCode.DELETE: DeleteRequest,
     OpCode.SET_DATA: SetDataRequest,
     OpCode.CHECK: CheckVersionRequest,
@@ -315,7 +313,7 @@ def _decode_result(call: SimulatedRequest) -> Record | None:
     match call.opcode:
         case OpCode.CREATE:
             return CreateResponse.decode(call.answer)
-        case OpCode.CREATE2 | OpCode.CREATE_TTL | OpCode.CREATE_WITH_LEASE:
+        case OpCode.CREATE2 | OpCode.CREATE_TTL:
             return Create2Response.decode(call.answer)
         case OpCode.SET_DATA:
             return SetDataResponse.decode(call.answer)

@@ -6,7 +6,7 @@ from typing import Final, Literal, get_args
 
 from tests.sim.faults.kinds import LEADER, Fault, Freeze, Isolate, Kill, KillAll, Retire, SlowDisk
 
-Style = Literal["block", "acquire", "run"]
+Style = Literal["block", "acquire", "run", "lease"]
 """The ways to hold a lock."""
 
 MAX_CLIENT_DELAY: Final = 0.02

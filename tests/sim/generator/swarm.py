@@ -157,7 +157,7 @@ REPLICATING = ("replicated", "changes")
 
 RECIPES = (
     *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
-    *("settings", "services", "barrier", *REPLICATING, "partitioner", "mixed_grants"),
+    *("settings", "services", "barrier", *REPLICATING, "partitioner", "mixed_grants", "abandoned_lease"),
 )
 """Workloads of `tests.sim.programs`. Each seed has one of them."""
 
@@ -565,7 +565,7 @@ def _draw_workloads(rng: Random) -> tuple[str, ...]:
     names = [name for name in ("queue", "pair", "watch", "ephemeral") if rng.random() < 0.4]
     if rng.random() < 0.7 or not names:
         names.append("register")
-    names.append(rng.choice(("lock", "lease") if rng.random() < 0.4 else RECIPES))
+    names.append(rng.choice(("lock", "lease", "lease") if rng.random() < 0.4 else RECIPES))
     clients = [name for name in names for _ in range(rng.randint(2, 3))]
     return (*clients, *["probe"] * 3) if rng.random() < 0.5 else tuple(clients)
 

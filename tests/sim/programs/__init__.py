@@ -1,7 +1,8 @@
 """Workloads that use the client library as applications do: `connect`, the recipes, and the interface for threads.
 
     program     what all of them share: retries, cancellations, and checks in quiet time
-    locks       locks, elections, semaphores and leases: at most N clients believe that they hold one
+    locks       locks, elections and semaphores: at most N clients believe that they hold one
+    leases      fixed-time leases among ordinary holders: a lease excludes other owners, and expires on time
     contention  locks under overload and one fault: a free lock is granted, and holders keep their locks
     once        counters and queues: each addition counts once, and each item is consumed once
     following   caches, groups and barriers: no wake-up is lost, and in quiet time each copy equals the tree

@@ -29,6 +29,9 @@ BUSY_LOCK: Final = "/grants/busy"
 MIN_RENEWED_HOLD: Final = 0.5
 """Shortest `max_hold` in seconds that a holder may renew. More frequent renewals would only slow down the run."""
 
+LEASE_TTL: Final = 1.0
+"""Seconds for a lease. If the fault prevents its take-over, the lease must expire before the clients have recovered."""
+
 Connect = Callable[[float], AbstractAsyncContextManager[Client]]
 """Opens a client with this `drift` on a new machine."""
 
@@ -160,6 +163,11 @@ class Contention:
                     await work(held)
             case "run":
                 await lock.run(work)
+            case "lease":
+                lease = lock.lease(f"job {self._rng.getrandbits(64)}")
+                await lease.acquire(LEASE_TTL)
+                async with lease.take_over() as held:
+                    await work(held)
             case "acquire":
                 held = await lock.acquire()
                 await work(held)

@@ -1,4 +1,4 @@
-"""Programs that compete for locks and leases.
+"""Programs that compete for locks.
 
 Each program reports to `tests.sim.checks.exclusivity` when the library says that it holds one.
 """
@@ -18,9 +18,9 @@ from coord_client.recipes.holding import Held
 from coord_client.recipes.lock import LockLayout
 from coord_client.sync._facade import to_facade
 from coord_client.sync._portal import Portal
-from coord_protocol.errors import LockLost, NoCandidate, NodeExists, NoLease, NoNode
+from coord_protocol.errors import LockLost, NoCandidate, NoNode
 from coord_protocol.paths import join, parent_of, split
-from tests.sim.checks.exclusivity import Belief, Claim, belief_in
+from tests.sim.checks.exclusivity import Claim, belief_in
 from tests.sim.programs.program import EXPECTED, Program, Znodes, children_of
 from tests.sim.programs.threads import LockStepLoop
 
@@ -28,9 +28,11 @@ PERMITS = 2
 PARTITIONS = 5
 
 
-async def work(program: Program, path: str, token: int, believes: Callable[[], bool], limit: float = 1) -> None:
-    """Work under a lock or lease for a while. `limit`: see `Claim`."""
-    claim = Claim(program.name, token, believes, limit)
+async def work(
+    program: Program, path: str, token: int, believes: Callable[[], bool], limit: float = 1, *, continues: bool = False
+) -> None:
+    """Work under a lock for a while. `limit`, `continues`: see `Claim`."""
+    claim = Claim(program.name, token, believes, limit, continues)
     if not believes():
         raise Violation("a body runs only while its lock is held", f"{program.name} begins without {path}")
     program.world.exclusivity.begin(path, claim)
@@ -43,7 +45,7 @@ async def work(program: Program, path: str, token: int, believes: Callable[[], b
 
 
 def _duration(program: Program) -> float:
-    """Return seconds to hold a lock or lease: now and then longer than a session lasts without pings."""
+    """Return seconds to hold a lock: now and then longer than a session lasts without pings."""
     rng = program.world.rng
     is_long = rng.random() < 0.25 and not program.world.is_stopping
     return rng.uniform(0.0, 4.0 if is_long else 0.5)
@@ -53,7 +55,7 @@ async def _hold(program: Program, held: Held, limit: float = 1) -> None:
     await work(program, held.path, held.token, lambda: held.lost is None, limit)
 
 
-def _timeout(program: Program) -> float | None:
+def draw_timeout(program: Program) -> float | None:
     return program.world.rng.choice((None, None, None, 0.0, 0.3))
 
 
@@ -61,7 +63,7 @@ async def lock(program: Program) -> None:
     async def step() -> None:
         is_curator = program.world.cluster.profile.seed % 2  # the same for all contenders
         async with program.client.lock(
-            "/grants/lock", timeout=_timeout(program), layout="curator" if is_curator else "kazoo"
+            "/grants/lock", timeout=draw_timeout(program), layout="curator" if is_curator else "kazoo"
         ) as held:
             await _hold(program, held)
 
@@ -70,7 +72,7 @@ async def lock(program: Program) -> None:
 
 async def read_write_lock(program: Program) -> None:
     async def step() -> None:
-        timeout, reads = _timeout(program), program.world.rng.random() < 0.6
+        timeout, reads = draw_timeout(program), program.world.rng.random() < 0.6
         async with program.client.lock("/grants/shared", shared=reads, timeout=timeout) as held:
             await _hold(program, held, inf if reads else 1)
 
@@ -79,7 +81,7 @@ async def read_write_lock(program: Program) -> None:
 
 async def semaphore(program: Program) -> None:
     async def step() -> None:
-        async with program.client.lock("/grants/permits", permits=PERMITS, timeout=_timeout(program)) as permit:
+        async with program.client.lock("/grants/permits", permits=PERMITS, timeout=draw_timeout(program)) as permit:
             await _hold(program, permit, PERMITS)
 
     await program.repeat(step)
@@ -115,7 +117,7 @@ async def mixed_grants(program: Program) -> None:
         await work(program, path, held.token, lambda: held.lost is None, limit)
 
     async def compete(path: str, layout: LockLayout) -> None:
-        timeout, kind = _timeout(program), rng.choice(("writer", "reader", "permit", "leader"))
+        timeout, kind = draw_timeout(program), rng.choice(("writer", "reader", "permit", "leader"))
         if kind == "leader" and layout != "curator-read-write":
             async with client.election(path, timeout=timeout, layout=layout) as leadership:
                 return await hold(leadership, 1, path)
@@ -230,30 +232,6 @@ async def partitioner(program: Program) -> None:
         await program.expect("each worker gets its share of the partitions", difference)
 
 
-async def lease(program: Program) -> None:
-    """Elect a leader with leases: the leader is the client that creates a znode under its own lease."""
-    client, rng, path = program.client, program.world.rng, "/leased"
-
-    async def step() -> None:
-        async with client.lease(ttl=rng.uniform(1.0, 2.5)) as held:
-
-            def believes() -> bool:
-                return held.lost is None
-
-            program.world.book.granted(held.id, Belief(program.name, believes, lambda: not believes()))
-            try:
-                _, stat = await held.create(path, include_stat=True)
-            except (NodeExists, NoLease):
-                await trio.sleep(rng.random())
-                return
-            if rng.random() < 0.3:
-                held.detach()  # the other clients wait until the lease expires
-            await trio.lowlevel.checkpoint()  # after a pause, the answer can come before the cancellation
-            await work(program, path, stat.czxid, believes)
-
-    await program.repeat(step)
-
-
 async def threads(program: Program) -> None:
     """Compete for a lock from a thread."""
     world = program.world
@@ -263,7 +241,7 @@ async def threads(program: Program) -> None:
         while not world.is_stopping:
             loop.sleep(2 * world.think_time())
             program.disturb()
-            with suppress(*EXPECTED), client.lock("/grants/threads", timeout=_timeout(program)) as held:
+            with suppress(*EXPECTED), client.lock("/grants/threads", timeout=draw_timeout(program)) as held:
                 loop.post(lambda: claim(held._target))
                 loop.sleep(_duration(program))
                 lost = held.lost

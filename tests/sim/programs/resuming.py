@@ -16,7 +16,7 @@ from coord.testing.sim.violation import Violation
 from coord_client._checks import Check
 from coord_client._operations.changes import ChangeStream
 from coord_client._operations.transaction import Create, Delete, Op, Set
-from coord_protocol.errors import BadVersion, HistoryCompacted, NodeExists, NoLease, NoNode, NotEmpty
+from coord_protocol.errors import BadVersion, HistoryCompacted, NodeExists, NoNode, NotEmpty
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from tests.sim.checks.change_sets import WatchModel
 from tests.sim.programs.past import PastReader
@@ -35,7 +35,7 @@ CONTAINER: Final = f"{ROOT}/a/container"
 WATCHED: Final = (*[(ROOT, True)] * 3, (f"{ROOT}/a", True), (f"{ROOT}/a/b", True), (ROOT, False), (f"{ROOT}/a", False))
 """Path of a watch, and whether the watch is recursive."""
 
-REFUSALS: Final = (BadVersion, NodeExists, NoLease, NoNode, NotEmpty)
+REFUSALS: Final = (BadVersion, NodeExists, NoNode, NotEmpty)
 
 
 def _address_of(program: Program) -> str:
@@ -104,12 +104,13 @@ class _Writer:
         await self._client.create(self._new_path(), self._value(), ephemeral=True)
 
     async def _leased(self) -> None:
-        """Create two znodes that end together: when their lease is revoked, or when it expires."""
-        async with self._client.lease(ttl=1.0) as lease:
-            for _ in range(2):
-                await lease.create(self._new_path(), self._value())
-            if self._rng.random() < 0.5:
-                lease.detach()
+        """Create two znodes that end together: when their lease is released, or when it expires."""
+        lease = self._client.lock(self._new_path()).lease(self._program.name)
+        await lease.acquire(ttl=1.0)
+        for _ in range(2):
+            await lease.create(self._new_path(), self._value())
+        if self._rng.random() < 0.5:
+            await lease.release()
 
     async def _expiring(self) -> None:
         """Create a znode with a TTL in a container. The servers delete both."""

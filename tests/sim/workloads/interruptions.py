@@ -16,16 +16,17 @@ import trio
 
 from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
-from coord_protocol.extensions import (
-    AddRequest,
-    CreateWithLeaseRequest,
-    EndLeaseRequest,
-    EnsurePathRequest,
-    LeaseGrantRequest,
-    LeaseGrantResponse,
-    LeaseRevokeRequest,
-)
+from coord_protocol.extensions import AddRequest, EndLeaseRequest, EnsurePathRequest
 from coord_protocol.jute import Record
+from coord_protocol.leases import (
+    ANY_TOKEN,
+    AcquireLeaseRequest,
+    CreateWithLeaseRequest,
+    LeaseResponse,
+    ReleaseLeaseRequest,
+    RenewLeaseRequest,
+    TakeOverLeaseRequest,
+)
 from coord_protocol.multi import Operation, encode_multi_request
 from coord_protocol.policies import DataType, Policy, SubtreeConsistency
 from coord_protocol.queues import (
@@ -79,6 +80,7 @@ BREAKS_OUTSIDE_OF_LOG: Final = (
 BREAKS: Final = (*BREAKS_OUTSIDE_OF_LOG, (Step.PROPOSED,), (Step.COMMITTED,), (Step.APPLIED,))
 
 TTL_MS: Final = 1000
+OWNER: Final = "job"
 
 
 class Case(NamedTuple):
@@ -159,10 +161,11 @@ class _Writer:
         self.count += 1
         return f"{self.home}/{self.client.number}-{self.count}"
 
-    async def _grant(self) -> LeaseGrantResponse | None:
-        call = self.client.send(*await self.lease_grant())
-        await call
-        return LeaseGrantResponse.decode(call.answer) if call.is_ok else None
+    def _lease_new_lock(self) -> str:
+        """Send a request for a lease on a new lock, and return the lock's path."""
+        lock = self._new_path()
+        self.client.send(*_acquire_lease(lock))
+        return lock
 
     def _put(self) -> None:
         item = create(f"{self.home}/items/{item_prefix(0)}", b"job", CreateMode.PERSISTENT_SEQUENTIAL)
@@ -186,11 +189,9 @@ class _Writer:
         mode = CreateMode.PERSISTENT_WITH_TTL
         return OpCode.CREATE_TTL, CreateTTLRequest(self._new_path(), b"", OPEN_ACL_UNSAFE, mode, TTL_MS)
 
-    async def create_with_lease(self) -> Write | None:
-        if (lease := await self._grant()) is None:
-            return None
-        path, mode = self._new_path(), CreateMode.PERSISTENT
-        record = CreateWithLeaseRequest(path, b"", OPEN_ACL_UNSAFE, mode, lease.lease_id, lease.secret)
+    async def create_with_lease(self) -> Write:
+        lock = self._lease_new_lock()
+        record = CreateWithLeaseRequest(self._new_path(), b"", OPEN_ACL_UNSAFE, False, lock, OWNER, ANY_TOKEN)
         return OpCode.CREATE_WITH_LEASE, record
 
     async def delete(self) -> Write:
@@ -229,16 +230,25 @@ class _Writer:
             return None
         return _multi((OpCode.SETTLE, SettleRequest(path, self.world.rng.choice(list(Settlement)), 100, "failed")))
 
-    async def lease_grant(self) -> Write:
-        return OpCode.LEASE_GRANT, LeaseGrantRequest(TTL_MS, "", b"")
+    async def acquire_lease(self) -> Write:
+        return _acquire_lease(self._new_path())
 
-    async def lease_revoke(self) -> Write | None:
-        lease = await self._grant()
-        return None if lease is None else (OpCode.LEASE_REVOKE, LeaseRevokeRequest(lease.lease_id, lease.secret))
+    async def renew_lease(self) -> Write:
+        return OpCode.RENEW_LEASE, RenewLeaseRequest(self._lease_new_lock(), OWNER, ANY_TOKEN, TTL_MS)
+
+    async def release_lease(self) -> Write:
+        return OpCode.RELEASE_LEASE, ReleaseLeaseRequest(self._lease_new_lock(), OWNER, ANY_TOKEN)
+
+    async def take_over_lease(self) -> Write:
+        return OpCode.TAKE_OVER_LEASE, TakeOverLeaseRequest(self._lease_new_lock(), OWNER, ANY_TOKEN)
 
     async def end_lease(self) -> Write | None:
-        lease = await self._grant()
-        return None if lease is None else (OpCode.END_LEASE, EndLeaseRequest(lease.lease_id))
+        call = self.client.send(*await self.acquire_lease())
+        await call
+        if not call.is_ok:
+            return None
+        lease_id = LeaseResponse.decode(call.answer).token  # one command has created the contender and the lease
+        return OpCode.END_LEASE, EndLeaseRequest(lease_id)
 
     async def erase_history(self) -> Write:
         return OpCode.ERASE_HISTORY, b""
@@ -248,8 +258,9 @@ _WITH_PATH: Final = (
     *(_Writer.create, _Writer.create2, _Writer.create_container, _Writer.create_ttl, _Writer.create_with_lease),
     *(_Writer.delete, _Writer.set_data, _Writer.set_acl, _Writer.multi, _Writer.failing_multi, _Writer.add),
     *(_Writer.create_delayed, _Writer.claim, _Writer.settle),
+    *(_Writer.acquire_lease, _Writer.renew_lease, _Writer.release_lease, _Writer.take_over_lease),
 )
-_WITHOUT_PATH: Final = (_Writer.lease_grant, _Writer.lease_revoke, _Writer.end_lease, _Writer.erase_history)
+_WITHOUT_PATH: Final = (_Writer.end_lease, _Writer.erase_history)
 
 KINDS: Final[dict[str, Callable[[_Writer], Awaitable[Write | None]]]] = {
     method.__name__: method for method in (*_WITH_PATH, *_WITHOUT_PATH)
@@ -292,6 +303,10 @@ async def interruptions(client: CheckedSession, world: WorkloadWorld) -> None:
 def _log_subtrees(world: WorkloadWorld) -> list[str]:
     """Return the subtrees of the log. Only runs with a chain have the clocks that a chain needs."""
     return [subtree for subtree in IN_LOG if subtree != "chain" or world.has_chain]
+
+
+def _acquire_lease(lock: str) -> Write:
+    return OpCode.ACQUIRE_LEASE, AcquireLeaseRequest(f"{lock}/a__lock__", OWNER, TTL_MS, OPEN_ACL_UNSAFE, "", False)
 
 
 def _multi(*operations: Operation | Write) -> Write:
