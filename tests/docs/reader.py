@@ -14,6 +14,7 @@ ROOT = Path(__file__).parents[2]
 SITE = ROOT / "coord" / "docs"
 CLIENT_GUIDE = "coord/docs/guides/connecting.md"
 """Its first `pip install` command installs only the client."""
+LEASES_GUIDE = "coord/docs/guides/leases.md"
 SQL_GUIDE = "coord/docs/guides/sql.md"
 TESTING_GUIDE = "coord/docs/guides/testing.md"
 ENDLESS_ELECTIONS = ("README.md", "coord/docs/index.md")
@@ -66,6 +67,12 @@ def is_endless(page: str, example: Example) -> bool:
 def needs_credentials(page: str, example: Example) -> bool:
     """Whether the example needs a profile, a certificate or a password. `test_connecting.py` runs such examples."""
     return page == CLIENT_GUIDE and "\nclient = connect(" in example.text
+
+
+def is_excerpt(example: Example) -> bool:
+    """Whether the example is copied from a program in examples/frameworks. `tests/e2e` runs these programs."""
+    programs = (ROOT / "examples/frameworks").glob("*.py")
+    return any(example.text in program.read_text() for program in programs)
 
 
 def mask_varying_values(text: str) -> str:

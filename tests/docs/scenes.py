@@ -49,16 +49,6 @@ SCENES: dict[str, dict[str, Scene]] = {
     "coord/docs/concepts/consistency.md": {
         "/prices": Scene("coord put /prices 1"),
     },
-    "coord/docs/concepts/sessions.md": {
-        "lease.detach": Scene('def save_secret(key): open("key", "w").write(key)'),
-        "leases.resume": Scene(
-            """
-            def load_secret(): return open("key").read()
-            async def import_tables(): print(await client.get("/reservations/import"))
-            """,
-            prints="db7",
-        ),
-    },
     "coord/docs/guides/configuration.md": {
         "config.changes": endless(
             "starting with a limit of 10 the limit is now 10",
@@ -129,6 +119,9 @@ SCENES: dict[str, dict[str, Scene]] = {
             for number in 2, 3, 4:
                 await client.ensure_path(f"/runs/2026-12-30/ready/worker-{number}")
             """),
+    },
+    "coord/docs/guides/leases.md": {
+        "/primary-address": Scene(after='assert await client.exists("/primary-address") is None'),
     },
     "coord/docs/guides/locks.md": {
         "except WaitTimeout": Scene(

@@ -127,7 +127,7 @@ def test_tree_of_errors_has_every_error() -> None:
 
 def test_each_recipe_has_its_example_on_the_page() -> None:
     """The docstring of a recipe's method names the recipe's module."""
-    methods = [getattr(coord_client.Client, name) for name in RECIPE_METHODS - {"lease"}]
+    methods = [getattr(coord_client.Client, name) for name in RECIPE_METHODS]
 
     assert {re.findall(r"`(coord_client\.recipes\.\w+)`", method.__doc__)[0] for method in methods} <= set(RECIPES)
 

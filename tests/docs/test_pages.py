@@ -31,6 +31,7 @@ from tests.docs.reader import (
     examples_in,
     installations,
     is_endless,
+    is_excerpt,
     mask_varying_values,
     needs_credentials,
     run,
@@ -41,7 +42,7 @@ from tests.waiting import wait_until
 
 NEED_ONLY_THE_CLIENT = (
     *("connecting", "configuration", "elections", "workers", "queues", "partitions", "replicated-state"),
-    *("groups", "other-recipes", "frameworks", "from-kazoo-or-redis", "locks"),
+    *("groups", "other-recipes", "frameworks", "from-kazoo-or-redis", "locks", "leases"),
 )
 """The guides whose examples run on asyncio without the server's package, and then on trio."""
 PAGES = {  # and the pages that say what to install for them
@@ -172,6 +173,7 @@ def test_examples_run_twice(page: str, server: str, install: Callable[[str], Env
         for command in (commands[0], commands[-1])
         for example in examples_in(page)
         if example.language in RUNNERS and not is_endless(page, example) and not needs_credentials(page, example)
+        if not is_excerpt(example)
         for complaint in RUNNERS[example.language](
             example.text, scene_of(page, example.text), install(command) | {"COORD_SERVERS": server}, tmp_path
         )

@@ -97,8 +97,7 @@ def test_six_commands_lead_to_a_lock_that_only_its_application_can_use(tmp_path:
         (other,) = coord("app", "add", "other", "--folder", folder, "--timeout=60").lines
         with connect(profile=folder / "apps/shop/profile.toml") as shop, shop.lock("/report"):
             shop.put("/config/database", b"secret", make_parents=True)
-            with shop.lease(10):
-                pass
+            shop.lock("/leased").lease("run-1").acquire(ttl=600)
             shop.queue("/jobs").put(b"secret")
             shop.counter("/visits").add(1)
             paths = ["/"]

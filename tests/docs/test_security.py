@@ -14,6 +14,7 @@ from coord.core.state.sessions import leases
 from coord.core.state.znodes import acl, system
 from coord.server.network.admission import MAX_HANDSHAKES
 from coord.testing.local.ports import free_ports
+from coord_protocol import leases as lease_requests
 from coord_protocol import multi, paths, policies, records
 from tests.cli.setup.clusters import local_hosts
 from tests.compatibility.foreign.clients import ZKCLI
@@ -43,7 +44,7 @@ def test_tables_of_limits_match_the_code() -> None:
     settings["limits.max_multi_operations"] = Limits().multi_operations
     settings |= {f"history.{name}": getattr(HistorySettings(), name) for name in ("memory_bytes", "max_bytes")}
     limits = settings | {"MAX_HANDSHAKES": MAX_HANDSHAKES}
-    for module in acl, command_bodies, leases, multi, multi_read, paths, policies, records, system:
+    for module in acl, command_bodies, lease_requests, leases, multi, multi_read, paths, policies, records, system:
         limits |= vars(module)
     table = (ROOT / "coord/docs/guarantees/limits.md").read_text()
     rows = re.findall(r"^\|[^|]+\| ([\d,]+) ?(\w*) \| `([\w.]+)` \|", table, re.MULTILINE)

@@ -57,11 +57,14 @@ async def loaded(servers: str) -> AsyncIterator[tuple[Load, Client]]:
         nursery.start_soon(load.write, writer)
         nursery.start_soon(load.lock_repeatedly, one, "one")
         nursery.start_soon(load.lock_repeatedly, other, "other")
-        async with holder.lease(10.0, name="kept") as lease, holder.lock("/held"):
+        lease = holder.lock("/leased").lease("kept")
+        await lease.acquire(ttl=3600)
+        async with holder.lock("/held"):
             nursery.start_soon(load.intrude, writer)
             await lease.create("/owned")
             yield load, holder
             assert not load.has_intruded
             assert [info.name for info in await holder.leases.list("lease")] == ["kept"]
             assert await holder.exists("/owned")
+        assert await lease.release()
         nursery.cancel_scope.cancel()

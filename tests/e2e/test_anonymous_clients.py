@@ -103,7 +103,9 @@ async def store_secrets(stack: AsyncExitStack, server: str, *, closes_root: bool
     quota = "/zookeeper/quota/closed/private-directory"
     await owner.create(f"{quota}/zookeeper_limits", b"count=1", acl=OPEN_ACL_UNSAFE, make_parents=True)
     await owner.create(f"{quota}/zookeeper_stats", acl=OPEN_ACL_UNSAFE)
-    lease = await stack.enter_async_context(owner.lease(60, meta=name.encode()))
+    lease = owner.lock("/closed/private-leased-lock").lease("private owner")
+    await lease.acquire(ttl=3600)
+    (lease_info,) = await owner.leases.list("lease")
     await lease.create("/closed/private-of-lease")
     await ended.create("/gone")
     await ended.create("/gone/private-of-ended-session", ephemeral=True)
@@ -111,7 +113,7 @@ async def store_secrets(stack: AsyncExitStack, server: str, *, closes_root: bool
     await owner.delete("/gone")
     if closes_root:
         await owner.set_acl("/", CLOSED)
-    return [owner.session_id, lease.id]
+    return [owner.session_id, lease_info.lease_id]
 
 
 @pytest.mark.ci

@@ -45,7 +45,7 @@ class Shown(NamedTuple):
 
     zxid: int
     sequence: int
-    lease: int
+    lease_token: int
     token: int
     session: int
 
@@ -53,8 +53,11 @@ class Shown(NamedTuple):
 async def numbers_of(client: Client) -> Shown:
     await client.ensure_path("/numbers")
     path, stat = await client.create("/numbers/n-", sequence=True, include_stat=True)
-    async with client.lease(10.0) as lease, client.lock("/numbers-lock") as held:
-        return Shown(stat.czxid, int(path[-10:]), lease.key.id, held.token, client.session_id)
+    lease = client.lock("/numbers-lock").lease("numbers")
+    lease_token = await lease.acquire(ttl=60)
+    await lease.release()
+    async with client.lock("/numbers-lock") as held:
+        return Shown(stat.czxid, int(path[-10:]), lease_token, held.token, client.session_id)
 
 
 async def fill(client: Client, count: int) -> None:

@@ -10,10 +10,9 @@ import subprocess
 import sys
 import sysconfig
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
-from http.client import HTTPConnection
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -21,12 +20,11 @@ import pytest
 from coord.testing.local.ports import free_ports
 from coord_client.sync import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
+from tests.e2e.frameworks import EXAMPLES, configure_broker, post, running
 from tests.servers import wait_while_running
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("ci group")]
-
-EXAMPLES = Path(__file__).parents[2] / "examples" / "frameworks"
 
 
 @pytest.fixture(autouse=True)
@@ -48,31 +46,6 @@ def client(coord_address: str) -> Iterator[Client]:
 def listener() -> Iterator[socket.socket]:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         yield listener
-
-
-@contextmanager
-def running(
-    command: str, *descriptors: int, stop: int = signal.SIGTERM
-) -> Iterator[Callable[[Callable[[], bool]], None]]:
-    """Run a Python module, which must log no traceback. Yields a function that waits for a condition."""
-    log = Path("log")
-    arguments = [sys.executable, "-m", *command.split()]
-    with (
-        log.open("ab") as file,
-        subprocess.Popen(arguments, stdout=file, stderr=file, pass_fds=descriptors, process_group=0) as process,
-    ):
-        try:
-            yield lambda condition: wait_while_running(condition, process, log)
-        finally:
-            os.killpg(process.pid, stop)
-    assert "Traceback" not in log.read_text()
-
-
-def post(listener: socket.socket, path: str) -> str:
-    host, port = listener.getsockname()
-    with closing(HTTPConnection(host, port, timeout=TEST_TIMEOUT)) as connection:
-        connection.request("POST", path)
-        return connection.getresponse().read().decode()
 
 
 def test_fastapi_fails_only_the_request_that_lost_its_lock(client: Client, listener: socket.socket) -> None:
@@ -108,11 +81,7 @@ def test_pytest_asyncio_fixtures_open_and_close_their_scopes(monkeypatch: pytest
 @pytest.fixture
 def broker(monkeypatch: pytest.MonkeyPatch) -> Path:
     """Directory that Celery uses as its broker."""
-    monkeypatch.setenv("CELERY_CONFIG_MODULE", "celeryconfig")
-    options = {"data_folder_in": "broker", "data_folder_out": "broker", "polling_interval": 0.05}
-    Path("broker").mkdir()
-    Path("celeryconfig.py").write_text(f"broker_url = 'filesystem://'\nbroker_transport_options = {options}\n")
-    return Path("broker")
+    return configure_broker(monkeypatch)
 
 
 def test_celery_workers_write_each_report_once(client: Client, broker: Path) -> None:

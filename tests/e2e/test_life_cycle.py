@@ -377,7 +377,7 @@ STEPS: Final = ("backup", "event", "repair")
 
 
 def test_each_recipe_has_a_story() -> None:
-    assert RECIPE_METHODS - STORIES.keys() == {"lease"}
+    assert RECIPE_METHODS - STORIES.keys() == set()
 
 
 @pytest.mark.ci

@@ -19,7 +19,6 @@ from coord.server.monitoring.four_letter_words import WORDS
 from coord.testing.local.ports import free_ports
 from coord_client import ACL, Client, CoordError, connect
 from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_protocol.extensions import LeaseGrantRequest, LeaseGrantResponse
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.requests import AuthPacket, CreateMode, GetACLRequest, GetSASLRequest, OpCode, SetSASLResponse
@@ -54,15 +53,16 @@ WITH_ACL: Final = [opcode for opcode, record in REQUESTS.items() if "acl" in get
 """Taken from the records, so that a future request with an ACL is sent as well."""
 
 
-def requests_with(acl: list[ACL], parent: str, lease: LeaseGrantResponse) -> Iterator[tuple[OpCode, bytes]]:
+def requests_with(acl: list[ACL], parent: str) -> Iterator[tuple[OpCode, bytes]]:
     """Yield each request with an ACL alone, in a multi, and cut off. Other requests read the result and delete it."""
     path = f"{parent}/a"
     values: dict[str, Any] = {"path": path, "data": b"", "acl": acl, "version": -1, "ttl_ms": 60_000}
-    values |= {"lease_id": lease.lease_id, "secret": lease.secret, "delay_ms": 60_000, "root": "", "gives_up": False}
+    values |= {"lock": "/leased", "owner": "ann", "token": 0, "is_sequential": False}
+    values |= {"delay_ms": 60_000, "root": "", "gives_up": False}
 
     def record_of(opcode: OpCode) -> Record:
         known = values | {"flags": MODES.get(opcode, 0)}
-        if opcode == OpCode.CONTEND:
+        if opcode in (OpCode.CONTEND, OpCode.ACQUIRE_LEASE):
             known["path"] = f"{parent}/a__lock__"
         return REQUESTS[opcode](*(known[name] for name in get_annotations(REQUESTS[opcode])))
 
@@ -86,13 +86,10 @@ async def reply_to(client: Client, opcode: OpCode, body: bytes = b"") -> bytes:
 
 async def use_in_acls(address: str, parent: str, replies: list[bytes]) -> None:
     async with connect(address, auth=[("digest", credentials) for credentials in CREDENTIALS]) as client:
-        granted = await reply_to(
-            client, OpCode.LEASE_GRANT, LeaseGrantRequest(ttl_ms=60_000, name="", meta=b"").encode()
-        )
-        lease = LeaseGrantResponse.decode(granted, ANSWER_OFFSET)
+        await client.lock("/leased").lease("ann").acquire(ttl=3600)
         for number, identity in enumerate(IDENTITIES):
             acl = [ACL(31, *identity), ACL(1, "world", "anyone")]
-            replies += [await reply_to(client, *request) for request in requests_with(acl, parent, lease)]
+            replies += [await reply_to(client, *request) for request in requests_with(acl, parent)]
             with suppress(CoordError):
                 await client.create(f"{parent}/kept-{number}", acl=acl)
         replies += [

@@ -46,18 +46,19 @@ def snapshots_of(cluster: LocalCluster, member: int) -> list[Path]:
 async def test_members_restart_from_snapshots_after_kill(tmp_path: Path) -> None:
     async with running(tmp_path, options=OPTIONS) as cluster, connect(cluster.servers) as client:
         await client.create("/fill")
-        async with client.lease(60.0, name="kept") as lease:
-            await lease.create("/owned", b"by a lease")
-            await fill(client, 0, 1500)
-            with trio.fail_after(TEST_TIMEOUT):
-                while not all(len(snapshots_of(cluster, member)) == 2 for member in cluster.members):
-                    await overwrite(client, 250)
-            for member in cluster.members:
-                await cluster.kill(member)
-            await cluster.start()
-            await expect(client, 1500)
-            assert (await client.get("/owned")).data == b"by a lease"
-            assert [info.name for info in await client.leases.list("lease")] == ["kept"]
+        lease = client.lock("/leased").lease("kept")
+        await lease.acquire(ttl=3600)
+        await lease.create("/owned", b"by a lease")
+        await fill(client, 0, 1500)
+        with trio.fail_after(TEST_TIMEOUT):
+            while not all(len(snapshots_of(cluster, member)) == 2 for member in cluster.members):
+                await overwrite(client, 250)
+        for member in cluster.members:
+            await cluster.kill(member)
+        await cluster.start()
+        await expect(client, 1500)
+        assert (await client.get("/owned")).data == b"by a lease"
+        assert [info.name for info in await client.leases.list("lease")] == ["kept"]
 
 
 @pytest.mark.ci

@@ -1,0 +1,52 @@
+"""Run the programs in examples/frameworks, with their files in the current directory."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.clusters import TEST_TIMEOUT
+from tests.servers import wait_while_running
+
+EXAMPLES = Path(__file__).parents[2] / "examples" / "frameworks"
+
+
+@contextmanager
+def running(
+    command: str, *descriptors: int, stop: int = signal.SIGTERM
+) -> Iterator[Callable[[Callable[[], bool]], None]]:
+    """Run a Python module, which must log no traceback. Yields a function that waits for a condition."""
+    log = Path("log")
+    arguments = [sys.executable, "-m", *command.split()]
+    with (
+        log.open("ab") as file,
+        subprocess.Popen(arguments, stdout=file, stderr=file, pass_fds=descriptors, process_group=0) as process,
+    ):
+        try:
+            yield lambda condition: wait_while_running(condition, process, log)
+        finally:
+            os.killpg(process.pid, stop)
+    assert "Traceback" not in log.read_text()
+
+
+def post(listener: socket.socket, path: str) -> str:
+    host, port = listener.getsockname()
+    with closing(HTTPConnection(host, port, timeout=TEST_TIMEOUT)) as connection:
+        connection.request("POST", path)
+        return connection.getresponse().read().decode()
+
+
+def configure_broker(monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Let Celery use a new directory as its broker, and return the directory."""
+    monkeypatch.setenv("CELERY_CONFIG_MODULE", "celeryconfig")
+    options = {"data_folder_in": "broker", "data_folder_out": "broker", "polling_interval": 0.05}
+    Path("broker").mkdir()
+    Path("celeryconfig.py").write_text(f"broker_url = 'filesystem://'\nbroker_transport_options = {options}\n")
+    return Path("broker")
