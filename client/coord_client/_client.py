@@ -374,7 +374,7 @@ class Client(BaseClient):
 
         - `path`: the counter's znode.
         - `default`: the initial value. Its type, `int` or `float`, is the type of the counter.
-        - `ttl`: seconds without an addition after which the servers delete the znode. The default, None, keeps it.
+        - `ttl`: seconds without an addition after which the counter returns to `default`; None for never.
 
         Returns a `Counter`.
         """

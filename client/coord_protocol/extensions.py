@@ -40,6 +40,8 @@ can also read the list of extensions from the read-only znode EXTENSIONS_PATH.
     1042 firstContender    FirstContenderRequest    FirstContenderResponse
     1043 contend           ContendRequest           LockStatusResponse
     1044 listItems         ListItemsRequest         ListItemsResponse
+    1045 putTTL            PutTTLRequest            SetDataResponse
+    1046 getTTL            GetTTLRequest            GetTTLResponse
 
 The records of recall are in `numbering.py`, the records of claim, settle, createDelayed and listItems are in
 `queues.py`, and the records of contend, lockStatus and firstContender are in `locks.py`. The records with which a
@@ -323,6 +325,38 @@ class EnsurePathRequest(Record):
     ttl_ms: int64
 
 
+class PutTTLRequest(Record):
+    """Create a znode with a TTL, or replace the data and the TTL of such a znode.
+
+    The request needs the same permission as a create or a setData, respectively. An existing znode keeps its ACL. The
+    request fails with NodeExists if the znode has no TTL.
+    """
+
+    path: pathname
+    data: buffer
+    acl: RequestAclsField
+    ttl_ms: int64
+
+
+class GetTTLRequest(Record):
+    """Read a znode's TTL, and also its data unless `omits_data` is set. The client needs READ."""
+
+    path: pathname
+    omits_data: boolean
+
+
+class GetTTLResponse(Record):
+    """The TTL of a znode. `ttl_ms` is 0 for other kinds of znodes.
+
+    `remaining_ms`: time until the znode expires, counted from the last log entry that the server has applied. It is 0
+    if the znode has expired, and -1 if the znode has children or no TTL.
+    """
+
+    ttl_ms: int64
+    remaining_ms: int64
+    data: buffer
+
+
 MAX_NUMBER_LENGTH: Final = 64
 """Maximum length of a number in an `AddRequest`, and of the sum."""
 
@@ -331,8 +365,8 @@ class AddRequest(Record):
     """Add `amount` to the number in a znode's data, as an operation of a multi. The client needs READ and WRITE.
 
     All numbers are decimal text: integers, or floating-point numbers if `is_float` is set. A znode without data has the
-    value `default`. The operation fails with MarshallingError if the data is not such a number, and with BadArguments
-    if the sum is too long.
+    value `default`, and so has a znode whose TTL has passed. The operation fails with MarshallingError if the data is
+    not such a number, and with BadArguments if the sum is too long.
     """
 
     path: pathname
@@ -759,7 +793,7 @@ def extensions_document() -> bytes:
 
 def _camel_case(name: str) -> str:
     first, *others = name.lower().split("_")
-    return first + "".join(other.capitalize() for other in others)
+    return first + "".join(other.capitalize() for other in others).replace("Ttl", "TTL")
 
 
 def quota_error(frame: bytes, offset: int, path: str) -> QuotaExceeded:

@@ -29,6 +29,7 @@ NUMBERED_WRITES: Final = frozenset(
         OpCode.CREATE2,
         OpCode.CREATE_CONTAINER,
         OpCode.CREATE_TTL,
+        OpCode.PUT_TTL,
         OpCode.CREATE_WITH_LEASE,
         OpCode.DELETE,
         OpCode.SET_DATA,

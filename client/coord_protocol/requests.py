@@ -82,6 +82,8 @@ class OpCode(IntEnum):
     FIRST_CONTENDER = 1042
     CONTEND = 1043
     LIST_ITEMS = 1044
+    PUT_TTL = 1045
+    GET_TTL = 1046
 
 
 class CreateMode(IntEnum):
@@ -176,6 +178,9 @@ class CreateRequest(Record):
     data: buffer
     acl: RequestAclsField
     flags: int32
+
+
+MAX_ZNODE_TTL_MS: Final = 2**40 - 1  # about 34 years, as in ZooKeeper
 
 
 class CreateTTLRequest(Record):

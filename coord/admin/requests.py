@@ -7,9 +7,10 @@ from collections.abc import Sequence
 
 from coord_client import Client, LeaseInfo
 from coord_client._operations.pages import ChildPages, add_older_znodes, read_leases
+from coord_client._operations.ttls import get_ttl
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
-from coord_protocol.errors import Code, error_for
+from coord_protocol.errors import Code, NoNode, error_for
 from coord_protocol.extensions import quota_error
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, failure_size, find_failure
 from coord_protocol.requests import OpCode, SetDataRequest
@@ -53,6 +54,17 @@ def _build_request(operations: Sequence[Operation]) -> Request:
             return Request(opcode, record.encode(), record.path)
         case _:
             return Request(OpCode.MULTI, encode_multi_request(operations))
+
+
+async def read_ttl_ms(client: Client, path: str) -> int | None:
+    """Return a znode's TTL. Return None if the znode has no TTL or does not exist, or if the server is a ZooKeeper."""
+    if not client.session.has_extensions:
+        return None
+    try:
+        response = await get_ttl(client.session, path, omits_data=True)
+    except NoNode:
+        return None
+    return response.ttl_ms or None
 
 
 def child_pages(client: Client, path: str) -> ChildPages:

@@ -169,6 +169,9 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
             bodies.Contend(prefix, data(), bodies.logged_acl(acl()), pick(["", path()]), pick([False, True])), *issuer
         )
 
+    def put_ttl() -> bytes:
+        return make.command(bodies.PutTtl(path(), data(), bodies.logged_acl(acl()), delay()), *issuer)
+
     def set_acl() -> bytes:
         return make.set_acl(*issuer, path(), acl(), version())
 
@@ -212,6 +215,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
 
     kinds: Sequence[Callable[[], bytes]] = [
         operation,
+        put_ttl,
         operation,
         *[many, numbered] * 3,
         claim,

@@ -22,7 +22,6 @@ from coord.core.state.subtrees.chain import MAX_DURATION_MS, LeaseRequest
 from coord.core.state.subtrees.crdt.delta import Addition, Additions, Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Sum
 from coord.core.state.znodes.acl import MAX_ID_LENGTH
-from coord.core.state.znodes.znode import MAX_ZNODE_TTL_MS
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
 from coord_protocol.leases import (
@@ -31,6 +30,7 @@ from coord_protocol.leases import (
 )
 from coord_protocol.queues import MAX_TEXT_LENGTH, Settlement
 from coord_protocol.records import MAX_ACL_ENTRIES
+from coord_protocol.requests import MAX_ZNODE_TTL_MS
 from tests.core.state import make
 from tests.core.state.model import Model
 from tests.core.state.random_commands import RandomCommands, encoded
@@ -212,6 +212,7 @@ def example_of(kind: type[bodies.Body]) -> bytes:
         bodies.SetAcl("/a", acl, -1),
         bodies.Multi([commands.encode_operation(0, bodies.SetData("/a", b"", -1))]),
         bodies.Claim("/a", "holder", 1000),
+        bodies.PutTtl("/new", b"data", acl, 1000),
         bodies.Contend("/a/lock/x__lock__", b"data", None, "/a", gives_up=False),
         bodies.NoSpace(),
         bodies.EraseHistory(),

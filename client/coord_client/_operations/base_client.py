@@ -18,6 +18,7 @@ from coord_client._operations.transaction import (
     OpResult,
     build_create_request,
     commit,
+    convert_znode_ttl,
     has_ephemeral,
     missing_parent_error,
     not_creatable_error,
@@ -40,6 +41,8 @@ from coord_protocol.errors import (
     NoNode,
     RequestTooLarge,
 )
+from coord_protocol.extensions import PutTTLRequest
+from coord_protocol.multi import Operation
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
@@ -190,21 +193,15 @@ class BaseClient:
 
         acl = self._choose_acl(acl)
         server_path = self.session.chroot.to_server(path, sequence)
-        opcode, record = build_create_request(
+        operation = build_create_request(
             server_path, data, acl, ephemeral=ephemeral, sequence=sequence, container=container, ttl=ttl
         )
-        while True:
-            try:
-                answer = await self.session.call(Request(opcode, record.encode(), server_path))
-                break
-            except NoNode:
-                if not make_parents:
-                    raise missing_parent_error(path, self.session.chroot, "pass make_parents=True") from None
-                await self.ensure_path(parent_of(path), acl=acl)
-            except BadArguments as error:
-                if sequence and not isinstance(error, RequestTooLarge):
-                    raise BadArguments(path, NO_SEQUENCE_NUMBER) from error
-                raise
+        try:
+            answer = await send_create(self, operation, server_path, acl, make_parents=make_parents)
+        except BadArguments as error:
+            if sequence and not isinstance(error, RequestTooLarge):
+                raise BadArguments(path, NO_SEQUENCE_NUMBER) from error
+            raise
 
         if ephemeral:
             self.session.lifetime.has_ephemerals = True
@@ -320,11 +317,18 @@ class BaseClient:
         return SetDataResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
     async def put(
-        self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False
+        self,
+        path: str,
+        data: bytes,
+        *,
+        acl: Sequence[ACL] | None = None,
+        make_parents: bool = False,
+        ttl: float | None = None,
     ) -> Stat:
         """Write a znode, and create it if it does not exist.
 
             await client.put("/app/config", b"debug=1", make_parents=True)
+            await client.put("/app/alive", b"ok", ttl=60)  # repeat this call to keep the znode
 
         Arguments:
 
@@ -332,19 +336,40 @@ class BaseClient:
         - `data`: its new content.
         - `acl`: ACL of the znode if this call creates it. The default is the client's `default_acl`.
         - `make_parents`: first create missing parents, as persistent znodes with the same ACL.
+        - `ttl`: delete the znode after this many seconds without children and without writes. It replaces the TTL of an
+          existing znode, and needs coord's servers. Without `ttl`, an existing znode keeps its kind and its TTL, and a
+          new znode is persistent.
 
         Returns the znode's new `Stat`.
 
         Raises:
 
         - `NoNode`: the znode's parent does not exist.
+        - `NodeExists`: `ttl` was given, but the znode exists without a TTL.
         """
+        if ttl is not None:
+            return await self._put_with_ttl(path, data, self._choose_acl(acl), ttl, make_parents=make_parents)
+
         while True:
             with suppress(NoNode):
                 return await self.set(path, data)
             with suppress(NodeExists):
                 _, stat = await self.create(path, data, acl=acl, make_parents=make_parents, include_stat=True)
                 return stat
+
+    async def _put_with_ttl(
+        self, path: str, data: bytes, acl: tuple[ACL, ...], ttl: float, *, make_parents: bool
+    ) -> Stat:
+        server_path = self.session.chroot.to_server(path)
+        operation = OpCode.PUT_TTL, PutTTLRequest(server_path, data, acl, convert_znode_ttl(path, ttl))
+        await self.session.require_extensions(f"{path}: put with a ttl needs coord's servers, unlike create and set")
+
+        try:
+            answer = await send_create(self, operation, server_path, acl, make_parents=make_parents)
+        except NodeExists:
+            remedy = "delete it first, or write it without a TTL"
+            raise NodeExists(path, remedy, summary="the znode exists and has no TTL") from None
+        return SetDataResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
     async def set_acl(self, path: str, acl: Sequence[ACL], version: int = ANY_VERSION) -> Stat:
         """Change which clients may access a znode, by replacing its ACL.
@@ -687,3 +712,19 @@ class BaseClient:
         await reader.fetch()  # so that entering the block raises the first page's errors, such as `HistoryCompacted`
         with closing(ChangeStream(self.session, path, reader)) as stream:
             yield stream
+
+
+async def send_create(
+    client: BaseClient, operation: Operation, server_path: str, acl: tuple[ACL, ...], *, make_parents: bool
+) -> Request:
+    """Send a request that creates a znode, and return its answer. Missing parents get `acl`, or raise `NoNode`."""
+    opcode, record = operation
+    chroot = client.session.chroot
+    while True:
+        try:
+            return await client.session.call(Request(opcode, record.encode(), server_path))
+        except NoNode:
+            path = chroot.to_client(server_path)
+            if not make_parents:
+                raise missing_parent_error(path, chroot, "pass make_parents=True") from None
+        await client.ensure_path(parent_of(path), acl=acl)

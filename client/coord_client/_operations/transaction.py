@@ -8,7 +8,6 @@ The operations are values. `held.fence()` is a `Check`, so the transaction is re
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from math import inf
 from typing import Final, NamedTuple
 
 from coord_client._checks import Check, Fence
@@ -33,6 +32,7 @@ from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
     ANY_VERSION,
+    MAX_ZNODE_TTL_MS,
     Create2Response,
     CreateMode,
     CreateRequest,
@@ -46,6 +46,14 @@ from coord_protocol.requests import (
 
 NO_SEQUENCE_NUMBER: Final = "if the parent has no sequence number left or is in a CRDT subtree, use another parent"
 """Advice for a sequential create that fails with `BadArguments`. The server's reply does not name the reason."""
+
+
+def convert_znode_ttl(path: str, ttl: float) -> int:
+    """Convert a znode's TTL from seconds to milliseconds. Raises `ValueError` if the servers would refuse it."""
+    require_seconds(ttl=ttl)
+    if not 1 <= ttl * 1000 <= MAX_ZNODE_TTL_MS:
+        raise ValueError(f"{path}: ttl must be between 0.001 and {MAX_ZNODE_TTL_MS // 1000} seconds, not {ttl}")
+    return round(ttl * 1000)
 
 
 def create_mode(*, ephemeral: bool, sequence: bool) -> CreateMode:
@@ -70,11 +78,8 @@ def build_create_request(
         return OpCode.CREATE_CONTAINER, CreateRequest(path, data, acl, CreateMode.CONTAINER)
 
     if ttl is not None:
-        require_seconds(ttl=ttl)
-        if not 0 < ttl < inf:
-            raise ValueError(f"{path}: ttl must be a finite number of seconds above 0, not {ttl}")
         mode = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL if sequence else CreateMode.PERSISTENT_WITH_TTL
-        return OpCode.CREATE_TTL, CreateTTLRequest(path, data, acl, mode, round(ttl * 1000))
+        return OpCode.CREATE_TTL, CreateTTLRequest(path, data, acl, mode, convert_znode_ttl(path, ttl))
 
     mode = create_mode(ephemeral=ephemeral, sequence=sequence)
     return OpCode.CREATE2, CreateRequest(path, data, acl, mode)

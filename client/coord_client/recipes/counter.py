@@ -9,9 +9,10 @@
 The number is stored as text in the znode's data. This is the format of kazoo's `Counter`, so kazoo clients can share
 the counter. A znode without data has the default value. Curator's counters are binary (4 or 8 bytes), and are refused.
 
-Expiry: with `ttl`, the servers delete the znode after that many seconds without an addition, which resets the counter
-to its default. The servers look for expired znodes every 10 s. The TTL is set by the addition that creates the znode.
-For a rate limit, put the number of the time window into the path.
+Expiry: with `ttl`, the counter returns to its default after that many seconds without an addition, even though the
+servers delete the znode only in their next scan. Within one session timeout before that moment, `value` costs a write,
+which updates the servers' clock. The TTL is set by the addition that creates the znode. For a rate limit, put the
+number of the time window into the path.
 
 The servers compute the sum, so an addition is a single request, however many clients are adding. Like any other write,
 it takes effect exactly once. `add` needs coord's servers.
@@ -23,9 +24,10 @@ from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.policies import read_crdt_type
-from coord_client._operations.transaction import Extension, build_fence_checks
+from coord_client._operations.transaction import Extension, build_fence_checks, convert_znode_ttl
+from coord_client._operations.ttls import read_unexpired_data
 from coord_client._runtime.misuse import made_by
-from coord_protocol.arguments import require_optional_seconds, require_type
+from coord_protocol.arguments import require_type
 from coord_protocol.errors import ExtensionError, InvalidRecord, MarshallingError, NoNode
 from coord_protocol.extensions import MAX_NUMBER_LENGTH, AddRequest
 from coord_protocol.paths import validate_path
@@ -50,7 +52,6 @@ class Counter(Generic[Number]):
 
     def __init__(self, *, client: BaseClient, path: str, default: int | float, ttl: float | None) -> None:
         require_type("default", default, int, float)
-        require_optional_seconds(ttl=ttl)
         self._kind: type[Number] = type(default)  # type: ignore[assignment]  # see the overloads of `Client.counter`
         validate_path(path)
         self.path = path
@@ -61,17 +62,17 @@ class Counter(Generic[Number]):
         if ttl is None:
             self._znode = Parent(path, mode=CreateMode.PERSISTENT, ttl_ms=0)
         else:
-            self._znode = Parent(path, mode=CreateMode.PERSISTENT_WITH_TTL, ttl_ms=round(ttl * 1000))
+            self._znode = Parent(path, mode=CreateMode.PERSISTENT_WITH_TTL, ttl_ms=convert_znode_ttl(path, ttl))
 
     async def value(self) -> Number:
-        """Return the current value, or the default if the znode does not exist.
+        """Return the current value, or the default if the znode does not exist or its TTL has passed.
 
         Raises:
 
         - `InvalidRecord`: the znode's data is not a number.
         """
         try:
-            data, _ = await self._client.get(self.path)
+            data = await read_unexpired_data(self._client, self.path)
         except NoNode:
             return self.default
         try:

@@ -599,7 +599,7 @@ class Counter(Generic[Number]):
     default: Number
 
     def value(self) -> Number:
-        """Return the current value, or the default if the znode does not exist.
+        """Return the current value, or the default if the znode does not exist or its TTL has passed.
 
         Raises:
 
@@ -1600,10 +1600,19 @@ class _BaseClient:
         - `NoNode`: the znode does not exist.
         - `BadVersion`: the znode has a different version."""
 
-    def put(self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False) -> Stat:
+    def put(
+        self,
+        path: str,
+        data: bytes,
+        *,
+        acl: Sequence[ACL] | None = None,
+        make_parents: bool = False,
+        ttl: float | None = None,
+    ) -> Stat:
         """Write a znode, and create it if it does not exist.
 
             client.put("/app/config", b"debug=1", make_parents=True)
+            client.put("/app/alive", b"ok", ttl=60)  # repeat this call to keep the znode
 
         Arguments:
 
@@ -1611,12 +1620,16 @@ class _BaseClient:
         - `data`: its new content.
         - `acl`: ACL of the znode if this call creates it. The default is the client's `default_acl`.
         - `make_parents`: first create missing parents, as persistent znodes with the same ACL.
+        - `ttl`: delete the znode after this many seconds without children and without writes. It replaces the TTL of an
+          existing znode, and needs coord's servers. Without `ttl`, an existing znode keeps its kind and its TTL, and a
+          new znode is persistent.
 
         Returns the znode's new `Stat`.
 
         Raises:
 
-        - `NoNode`: the znode's parent does not exist."""
+        - `NoNode`: the znode's parent does not exist.
+        - `NodeExists`: `ttl` was given, but the znode exists without a TTL."""
 
     def set_acl(self, path: str, acl: Sequence[ACL], version: int = ...) -> Stat:
         """Change which clients may access a znode, by replacing its ACL.

@@ -15,7 +15,7 @@ from typing import Final
 
 from coord.backup.zookeeper_import.jute import Fields, MalformedFile
 from coord.backup.zookeeper_import.old_tree import CONTAINER, OldTree, owner_for
-from coord.core.state.znodes.znode import MAX_ZNODE_TTL_MS
+from coord_protocol.requests import MAX_ZNODE_TTL_MS
 
 _HEADER: Final = Struct(">qiqqi")
 _DIGEST: Final = Struct(">iq")

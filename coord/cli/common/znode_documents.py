@@ -38,9 +38,12 @@ def format_id(lease_id: int) -> str:
     return f"{lease_id % 2**64:#x}"
 
 
-def stat_document(stat: Stat) -> dict[str, Any]:
-    """Return a znode's metadata under ZooKeeper's field names, with ctime and mtime also as text."""
-    return stat._asdict() | {"created": format_iso_time(stat.ctime), "modified": format_iso_time(stat.mtime)}
+def stat_document(stat: Stat, ttl_ms: int | None = None) -> dict[str, Any]:
+    """Return a znode's metadata under ZooKeeper's field names, with ctime and mtime also as text, and any TTL."""
+    document = stat._asdict() | {"created": format_iso_time(stat.ctime), "modified": format_iso_time(stat.mtime)}
+    if ttl_ms is not None:
+        document["ttl_ms"] = ttl_ms
+    return document
 
 
 def data_document(data: bytes) -> dict[str, str]:

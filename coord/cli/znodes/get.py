@@ -7,6 +7,7 @@ from typing import Final, get_args
 
 import click
 
+from coord.admin.requests import read_ttl_ms
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import checking_arguments
 from coord.cli.common.parameters import Duration, Parsed, parse_zxid
@@ -53,6 +54,8 @@ def get(
     Exits with 1 if the znode does not exist, except that a CRDT counter reads as 0 until it is first incremented. CRDT
     subtrees can be read even without a quorum.
 
+    --stat and --json show the TTL of a znode that has one, except with --at and on ZooKeeper.
+
     With --reads or --max-age, --json also shows which server answered, and the age of its state. With --stat and
     --at, pzxid is only an upper bound if children were created or deleted later.
     """
@@ -88,7 +91,8 @@ def get(
             return b"0", {"stat": None}
         if not data and await _is_counter(client, path):
             data = b"0"
-        return data or b"", {"stat": stat_document(stat), **source}
+        ttl_ms = await read_ttl_ms(client, path) if as_json and at is None else None
+        return data or b"", {"stat": stat_document(stat, ttl_ms), **source}
 
     cluster = replace(cluster, needs_quorum=consistency != "any")
     # Only a plain read of the present may fall back to a server without a quorum, if the path is in a CRDT subtree.
@@ -136,21 +140,23 @@ def _format_hex_dump(data: bytes) -> str:
 def _show_stat(cluster: ClusterOptions, path: str, at: TypedMoment | None, *, as_json: bool) -> None:
     from coord.cli.common.tables import PlainTable  # noqa: PLC0415  (`get` starts 20 ms sooner without rich)
 
-    async def read(client: Client) -> Stat:
+    async def read(client: Client) -> tuple[Stat, int | None]:
         if at is not None:
             past_znodes = await read_past(client, path, at)
-            return past_znodes[path].stat
+            return past_znodes[path].stat, None
         if (found := await client.exists(path)) is None:
             raise NoNode(path)
-        return found
+        return found, await read_ttl_ms(client, path)
 
-    found = cluster.read(read, path=path) if at is None else cluster.read(read, is_list=True)
+    found, ttl_ms = cluster.read(read, path=path) if at is None else cluster.read(read, is_list=True)
     if as_json:
-        click.echo(json.dumps({"path": path, **stat_document(found)}))
+        click.echo(json.dumps({"path": path, **stat_document(found, ttl_ms)}))
         return
     table = PlainTable("field", "value", "meaning")
     for row in _explain_stat(found):
         table.add_row(*row)
+    if ttl_ms is not None:
+        table.add_row("ttl", f"{ttl_ms / 1000:.13g} s", "time without writes and children until the znode expires")
     table.print()
 
 

@@ -5,11 +5,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
 from coord.admin import Admin
+from coord.admin.requests import read_ttl_ms
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.lines import print_lines
 from coord.cli.common.tables import PlainTable
@@ -27,10 +28,19 @@ NOT_PERMITTED: Final = -1
 """Value of `Branch.hidden`, also in the output of `--json`, if the ACL forbids listing the znode's children."""
 
 
+class _Child(NamedTuple):
+    """One line of --long."""
+
+    name: str
+    stat: Stat | None
+    """None if the child's ACL forbids reading it."""
+    ttl_ms: int | None = None
+
+
 @click.command()
 @click.argument("path", type=znode_path(), default="/")
 @click.option(
-    "-l", "--long", "is_long", is_flag=True, help="Also show version, size, children, owner and time of change."
+    "-l", "--long", "is_long", is_flag=True, help="Also show version, size, children, owner or TTL, and time of change."
 )
 @click.option("--tree", is_flag=True, help="Draw the znode and its descendants, level by level until --max is reached.")
 @click.option("--depth", type=click.IntRange(1, MAX_DEPTH), help="With --tree: number of levels below PATH to show.")
@@ -68,7 +78,7 @@ def ls(
         moment = await resolve_moment(client, path, "--at", at)
         return await Admin(client).history.children(path, at=moment)
 
-    async def read_with_stats(client: Client) -> list[tuple[str, Stat | None]]:
+    async def read_with_stats(client: Client) -> list[_Child]:
         if at is None:
             return await _read_children_with_stats(client, path)
         return await _read_past_children(client, path, at)
@@ -86,47 +96,50 @@ def ls(
     children = read(read_with_stats)
     if as_json:
         documents = []
-        for name, stat in children:
-            stat_fields = stat_document(stat) if stat else {}
+        for name, stat, ttl_ms in children:
+            stat_fields = stat_document(stat, ttl_ms) if stat else {}
             documents.append({"name": name, **stat_fields})
         click.echo(json.dumps(documents))
     else:
         _build_table(children).print()
 
 
-async def _read_children_with_stats(client: Client, path: str) -> list[tuple[str, Stat | None]]:
-    """Return the children by name. The `Stat` is None if the child's ACL forbids reading it."""
-    found: dict[str, Stat | None] = {}
+async def _read_children_with_stats(client: Client, path: str) -> list[_Child]:
+    """Return the children sorted by name."""
+    found: dict[str, _Child] = {}
 
     async def read_stat(name: str) -> None:
         try:
             if stat := await client.exists(join(path, name)):  # None if it was deleted meanwhile
-                found[name] = stat
+                ttl_ms = await read_ttl_ms(client, join(path, name))
+                found[name] = _Child(name, stat, ttl_ms)
         except NoAuth:
-            found[name] = None
+            found[name] = _Child(name, stat=None)
 
     await for_each(await client.get_children(path, in_pages=True), read_stat)
-    return sorted(found.items())
+    return sorted(found.values())
 
 
-async def _read_past_children(client: Client, path: str, at: TypedMoment) -> list[tuple[str, Stat | None]]:
+async def _read_past_children(client: Client, path: str, at: TypedMoment) -> list[_Child]:
     znodes = await read_past(client, path, at, recursive=True)
     del znodes[path]
-    children: list[tuple[str, Stat | None]] = []
+    children: list[_Child] = []
     for descendant, znode in znodes.items():
         parent, name = split(descendant)
         if parent == path:
-            children.append((name, znode.stat))
+            children.append(_Child(name, znode.stat))
     return sorted(children)
 
 
-def _build_table(children: list[tuple[str, Stat | None]]) -> PlainTable:
+def _build_table(children: list[_Child]) -> PlainTable:
     table = PlainTable("version", "bytes", "children", "owner", "modified", "name", numbers=3)
-    for name, stat in children:
+    for name, stat, ttl_ms in children:
         if stat is None:
             table.add_row("?", "?", "?", "?", "(not permitted)", name)
             continue
         owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "-"
+        if ttl_ms is not None:
+            owner = f"ttl={ttl_ms / 1000:.13g}s"
         numbers = (str(stat.version), str(stat.data_length), str(stat.num_children))
         table.add_row(*numbers, owner, format_local_time(stat.mtime), name)
     return table

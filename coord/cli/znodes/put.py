@@ -21,11 +21,11 @@ from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
 from coord_client._operations.policies import read_crdt_type
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import parent_of, validate_path
-from coord_protocol.requests import ANY_VERSION
+from coord_protocol.requests import ANY_VERSION, MAX_ZNODE_TTL_MS
 
 T = TypeVar("T")
 
-MAX_TTL: Final = 2**40 // 1000  # seconds; servers store the milliseconds in 40 bits
+MAX_TTL: Final = MAX_ZNODE_TTL_MS // 1000  # seconds
 
 
 def parse_new_path(text: str) -> str:
@@ -143,9 +143,13 @@ def put(
         coord put /app/mode slow --version 3    compare and set
         coord put -p /app/jobs --if-absent      create an empty znode
         coord put /app/jobs/job- --sequence     create /app/jobs/job-0000000000
+        coord put /app/alive ok --ttl 60        create or renew a znode that expires
 
-    An existing znode keeps its ACL and its kind, so --sequence, --ephemeral, --container and --ttl imply --if-absent.
+    An existing znode keeps its ACL and its kind, so --sequence, --ephemeral and --container imply --if-absent.
     With --acl, an existing znode is written only if it has that ACL. With --if-absent, VALUE may be left out.
+
+    With --ttl, an existing znode gets the new TTL, and is refused if it has no TTL. On ZooKeeper, which cannot do this,
+    --ttl implies --if-absent.
 
     In a CRDT subtree, no version is printed, because the servers do not agree on one. For a CRDT counter, VALUE is
     added to the count: `coord put PATH +5`, or `coord put PATH -2`. An unwritten counter starts at 0.
@@ -153,10 +157,10 @@ def put(
     Exits with 1 if the parent does not exist, or if a condition does not hold.
     """
     # Options that need an existing znode cannot be combined with options that describe a new one.
-    kinds = {"--sequence": sequence, "--ephemeral": ephemeral, "--container": container, "--ttl": ttl}
+    kinds = {"--sequence": sequence, "--ephemeral": ephemeral, "--container": container}
     creating_option = _find_first_given({"--if-absent": if_absent, **kinds})
     updating_option = _find_first_given({"--if-exists": if_exists, "--version": version is not None})
-    new_znode_option = creating_option or _find_first_given({"--parents": parents, "--acl": acl})
+    new_znode_option = creating_option or _find_first_given({"--parents": parents, "--acl": acl, "--ttl": ttl})
     if updating_option and new_znode_option:
         raise click.UsageError(
             f"{updating_option} is for an existing znode, and {new_znode_option} for a new one: give only one"
@@ -175,11 +179,12 @@ def put(
             expected_version = ANY_VERSION if version is None else version
             return path, await client.set(path, data, expected_version)
 
+        can_put = ttl is None or client.session.has_extensions
         # With --parents, create the missing parents after a `NoNode`, and try again.
         while True:
             try:
-                if not creating_option:
-                    return path, await client.put(path, data, acl=acl or None)
+                if can_put and not creating_option:
+                    return path, await client.put(path, data, acl=acl or None, ttl=ttl)
                 return await client.create(
                     path, data, acl=acl or None, include_stat=True,
                     sequence=sequence, ephemeral=ephemeral, container=container, ttl=ttl,

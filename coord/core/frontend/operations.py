@@ -175,6 +175,7 @@ _ROWS: Final = (
     _read(OpCode.GET_CHILDREN2, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
     _read(OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest, _first_path, ReplySize.PAGE_OF_NAMES),
     _read(OpCode.GET_ACL, requests.GetACLRequest, _first_path, ReplySize.ACL),
+    _read(OpCode.GET_TTL, extensions.GetTTLRequest, _first_path, ReplySize.DATA),
     _read(
         OpCode.GET_ALL_CHILDREN_NUMBER,
         requests.GetAllChildrenNumberRequest,
@@ -205,6 +206,7 @@ _ROWS: Final = (
     _write(OpCode.DELETE, requests.DeleteRequest, DELETE),
     _write(OpCode.SET_DATA, requests.SetDataRequest, WRITE),
     _write(OpCode.SET_ACL, requests.SetACLRequest, ADMIN),
+    _write(OpCode.PUT_TTL, extensions.PutTTLRequest, CREATE),
     _write(OpCode.CLAIM, queues.ClaimRequest, DELETE),
     # Only the log can apply a multi atomically, so it is never routed. Its handler checks each path as it decodes it.
     Operation(OpCode.MULTI, Kind.WRITE, is_audited=True),

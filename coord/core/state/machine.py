@@ -496,6 +496,10 @@ class Machine:
         transaction = self.begin_transaction(session, zxid)
         return transaction.finish(queue_operations.claim(transaction, body))
 
+    def _put_ttl(self, body: bodies.PutTtl, session: Session, zxid: int) -> Outcome:
+        transaction = self.begin_transaction(session, zxid)
+        return transaction.finish(transaction.put_ttl(body.path, body.data, requested_acl(body.acl), body.ttl_ms))
+
     def _no_space(self, body: bodies.NoSpace, session: Session, zxid: int) -> Outcome:
         return self.tree.refuse(DISKS_FULL)
 
@@ -632,6 +636,7 @@ class Machine:
             bodies.Multi: self._multi,
             bodies.Contend: self._contend,
             bodies.Claim: self._claim,
+            bodies.PutTtl: self._put_ttl,
             bodies.NoSpace: self._no_space,
             bodies.EraseHistory: self._erase_history,
             bodies.Recall: partial(session_operations.recall, self),

@@ -48,7 +48,6 @@ from coord.core.state.znodes.tree import SYSTEM_PATHS
 from coord.core.state.znodes.znode import (
     AUTOMATIC_EXPIRY,
     MAX_INT32,
-    MAX_ZNODE_TTL_MS,
     MIN_INT32,
     NEAR_OVERFLOW,
     ROOT,
@@ -62,6 +61,7 @@ from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
 from coord_protocol.queues import ITEM_MARK
 from coord_protocol.records import ACL
+from coord_protocol.requests import MAX_ZNODE_TTL_MS
 
 HEAD: Final = 0
 LEASES: Final = 1

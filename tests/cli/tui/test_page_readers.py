@@ -172,3 +172,13 @@ async def test_details_of_a_queue_list_its_items(coord_address: str) -> None:
     text = render(model, UiState(PageState(PageKind.DETAILS, "/jobs"), (PageState(),)), (120, 24))
 
     assert re.search(rf"{dead} +dead .*ValueError: 503 +bad job\n +{due} +due .*good job", text)
+
+
+async def test_tree_shows_the_latest_ttl(client: Client) -> None:
+    await client.put("/alive", b"", ttl=30)
+    directory = await listed(client, Directory("/"))
+    await client.put("/alive", b"", ttl=90)
+
+    view = ClusterView(0, page=PageData(directory=await listed(client, directory)))
+
+    assert "ttl 1m30s" in render(view, UiState(PageState(PageKind.TREE, "/")), (120, 24))

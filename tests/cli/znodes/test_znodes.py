@@ -171,6 +171,25 @@ def test_put_accepts_container_and_ttl(shell: Shell) -> None:
     assert all("--ttl" in shell.ask("put", "/never", "--ttl", ttl).stderr for ttl in ("100us", "20000d"))
 
 
+def test_put_with_ttl_creates_a_znode(shell: Shell) -> None:
+    assert shell.ask("put", "-p", "/alive/web", "ok", "--ttl", "60").text == "0\n"
+    assert shell.ask("put", "/alive/web", "ok", "--ttl", "60", "--if-absent").code == 1
+
+
+def test_put_renews_a_ttl_that_the_tools_show(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    shell.ask("put", "-p", "/alive/web", "one", "--ttl", "60")
+
+    assert shell.ask("put", "/alive/web", "two", "--ttl", "90.5").text == "1\n"
+
+    assert "ttl 90.5 s" in " ".join(shell.ask("get", "/alive/web", "--stat").text.split())
+    assert shell.ask("get", "/alive/web", "--stat", "--json").document["ttl_ms"] == 90_500
+    assert shell.ask("get", "/alive/web", "--json").document["stat"]["ttl_ms"] == 90_500
+    assert shell.ask("ls", "/alive", "--long", "--json").document[0]["ttl_ms"] == 90_500
+    assert "ttl=90.5s" in shell.ask("ls", "/alive", "--long").text
+    assert "left out the TTL of 1 znode, such as /alive/web" in shell.ask("export", "/alive").stderr
+
+
 def test_json_of_all_commands_has_same_znode_fields(shell: Shell) -> None:
     created = shell.ask("put", "--if-absent", "/a", "text", "--json").document
     written = shell.ask("put", "/a", "-", "--json", stdin=b"\xff\x00").document

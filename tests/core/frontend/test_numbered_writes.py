@@ -61,6 +61,7 @@ WRITES: Final[dict[str, Callable[[int], Request]]] = {
     "setData": lambda lease: SET,
     "refused setData": lambda lease: (OpCode.SET_DATA, SetDataRequest("/a", b"", 7)),
     "setACL": lambda lease: (OpCode.SET_ACL, SetACLRequest("/a", OPEN, 0)),
+    "putTTL": lambda lease: (OpCode.PUT_TTL, extensions.PutTTLRequest("/n", b"", OPEN, 9000)),
     "multi": lambda lease: multi(CREATE, SET, ADD, DELAYED, ensuring("/b/c"), DELETE),
     "refused multi": lambda lease: multi(DELETE, SET, CREATE),
     "long multi": lambda lease: multi(CREATE, (OpCode.SET_DATA, SetDataRequest("/a", bytes(100_000), -1))),

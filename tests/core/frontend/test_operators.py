@@ -40,6 +40,8 @@ FOR_ALL: Final = {
     OpCode.LOCK_STATUS,
     OpCode.FIRST_CONTENDER,
     OpCode.LIST_ITEMS,
+    OpCode.PUT_TTL,
+    OpCode.GET_TTL,
 }
 """Extensions that any client may use. A new one requires operator rights unless it is listed here."""
 

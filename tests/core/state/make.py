@@ -72,6 +72,10 @@ def contend(
     return encode(bodies.Contend(prefix, data, None, root, gives_up), session, epoch)
 
 
+def put_ttl(session: int, epoch: int, path: str, data: bytes | None, ttl_ms: int) -> bytes:
+    return encode(bodies.PutTtl(path, data, None, ttl_ms), session, epoch)
+
+
 def claim(
     session: int,
     epoch: int,

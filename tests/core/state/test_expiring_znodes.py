@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.core.state.log.commands import AUTOMATIC
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Created
 from coord.core.state.snapshots import Loader, freeze
@@ -9,7 +10,17 @@ from coord.core.state.znodes.watches import Watches
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
 from tests.core.state import make
-from tests.core.state.world import CONTAINER, SEQUENTIAL_TTL, TTL, Client, MachineWorld, creating
+from tests.core.state.world import (
+    CONTAINER,
+    EPHEMERAL,
+    PERSISTENT,
+    SEQUENTIAL_TTL,
+    TTL,
+    Client,
+    MachineWorld,
+    adding,
+    creating,
+)
 
 
 @pytest.fixture
@@ -145,3 +156,45 @@ def test_snapshot_restores_prune_index(world: MachineWorld, client: Client) -> N
 
     assert set(machine.indexes.expirable) == {"/c", "/t"}
     assert machine.digest() == world.machine.digest()
+
+
+@pytest.mark.parametrize("ttl_ms", [500, 2_000])
+def test_put_replaces_data_and_ttl(world: MachineWorld, client: Client, ttl_ms: int) -> None:
+    world.watches.add_recursive(1, "/")
+    client.put_ttl("/t", b"old", 1_000)
+    world.clock_ms += 900
+
+    client.put_ttl("/t", b"new", ttl_ms)
+
+    assert world.take_events() == [(1, EventType.CREATED, "/t"), (1, EventType.DATA_CHANGED, "/t")]
+    world.clock_ms += ttl_ms
+    world.do(make.prune(["/t"]))
+    assert world.znode("/t").data == b"new"
+    world.clock_ms += 1
+    world.do(make.prune(["/t"]))
+    assert not world.exists("/t")
+
+
+@pytest.mark.parametrize(
+    ("mode", "ttl_ms", "code"),
+    [
+        *((mode, 1_000, Code.NODE_EXISTS) for mode in (PERSISTENT, EPHEMERAL, CONTAINER, AUTOMATIC)),
+        *((TTL, ttl_ms, Code.BAD_ARGUMENTS) for ttl_ms in (0, -1, 2**40)),
+    ],
+)
+def test_refused_put_changes_nothing(world: MachineWorld, client: Client, mode: int, ttl_ms: int, code: Code) -> None:
+    client.create("/t", mode=mode, ttl_ms=5_000)
+    before = world.znode("/t")
+
+    assert client.put_ttl("/t", b"new", ttl_ms) == code
+    assert world.znode("/t") == before
+
+
+def test_add_keeps_the_number_of_a_ttl_znode_with_children(world: MachineWorld, client: Client) -> None:
+    client.put_ttl("/t", b"5", 1)
+    client.create("/t/child")
+    world.clock_ms += 100
+
+    client.multi(adding("/t"))
+
+    assert world.znode("/t").data == b"6"

@@ -114,6 +114,7 @@ STORES: dict[str, tuple[type, Store]] = {
         ],
     ),
     "sums": (bodies.Add, lambda client, path: [multi(client, creating(path), adding(path, "9" * 64))]),
+    "puts": (bodies.PutTtl, lambda client, path: [make.put_ttl(client.session, client.epoch, path, b"", 10**9)]),
     "items": (bodies.Create, lambda client, path: [multi(client, creating(path), creating(path + ITEM))]),
     "delayed items": (
         bodies.CreateDelayed,

@@ -83,6 +83,7 @@ CHANGES: dict[object, Callable[[Client, str, bytes], list[Outcome]]] = {
     bodies.CreateDelayed: lambda client, path, data: [client.multi(delaying(f"{path}/item-100-", 1000))],
     bodies.Settle: lambda client, path, data: [client.multi(settling(path))],
     bodies.Claim: lambda client, path, data: [client.claim(path)],
+    bodies.PutTtl: lambda client, path, data: [client.put_ttl(path, data, 1000)],
     bodies.Contend: lambda client, path, data: [
         client.world.do(make.contend(client.session, client.epoch, f"{lock}/a__lock__", data, root))
         for lock, root in ((path, ""), (f"{path}/new", ""), ("/free", f"{path}/new"))

@@ -134,6 +134,9 @@ class Client:
     def set_data(self, path: str, data: bytes | None = b"new", version: int = -1) -> Outcome:
         return self.world.do(make.set_data(self.session, self.epoch, path, data, version))
 
+    def put_ttl(self, path: str, data: bytes | None, ttl_ms: int) -> Outcome:
+        return self.world.do(make.put_ttl(self.session, self.epoch, path, data, ttl_ms))
+
     def set_acl(self, path: str, acl: AclList, version: int = -1) -> Outcome:
         return self.world.do(make.set_acl(self.session, self.epoch, path, acl, version))
 

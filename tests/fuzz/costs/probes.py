@@ -315,6 +315,8 @@ PROBES: Final[dict[str, Probe]] = {
     "create2": _asks((OpCode.CREATE2, CreateRequest(NEW, b"", OPEN, CreateMode.EPHEMERAL)), _DELETE),
     "createContainer": _asks((OpCode.CREATE_CONTAINER, CreateRequest(NEW, b"", OPEN, CreateMode.CONTAINER)), _DELETE),
     "createTTL": _asks((OpCode.CREATE_TTL, requests.CreateTTLRequest(NEW, b"", OPEN, 5, 60_000)), _DELETE),
+    "putTTL": _asks(*[(OpCode.PUT_TTL, extensions.PutTTLRequest(NEW, b"", OPEN, 60_000))] * 2, _DELETE),
+    "getTTL": _asks((OpCode.GET_TTL, extensions.GetTTLRequest(OWN, omits_data=False))),
     "setData": _asks((OpCode.SET_DATA, SetDataRequest(OWN, b"", -1))),
     "setData of a policy": _asks((OpCode.SET_DATA, SetDataRequest(POLICY_PATH + EMPTY, b"reads=session", -1))),
     "setACL": _asks((OpCode.SET_ACL, requests.SetACLRequest(f"{OWN}/child", OPEN, -1))),

@@ -11,7 +11,7 @@ from typing import Final
 from coord.admin import Admin, History, PastChange, RecipeKind, Tenure
 from coord.admin.queues import SECTIONS, read_queue
 from coord.admin.recognition import INNER_NAMES, Recipe, recognize_persistent
-from coord.admin.requests import child_pages
+from coord.admin.requests import child_pages, read_ttl_ms
 from coord.cli.common.client_names import format_client
 from coord.cli.common.diffs import format_diff
 from coord.cli.common.formatting import count
@@ -140,7 +140,7 @@ async def _read_entry(client: Client, path: str, known: Entry | None, now_ms: in
     if known is not None and known.stat == stat:
         entry = known
     else:
-        entry = Entry(stat)
+        entry = Entry(stat, ttl_ms=await read_ttl_ms(client, path))
         if 0 < stat.data_length <= MAX_LISTED_BYTES:
             entry = entry._replace(data=(await client.get(path)).data)
         if stat.num_children:

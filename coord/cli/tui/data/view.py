@@ -149,6 +149,9 @@ class Entry(NamedTuple):
     summary: str = ""
     """Description of that recipe; "" for other znodes."""
 
+    ttl_ms: int | None = None
+    """TTL of the znode; None for other kinds of znodes."""
+
 
 @dataclass(frozen=True, slots=True)
 class Directory:

@@ -113,6 +113,8 @@ def _describe_plain_znode(entry: Entry) -> str:
         return ""
     if entry.stat.num_children:
         return quantity(entry.stat.num_children, "child", "children")
+    if entry.ttl_ms is not None:
+        return f"ttl {duration(entry.ttl_ms / 1000)}"
     return "ephemeral" if entry.stat.ephemeral_owner else ""
 
 

@@ -54,6 +54,7 @@ _UNSUPPORTED: Final[dict[int, str]] = {
     " `coord policy clear` for the subtree, which then cannot get a CRDT policy again until it is empty",
     OpCode.SET_ACL: "the ACL of a CRDT znode can be changed as soon as the log has merged the znode: try again",
     OpCode.CLAIM: "a queue needs one order of all writes, and CRDT znodes have none: choose another path",
+    OpCode.PUT_TTL: "a CRDT znode must be persistent: write it without a TTL, or choose another path",
     OpCode.CREATE_CONTAINER: "a CRDT znode must be persistent",
     OpCode.CREATE_TTL: "a CRDT znode must be persistent",
     OpCode.CREATE_WITH_LEASE: "a CRDT znode must be persistent",

@@ -35,6 +35,8 @@ from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import (
     ChildrenData,
     ChildrenPageRequest,
+    GetTTLRequest,
+    GetTTLResponse,
     LeaseInfoRequest,
     LeaseListRequest,
     ReadChangesRequest,
@@ -131,6 +133,7 @@ class ReadHandler:
             OpCode.LOCK_STATUS: self._lock_status,
             OpCode.FIRST_CONTENDER: self._first_contender,
             OpCode.LIST_ITEMS: self._list_items,
+            OpCode.GET_TTL: self._get_ttl,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
             OpCode.READ_QUOTAS: partial(read_quotas, machine),
@@ -300,6 +303,14 @@ class ReadHandler:
                 return self._ok(xid, page_by_name(children, request, tree.znodes, caller))
             yield None
         return self._error(xid, Code.NO_NODE)
+
+    def _get_ttl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = GetTTLRequest.decode(frame, BODY)
+        found = self._look_up(caller, request.path, READ)
+        if isinstance(found, Code):
+            return self._error(xid, found)
+        data = None if request.omits_data else found.data
+        return self._ok(xid, GetTTLResponse(found.ttl_ms, found.remaining_ms(self._machine.clock_ms), data))
 
     def _get_acl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         found = self._look_up(caller, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)

@@ -23,6 +23,7 @@ from coord_protocol.extensions import (
     CheckChildrenRequest,
     EnsurePathRequest,
     NameSessionRequest,
+    PutTTLRequest,
     RaiseSequenceRequest,
 )
 from coord_protocol.multi import iterate_multi_request
@@ -174,6 +175,12 @@ def _set_acl(caller: Caller, frame: bytes) -> Proposal:
     return bodies.SetAcl(request.path, logged_acl(request.acl), request.version), count_operations(caller, request.acl)
 
 
+def _put_ttl(caller: Caller, frame: bytes) -> Proposal:
+    request = PutTTLRequest.decode(frame, BODY)
+    body = bodies.PutTtl(request.path, request.data, logged_acl(request.acl), request.ttl_ms)
+    return body, count_operations(caller, request.acl)
+
+
 def _name_session(caller: Caller, frame: bytes) -> Proposal:
     return bodies.NameSession(NameSessionRequest.decode(frame, BODY).name), 1
 
@@ -281,6 +288,7 @@ def write_handlers(rules: MultiRules) -> Mapping[int, WriteHandler]:
         OpCode.DELETE: WriteHandler(_delete, reply_encoding.done),
         OpCode.SET_DATA: WriteHandler(_set_data, reply_encoding.stat),
         OpCode.SET_ACL: WriteHandler(_set_acl, reply_encoding.stat),
+        OpCode.PUT_TTL: WriteHandler(_put_ttl, reply_encoding.stat),
         OpCode.MULTI: WriteHandler(partial(_multi, rules), reply_encoding.multi, partial(_multi_in_steps, rules)),
         OpCode.ERASE_HISTORY: WriteHandler(_erase_history, reply_encoding.done),
         OpCode.RECALL: WriteHandler(_recall, reply_encoding.recalled),

@@ -94,7 +94,7 @@ class MountedRequests:
     def _is_for_tree(self, operation: Operation, path: str) -> bool:
         """Return whether the log serves a write although a backend has the znode's data. The log creates the root of a
         fixed subtree, and keeps the ACLs of all znodes that the tree has."""
-        if operation.permission == CREATE:  # all five opcodes that create a znode
+        if operation.permission == CREATE:  # all opcodes that create a znode
             return path in self._router.mounts.by_path
         return operation.opcode == OpCode.SET_ACL and path in self._machine.znodes
 

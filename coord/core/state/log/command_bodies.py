@@ -15,11 +15,11 @@ from msgspec import Meta
 
 from coord.core.state.subtrees.crdt.delta import Delta
 from coord.core.state.znodes.acl import MAX_ID_LENGTH, OPEN, Acl, is_admissible, without_passwords
-from coord.core.state.znodes.znode import MAX_ZNODE_TTL_MS
 from coord_protocol.extensions import MAX_CHECKED_CHILDREN, MAX_NUMBER_LENGTH
 from coord_protocol.leases import MAX_LEASE_TTL_MS, MAX_OWNER_LENGTH
 from coord_protocol.queues import MAX_TEXT_LENGTH, Health, Settlement
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES
+from coord_protocol.requests import MAX_ZNODE_TTL_MS
 
 # Limits of what clients may store besides znodes: every member holds these values in memory, and the lists of leases
 # show them.
@@ -169,6 +169,12 @@ class EnsurePath(NewZnode, frozen=True, tag=18):
     """A znode to create with its ancestors, unless it exists: see `EnsurePathRequest`."""
 
     mode: Int32
+    ttl_ms: Int64
+
+
+class PutTtl(NewZnode, frozen=True, tag=27):
+    """A znode with a TTL to create or to renew: see `PutTTLRequest`."""
+
     ttl_ms: Int64
 
 

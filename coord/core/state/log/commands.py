@@ -57,6 +57,7 @@ Write = (
     | bodies.Delete
     | bodies.SetData
     | bodies.SetAcl
+    | bodies.PutTtl
     | bodies.Multi
     | bodies.Claim
     | bodies.NoSpace

@@ -194,7 +194,11 @@ def _add(transaction: Transaction, addition: bodies.Add) -> Outcome:
     if refusal := znode_operations.check(transaction.tree, transaction.session, path, ANY_VERSION):
         return refusal
 
-    previous = transaction.tree.znodes[path].data or addition.default.encode()
+    znode = transaction.tree.znodes[path]
+    previous = znode.data
+    if not previous or znode.remaining_ms(transaction.tree.clock_ms) == 0:
+        previous = addition.default.encode()
+
     parse_number = float if addition.is_float else int
     if len(previous) > MAX_NUMBER_LENGTH:
         return Code.MARSHALLING_ERROR

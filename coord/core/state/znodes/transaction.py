@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.history.changes import RecordedChange
 from coord.core.state.history.recorder import Recorder
+from coord.core.state.log.commands import TTL_MODES
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, STEP, Created, Outcome
 from coord.core.state.sessions.leases import Lease, Leases, Session
 from coord.core.state.znodes import system, znode_operations
@@ -23,7 +24,7 @@ from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, Expiry, Znode
 from coord_protocol.errors import Code
 from coord_protocol.paths import parent_of
-from coord_protocol.requests import ANY_VERSION
+from coord_protocol.requests import ANY_VERSION, MAX_ZNODE_TTL_MS
 
 Call = tuple[Callable[..., object], tuple[Any, ...]]
 """A function and its arguments."""
@@ -141,6 +142,22 @@ class Transaction:
         if self._watches.connections:
             self._on_commit.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return outcome
+
+    def put_ttl(self, path: str, data: bytes | None, acl: Acl, ttl_ms: int) -> Znode | Code:
+        """Create or renew a znode with a TTL: see `PutTTLRequest`."""
+        if not 0 < ttl_ms <= MAX_ZNODE_TTL_MS:
+            return Code.BAD_ARGUMENTS
+
+        old = self.tree.znodes.get(path)
+        if old is None or not old.ttl_ms:  # the create refuses a znode of another kind
+            created = self.create(path, data, acl, TTL_MODES[0], ttl_ms=ttl_ms)
+            return created.znode if isinstance(created, Created) else created
+
+        written = self.set_data(path, data)
+        if isinstance(written, Znode):
+            written = replace(written, expiry=Expiry(ttl_ms))
+            self.tree.znodes[path] = written  # no index depends on the length of a TTL
+        return written
 
     def raise_sequence(self, path: str, creates: int) -> Code | None:
         tree = self.tree

@@ -52,8 +52,6 @@ AUTOMATIC_EXPIRY: Final = Expiry(-2)
 """The znode is an automatic parent, created for its children by a recipe or by the create of a system znode. It expires
 like a container, unless a client has written data or an ACL to it."""
 
-MAX_ZNODE_TTL_MS: Final = 2**40 - 1  # about 34 years, as in ZooKeeper
-
 # Longest reply that `Znode.body` caches. The cache saves 0.65 µs, a fifth of a pipelined read (measured), but it keeps
 # a second copy of the data. For longer data, copying the reply outweighs this saving.
 MAX_CACHED_DATA_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 4096
@@ -159,6 +157,18 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         # In the order of the fields above. Keywords would add 0.2 µs, 2 % of a pipelined write (measured).
         return cls(data, acl, zxid, zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, expiry, None, 0, renewed_ms, due_ms)
 
+    @property
+    def ttl_ms(self) -> int:
+        """The znode's TTL; 0 for other kinds of znodes."""
+        return max(0, self.expiry)
+
+    def remaining_ms(self, clock_ms: int) -> int:
+        """Return the time until the TTL has passed: 0 if it has passed, and -1 if the znode has children or no TTL."""
+        if not self.ttl_ms or self.child_count:
+            return -1
+        first_expired_ms = self.renewed_ms + self.ttl_ms + 1
+        return max(0, first_expired_ms - clock_ms)
+
     def is_expired(self, clock_ms: int) -> bool:
         """Return whether the cluster should delete this znode when the lease clock is at `clock_ms` (see `Expiry`).
 
@@ -172,7 +182,7 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
             return self.creates > 0 and not has_written_acl and not has_written_data
         if self.expiry == CONTAINER_EXPIRY:
             return self.creates > 0
-        return clock_ms - self.renewed_ms > self.expiry
+        return self.remaining_ms(clock_ms) == 0
 
     def stat_bytes(self) -> bytes:
         """Return the Stat in the format of the client protocol: 68 bytes."""

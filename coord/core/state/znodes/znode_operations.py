@@ -33,7 +33,6 @@ from coord.core.state.znodes.znode import (
     AUTOMATIC_EXPIRY,
     CONTAINER_EXPIRY,
     MAX_INT32,
-    MAX_ZNODE_TTL_MS,
     MIN_INT32,
     NEAR_OVERFLOW,
     NO_EXPIRY,
@@ -47,7 +46,7 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import ANY_ZXID
 from coord_protocol.paths import MAX_DEPTH, MAX_SEQUENCE, is_valid_path, join, parent_of, with_sequence
 from coord_protocol.queues import ITEM_MARK
-from coord_protocol.requests import ANY_VERSION
+from coord_protocol.requests import ANY_VERSION, MAX_ZNODE_TTL_MS
 
 _LAST_PLAIN_MODE: Final = SEQUENTIAL | EPHEMERAL
 

@@ -7,7 +7,7 @@ from coord.core.raft.types import MemberId
 from coord.core.replica.messages import ChainReport
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions import EXTENSIONS_VERSION, AddRequest
+from coord_protocol.extensions import EXTENSIONS_VERSION, AddRequest, PutTTLRequest
 from coord_protocol.frames import PING_XID
 from coord_protocol.jute import Record
 from coord_protocol.locks import ContendRequest
@@ -80,6 +80,7 @@ WRITES: dict[str, Request] = {
     "ephemeral": (OpCode.CREATE, CreateRequest("/c/", b"", OPEN, CreateMode.EPHEMERAL_SEQUENTIAL)),
     "container": (OpCode.CREATE_CONTAINER, CreateRequest("/c/x", b"", OPEN, CreateMode.CONTAINER)),
     "ttl": (OpCode.CREATE_TTL, CreateTTLRequest("/c/x", b"", OPEN, CreateMode.PERSISTENT_WITH_TTL, 60_000)),
+    "putTTL": (OpCode.PUT_TTL, PutTTLRequest("/c/x", b"", OPEN, 60_000)),
     "delete": DELETE,
     "setACL": SET_ACL,
     "mixed multi": multi(SET_PLAIN, SET),
