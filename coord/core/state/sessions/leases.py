@@ -82,11 +82,11 @@ MAX_SORTED: Final[Annotated[int, Limit(smallest=1)]] = 5000
 SPARE_DEADLINES: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of entries that the heap of deadlines may have beyond two for each session, before it is rebuilt."""
 
-EXPIRED_ZNODES_PER_MS: Final = 3
+EXPIRED_ZNODES_PER_MS: Final = 2
 """Number of znodes of expired plain leases that are deleted for each millisecond of the lease clock. This rate leaves
 most of a member's time to its clients. All members must use the same rate, so changing it needs a new feature level."""
 
-MAX_EXPIRED_ZNODES: Final = 300
+MAX_EXPIRED_ZNODES: Final = 200
 """Number of such znodes after which an entry batch ends no further lease, however far it advances the lease clock."""
 
 LEASE_BYTES: Final = 700
