@@ -1,14 +1,12 @@
 """`coord export` and `coord import`: save a subtree as JSON, and make a subtree equal to such a file."""
 
 import json
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import IO, NamedTuple
 
 import click
 
 from coord.admin.policies import find_crdt_subtrees
-from coord.admin.requests import read_ttl_ms
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.formatting import quantity
@@ -25,8 +23,7 @@ from coord.cli.export_import.stored_znodes import StoredZnode, read_moment, read
 from coord.cli.export_import.writing import check_changes, check_creation, write_changes
 from coord.core.state.znodes.znode import APPS_PATH
 from coord_client import OPEN_ACL_UNSAFE, Client
-from coord_client._runtime.concurrency import for_each
-from coord_protocol.errors import NoAuth, NoNode
+from coord_protocol.errors import NoNode
 from coord_protocol.paths import is_within, parent_of, validate_path
 from coord_protocol.policies import DataType
 from coord_protocol.printable import printable
@@ -61,15 +58,15 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
     """
     tally = Tally()
 
-    async def read(client: Client) -> tuple[dict[str, StoredZnode], list[str]]:
+    async def read(client: Client) -> dict[str, StoredZnode]:
         moment = await resolve_moment(client, path, "--at", at)
         found = await read_moment(client, path, tally, with_acls=acls, at=moment)
         if not found:
             raise NoNode(path) if at is None else did_not_exist(path)
-        return found, await _find_ttl_znodes(client, found)
+        return found
 
     with progress_bar("reading", tally.read):
-        stored, ttl_paths = cluster.read(read, is_list=True)
+        stored = cluster.read(read, is_list=True)
     if stored[path].stat.ephemeral_owner:
         raise Failure(f"{path}: is ephemeral, so it cannot be exported; `coord get` prints its data", ExitCode.NO)
 
@@ -81,22 +78,6 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
     click.echo(format_document(document).encode())  # JSON is UTF-8 in every locale
     if len(znodes) < len(stored):
         click.echo(f"note: left out {len(stored) - len(znodes):,} ephemeral znodes", err=True)
-    if ttl_paths:
-        affected = f"{quantity(len(ttl_paths), 'znode')}, such as {printable(min(ttl_paths))}"
-        click.echo(f"note: left out the TTL of {affected}; an import creates znodes that never expire", err=True)
-
-
-async def _find_ttl_znodes(client: Client, paths: Iterable[str]) -> list[str]:
-    """Return those of `paths` whose znodes have a TTL now. The history does not record TTLs."""
-    found = []
-
-    async def check(path: str) -> None:
-        with suppress(NoAuth):  # the ACL may have changed since the exported moment
-            if await read_ttl_ms(client, path) is not None:
-                found.append(path)
-
-    await for_each(list(paths), check)
-    return found
 
 
 @click.command("import")

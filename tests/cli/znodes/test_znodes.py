@@ -187,7 +187,6 @@ def test_put_renews_a_ttl_that_the_tools_show(coord_address: str) -> None:
     assert shell.ask("get", "/alive/web", "--json").document["stat"]["ttl_ms"] == 90_500
     assert shell.ask("ls", "/alive", "--long", "--json").document[0]["ttl_ms"] == 90_500
     assert "ttl=90.5s" in shell.ask("ls", "/alive", "--long").text
-    assert "left out the TTL of 1 znode, such as /alive/web" in shell.ask("export", "/alive").stderr
 
 
 def test_json_of_all_commands_has_same_znode_fields(shell: Shell) -> None:
