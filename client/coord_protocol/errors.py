@@ -19,7 +19,7 @@
     ├── ClientClosed                    the client was closed before or during the call
     ├── ExtensionUnavailable            the server is a plain ZooKeeper, which lacks this request
     ├── ClusterReset                    the cluster was restored or replaced, and may have lost writes
-    ├── LockLost                        a grant was lost: a lock, a leadership, a lease or an item
+    ├── LockLost                        a lock, a leadership, a lease or an item was lost
     ├── NoCandidate                     the election has no candidate with this name
     ├── StaleToken                      a resource has seen the token of a newer holder
     └── InvalidRecord                   a ValueError: a znode's data cannot be converted
@@ -402,7 +402,7 @@ class LockLost(CoordError):
     """A lock, a leadership, a lease or a queue item was lost, and another client may now hold it.
 
     In async code, the grant's `with` block is cancelled. In a thread, blocking calls from the block raise `ScopeEnded`.
-    In both cases, the block's writes and the grant's fence are refused.
+    In both cases, the block's writes and the grant's fence are refused. The end of a lease interrupts no code.
     """
 
     definite = True

@@ -568,7 +568,7 @@ class NameSessionRequest(Record):
 class EndLeaseRequest(Record):
     """End any lease or session. Requires operator rights.
 
-    A lease ends as if it were released, and a session as if it were closed. A client is an operator if it has
+    Its znodes are deleted, and the history records the reason `REVOKED`. A client is an operator if it has
     authenticated as `super`, or is connected through the server's operator socket, whose path and name are in the
     server's status as `operator_socket`. Other clients get `NotOperator`.
     """

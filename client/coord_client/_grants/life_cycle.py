@@ -21,7 +21,7 @@ A grant's times are all on the clock of `anyio.current_time()`. For example, tak
 `confirmed_until` is one of three time limits. The grant is lost at the earliest of them, which is `lost_at`:
 
     limit                   value                                        set by
-    confirmed_until         the session's deadline - margin   each answered ping or keep-alive
+    confirmed_until         the session's deadline - margin              each answered ping
     hold_ends_at            now + `max_hold`                             the acquisition, and each `Held.renew`
     stop_cleanup_ends_at    now + `CLEANUP_AFTER_STOP`                   the cancellation in a graceful shutdown
 

@@ -1,5 +1,6 @@
 """Reads of znodes that may have a TTL. ZooKeeper's requests show neither the TTL, nor whether it has passed."""
 
+from coord_client._grants.blocks import outside_of_blocks
 from coord_client._operations.base_client import BaseClient
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
@@ -21,7 +22,8 @@ async def read_unexpired_data(client: BaseClient, path: str) -> bytes:
     # so the clock lags by less than this session's timeout. An empty transaction brings it up to date.
     may_have_expired = 0 < response.remaining_ms <= session.timeout * 1000
     if may_have_expired and not session.is_read_only:
-        await client.transaction()
+        with outside_of_blocks():  # the block of a lost lock may still read
+            await client.transaction()
         response = await get_ttl(session, path, omits_data=False)
 
     if response.remaining_ms == 0:

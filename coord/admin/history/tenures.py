@@ -27,7 +27,6 @@ from coord_protocol.records import EventType
 
 MAX_NAME_BYTES: Final = 4096  # limit for a znode's data, which is read only to get the contender's name
 
-
 _NO_OWNER: Final = Actor(0, "", "", "")
 """Owner of a persistent znode with the name of a contender. Such a znode blocks its lock, but no client holds it."""
 
@@ -309,7 +308,7 @@ def _begins_after(holder: PastHolder, until: Bound | None) -> bool:
 def _may_be_released(znode: EphemeralZnode) -> bool:
     """Return whether the deletion of a lease's key may really have been a release.
 
-    The server does not know which session holds a lease, so it records a plain deletion even if the holder made it.
+    A lease belongs to no session, so the server records a plain deletion even if the key's creator made it.
     """
     deletion = znode.deletion
     is_key = znode.owner.kind == "lease" and parse_contender(znode.path) is None

@@ -257,7 +257,7 @@ class HistoryFollower:
                 return
 
     def _has_unknown_hold(self, row: Row) -> bool:
-        return any(holder.znode not in self._held_since and holder.may_have_waited for holder in row.holders)
+        return any(holder.znode not in self._held_since and holder.may_predate_hold for holder in row.holders)
 
     async def _read_holders(self, client: Client, recipe: Recipe, changed: _ChangedLock, now_ms: int) -> bool:
         """Read and add the holders of a lock. Return whether all of them could be read."""

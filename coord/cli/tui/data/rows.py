@@ -57,8 +57,8 @@ class Owner(NamedTuple):
     """Permits of a contender; 0 for other znodes."""
 
     @property
-    def may_have_waited(self) -> bool:
-        """Whether the znode may be older than its hold. A lock's very first contender is so only after a take-over."""
+    def may_predate_hold(self) -> bool:
+        """Whether the znode may be older than its hold, because it has waited or was taken over."""
         if self.number != 0:
             return True
         is_contender = self.permits != 0

@@ -323,7 +323,7 @@ class ClusterView:
 
         # Without the history, the hold began no earlier than the creation, or the last sample in which it waited.
         earliest_ms = max(created_ms, self.last_seen_waiting.get(holder.znode, created_ms))
-        return HoldStart(earliest_ms, is_exact=not holder.may_have_waited)
+        return HoldStart(earliest_ms, is_exact=not holder.may_predate_hold)
 
     def hold_seconds(self, holder: Owner) -> float:
         """Return an upper bound for the length of a hold in seconds; 0 if the znode is not read yet."""

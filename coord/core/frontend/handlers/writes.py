@@ -130,13 +130,13 @@ def _create(caller: Caller, frame: bytes) -> Proposal:
     mode = request.flags
     if mode >= CreateMode.CONTAINER:
         mode = 0 if mode == CreateMode.CONTAINER else commands.NO_SUCH_MODE
-    return create_in_mode(caller, request, mode)
+    return _create_in_mode(caller, request, mode)
 
 
 def _create_container(caller: Caller, frame: bytes) -> Proposal:
     request = CreateRequest.decode(frame, BODY)
     mode = request.flags if request.flags == CreateMode.CONTAINER else commands.NO_SUCH_MODE
-    return create_in_mode(caller, request, mode)
+    return _create_in_mode(caller, request, mode)
 
 
 def _create_ttl(caller: Caller, frame: bytes) -> Proposal:
@@ -145,10 +145,10 @@ def _create_ttl(caller: Caller, frame: bytes) -> Proposal:
 
 def _create_with_ttl(caller: Caller, request: CreateTTLRequest) -> Proposal:
     mode = request.flags if request.flags in commands.TTL_MODES else commands.NO_SUCH_MODE
-    return create_in_mode(caller, request, mode, ttl_ms=request.ttl_ms)
+    return _create_in_mode(caller, request, mode, ttl_ms=request.ttl_ms)
 
 
-def create_in_mode(caller: Caller, request: CreateRequest | CreateTTLRequest, mode: int, ttl_ms: int = 0) -> Proposal:
+def _create_in_mode(caller: Caller, request: CreateRequest | CreateTTLRequest, mode: int, ttl_ms: int = 0) -> Proposal:
     """Return the create of a request's znode. `mode` replaces the request's flags."""
     body = bodies.Create(request.path, request.data, logged_acl(request.acl), mode, ttl_ms)
     return body, count_operations(caller, request.acl)
@@ -263,7 +263,7 @@ def weigh_path(path: str) -> int:
 
 
 _OPERATIONS: Final[dict[type, Callable[[Caller, Any], Proposal]]] = {
-    CreateRequest: lambda caller, request: create_in_mode(caller, request, request.flags),
+    CreateRequest: lambda caller, request: _create_in_mode(caller, request, request.flags),
     CreateTTLRequest: _create_with_ttl,
     DeleteRequest: lambda _, request: (bodies.Delete(request.path, request.version), 1),
     SetDataRequest: lambda _, request: (bodies.SetData(request.path, request.data, request.version), 1),

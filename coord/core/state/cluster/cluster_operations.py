@@ -12,9 +12,7 @@ from coord.core.state.cluster.configuration import Addresses, configuration_text
 from coord.core.state.cluster.members import ClusterIdentity, MembersChange
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log.feature_levels import may_activate
-from coord.core.state.outcomes import (
-    Outcome,
-)
+from coord.core.state.outcomes import Outcome
 from coord.core.state.sessions.leases import Session
 from coord.core.state.znodes.tree import CONFIG_PATH
 

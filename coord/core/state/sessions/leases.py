@@ -116,10 +116,10 @@ class Lease:
     """TTL that the client requested, without the grace."""
 
     span_ms: int = 0
-    """Time until the lease expires without a keep-alive: ttl_ms plus the grace."""
+    """Time until the lease expires without a renewal: ttl_ms plus the grace."""
 
     deadline_ms: int = 0
-    """The lease is alive until the lease clock exceeds this. Every keep-alive sets it to clock + span_ms."""
+    """The lease is alive until the lease clock exceeds this. A renewal sets it to clock + span_ms."""
 
     name: str = ""
     """Name that the client has chosen for its session, or the owner of a plain lease."""

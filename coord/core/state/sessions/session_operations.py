@@ -6,12 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from coord.core.state.log import command_bodies as bodies
-from coord.core.state.outcomes import (
-    STEP,
-    Outcome,
-    Recalled,
-    Steps,
-)
+from coord.core.state.outcomes import STEP, Outcome, Recalled, Steps
 from coord.core.state.sessions.leases import EndReason, Lease, Session
 from coord.core.state.znodes.acl import APPLICATION, Identity
 from coord.core.state.znodes.applications import admit, record_of
