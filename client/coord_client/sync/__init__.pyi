@@ -925,6 +925,7 @@ class Lease(Generic[H]):
 
         - `WaitTimeout`: another holder kept the lock until the timeout.
         - `OperationTimeout`: no server has answered, or the answers took more than half of `ttl`.
+        - `LockLost`: the lease began, but had already ended when a delayed answer arrived.
         - `BadArguments`: the owner has a lease with another value of `shared` or `permits`."""
 
     def renew(self, ttl: float) -> int:
@@ -950,6 +951,8 @@ class Lease(Generic[H]):
         """Return an operation that makes a transaction fail with `LockLost` once the lease has ended or is taken over.
 
             client.transaction(lease.fence(), Set("/deploy/state", b"done"))
+
+        The fence also fails after a client has written to the holder's znode, until the next `renew`.
 
         Raises:
 

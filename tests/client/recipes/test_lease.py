@@ -237,6 +237,35 @@ async def test_waiter_joins_again_after_losing_its_session_or_its_znode() -> Non
     assert tokens == [waiter.token]
 
 
+async def test_acquire_that_continues_in_the_next_session_revives_no_fence() -> None:
+    server = InlineServer()
+    server.on_request = Once(Action.HOLD, OpCode.ACQUIRE_LEASE)
+    async with client_of(server) as client, client_of(server) as other:
+        ended = other.lock("/lock").lease("ann")
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(client.lock("/lock").lease("ann").acquire, 60)
+            await anyio.sleep(1)
+            await ended.renew(ttl=60)
+            await other.delete("/lock", recursive=True)  # the sequence numbers begin at 0 again
+            server.expire(client.session_id)
+
+        with pytest.raises(LockLost):
+            await other.transaction(ended.fence())
+
+
+async def test_write_to_the_holders_znode_ends_the_fence_until_the_next_renewal() -> None:
+    async with client_of(InlineServer()) as client:
+        lease = client.lock("/lock").lease("ann")
+        await lease.acquire(ttl=60)
+
+        await client.set(lease.fence().path, b"ann")
+
+        with pytest.raises(LockLost):
+            await client.transaction(lease.fence())
+        await lease.renew(ttl=60)
+        await client.transaction(lease.fence())
+
+
 async def test_slow_try_lock_returns_the_lease_that_it_has_got() -> None:
     server = InlineServer()
     server.on_request = Once(Action.HOLD, OpCode.ACQUIRE_LEASE)

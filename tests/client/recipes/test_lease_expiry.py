@@ -6,7 +6,7 @@ import trio
 
 import coord
 from coord_client import Set
-from coord_protocol.errors import LockLost, OperationTimeout, WaitTimeout
+from coord_protocol.errors import LockLost, OperationTimeout
 from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
@@ -68,12 +68,10 @@ async def test_dead_waiter_blocks_the_lock_only_for_its_session_timeout() -> Non
 
 
 @pytest.mark.parametrize(
-    ("call", "opcode", "error"),
-    [("acquire", OpCode.ACQUIRE_LEASE, WaitTimeout), ("renew", OpCode.RENEW_LEASE, LockLost)],
+    ("call", "opcode"),
+    [("acquire", OpCode.ACQUIRE_LEASE), ("renew", OpCode.RENEW_LEASE)],
 )
-async def test_remembered_reply_does_not_report_an_expired_lease(
-    call: str, opcode: OpCode, error: type[Exception]
-) -> None:
+async def test_remembered_reply_does_not_report_an_expired_lease(call: str, opcode: OpCode) -> None:
     server = InlineServer()
     async with (
         server.expiring_in_time(),
@@ -90,7 +88,7 @@ async def test_remembered_reply_does_not_report_an_expired_lease(
             cut(server, client)
 
         tasks.start_soon(succeed_ann)
-        with pytest.raises(error):
+        with pytest.raises(LockLost):
             await getattr(lease, call)(ttl=2)
 
 
