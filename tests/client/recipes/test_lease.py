@@ -50,6 +50,7 @@ async def test_lease_is_acquired_renewed_and_released_in_three_sessions(world: C
 
 
 @pytest.mark.parametrize(("timeout", "commits"), [(None, 3), (0, 4)])
+@pytest.mark.usefixtures("autojump_clock")
 async def test_each_call_takes_one_commit_and_a_timeout_adds_one(timeout: float | None, commits: int) -> None:
     server = InlineServer()
     async with client_of(server) as client:
@@ -63,6 +64,7 @@ async def test_each_call_takes_one_commit_and_a_timeout_adds_one(timeout: float 
         assert server.zxid == before + commits
 
 
+@on_both_backends
 async def test_repeated_acquire_renews_and_no_renewal_shortens() -> None:
     async with client_of(InlineServer()) as client:
         lock = client.lock("/lock")
@@ -76,6 +78,7 @@ async def test_repeated_acquire_renews_and_no_renewal_shortens() -> None:
 
 
 @pytest.mark.parametrize("permits", [1, 2])
+@pytest.mark.usefixtures("autojump_clock")
 async def test_simultaneous_try_locks_of_one_owner_get_one_lease(permits: int) -> None:
     server = InlineServer()
     tokens: list[int] = []
@@ -89,6 +92,7 @@ async def test_simultaneous_try_locks_of_one_owner_get_one_lease(permits: int) -
 
 
 @pytest.mark.parametrize("is_disconnected", [False, True])
+@pytest.mark.usefixtures("autojump_clock")
 async def test_waiters_of_one_owner_get_one_lease_even_behind_another_owner(is_disconnected: bool) -> None:
     server = InlineServer()
     tokens: list[int] = []
@@ -111,6 +115,7 @@ async def test_waiters_of_one_owner_get_one_lease_even_behind_another_owner(is_d
 
 
 @pytest.mark.parametrize("kind", [{"permits": 2}, {"shared": True}])
+@pytest.mark.usefixtures("autojump_clock")
 async def test_lease_shares_a_lock_with_an_ordinary_holder_of_its_kind(kind: dict[str, Any]) -> None:
     server = InlineServer()
     async with client_of(server) as client, client_of(server) as other:
@@ -127,6 +132,7 @@ async def test_lease_shares_a_lock_with_an_ordinary_holder_of_its_kind(kind: dic
 
 
 @pytest.mark.parametrize("ending", ["release", "delete"])
+@pytest.mark.usefixtures("autojump_clock")
 async def test_old_handle_cannot_touch_the_owners_next_lease(ending: str) -> None:
     async with client_of(InlineServer()) as client:
         old = client.lock("/lock").lease("ann")
@@ -154,6 +160,7 @@ async def test_old_handle_cannot_touch_the_owners_next_lease(ending: str) -> Non
         assert await old.release()
 
 
+@on_both_backends
 async def test_misuse_is_refused_without_a_request() -> None:
     server = InlineServer()
     async with client_of(server) as client, client.lock("/held"):
@@ -175,6 +182,7 @@ async def test_misuse_is_refused_without_a_request() -> None:
         assert server.seen == []
 
 
+@on_both_backends
 async def test_lease_requests_are_not_sent_to_zookeeper() -> None:
     async with client_of(InlineServer(extensions=False)) as client:
         with pytest.raises(ExtensionUnavailable):
@@ -218,6 +226,7 @@ async def test_cancelled_acquire_keeps_a_lease_that_has_begun_and_its_handle_can
         assert await lease.release()
 
 
+@on_both_backends
 async def test_waiter_joins_again_after_losing_its_session_or_its_znode() -> None:
     server = InlineServer()
     tokens: list[int] = []
@@ -237,6 +246,7 @@ async def test_waiter_joins_again_after_losing_its_session_or_its_znode() -> Non
     assert tokens == [waiter.token]
 
 
+@on_both_backends
 async def test_acquire_that_continues_in_the_next_session_revives_no_fence() -> None:
     server = InlineServer()
     server.on_request = Once(Action.HOLD, OpCode.ACQUIRE_LEASE)
@@ -253,6 +263,7 @@ async def test_acquire_that_continues_in_the_next_session_revives_no_fence() -> 
             await other.transaction(ended.fence())
 
 
+@on_both_backends
 async def test_write_to_the_holders_znode_ends_the_fence_until_the_next_renewal() -> None:
     async with client_of(InlineServer()) as client:
         lease = client.lock("/lock").lease("ann")
@@ -266,6 +277,7 @@ async def test_write_to_the_holders_znode_ends_the_fence_until_the_next_renewal(
         await client.transaction(lease.fence())
 
 
+@on_both_backends
 async def test_slow_try_lock_returns_the_lease_that_it_has_got() -> None:
     server = InlineServer()
     server.on_request = Once(Action.HOLD, OpCode.ACQUIRE_LEASE)
@@ -278,6 +290,7 @@ async def test_slow_try_lock_returns_the_lease_that_it_has_got() -> None:
     assert len(tokens) == len(server.leases) == 1
 
 
+@on_both_backends
 async def test_acquire_keeps_its_timeout_in_an_outage_and_leaves_no_lease() -> None:
     server = InlineServer()
     async with client_of(server) as client:
@@ -291,6 +304,7 @@ async def test_acquire_keeps_its_timeout_in_an_outage_and_leaves_no_lease() -> N
         assert not server.leases
 
 
+@on_both_backends
 async def test_observers_see_a_leased_leader_once() -> None:
     async with client_of(InlineServer()) as client:
         election = client.election("/leader")

@@ -8,6 +8,7 @@ import coord
 from coord_client import Set
 from coord_protocol.errors import LockLost, OperationTimeout
 from coord_protocol.requests import OpCode
+from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 
@@ -35,6 +36,7 @@ async def test_idle_cluster_adds_only_the_time_without_a_leader_and_a_second(ser
         assert 30 <= trio.current_time() - began <= 30 + allowed_delay
 
 
+@on_both_backends
 async def test_expiry_deletes_the_keys_before_the_next_holder_begins() -> None:
     server = InlineServer()
     async with server.expiring_in_time(), client_of(server) as client:
@@ -49,6 +51,7 @@ async def test_expiry_deletes_the_keys_before_the_next_holder_begins() -> None:
             await client.transaction(lease.fence(), Set("/key", b"late"))
 
 
+@on_both_backends
 async def test_dead_waiter_blocks_the_lock_only_for_its_session_timeout() -> None:
     server = InlineServer()
     async with (
@@ -71,6 +74,7 @@ async def test_dead_waiter_blocks_the_lock_only_for_its_session_timeout() -> Non
     ("call", "opcode"),
     [("acquire", OpCode.ACQUIRE_LEASE), ("renew", OpCode.RENEW_LEASE)],
 )
+@pytest.mark.usefixtures("autojump_clock")
 async def test_remembered_reply_does_not_report_an_expired_lease(call: str, opcode: OpCode) -> None:
     server = InlineServer()
     async with (

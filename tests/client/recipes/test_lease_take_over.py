@@ -53,6 +53,7 @@ async def test_block_is_stopped_like_the_block_of_a_lock(cause: str) -> None:
         assert server.children("/lock") == []
 
 
+@on_both_backends
 async def test_block_outlasts_the_ttl() -> None:
     server = InlineServer()
     async with server.expiring_in_time(), client_of(server) as client:
@@ -64,6 +65,7 @@ async def test_block_outlasts_the_ttl() -> None:
             await client.transaction(held.fence())
 
 
+@on_both_backends
 async def test_lease_with_keys_is_not_taken_over() -> None:
     async with client_of(InlineServer()) as client:
         lease = client.lock("/lock").lease("task")
