@@ -16,8 +16,9 @@ from typing import Annotated
 from uuid import UUID
 
 from fastapi import Depends, FastAPI, HTTPException, Request
+from fastapi.responses import JSONResponse
 
-from coord_client import Client, Held, Lease, LockLost, WaitTimeout, connect
+from coord_client import Client, CoordError, Held, Lease, LockLost, WaitTimeout, connect
 
 
 @asynccontextmanager
@@ -27,6 +28,12 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Client]]:
 
 
 app = FastAPI(lifespan=lifespan)
+
+
+@app.exception_handler(CoordError)
+async def ask_for_retry(request: Request, error: CoordError) -> JSONResponse:
+    """Handle errors such as the `OperationTimeout` of a try-lock whose server has not answered within a second."""
+    return JSONResponse({"detail": f"{type(error).__name__}: repeat the request with the same booking"}, 503)
 
 
 async def get_lease(request: Request, device: int, booking: UUID) -> Lease[Held]:

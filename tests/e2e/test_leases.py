@@ -179,3 +179,18 @@ def test_kazoo_waiter_gets_the_lock_when_a_lease_expires(coord_cluster: Cluster)
 
         assert time.monotonic() - began >= ttl
         assert kazoo.exists("/key") is None
+
+
+@pytest.mark.needs("ci group")
+def test_reservation_service_asks_for_a_retry_in_an_outage(
+    coord_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COORD_SERVERS", coord_cluster.servers)
+    monkeypatch.setenv("PYTHONPATH", str(EXAMPLES), prepend=os.pathsep)
+    with reservation_service() as service:
+        assert "token" in post(service, f"/devices/1/reserve?booking={uuid4()}")
+
+        for member in coord_cluster.members:
+            coord_cluster.kill(member)
+
+        assert "repeat the request" in post(service, f"/devices/2/reserve?booking={uuid4()}")

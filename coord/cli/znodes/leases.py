@@ -130,8 +130,8 @@ def acquire(
     If the owner already has the lease, the command renews it. After an expiry, the command begins a new lease, so the
     later steps of a job must use `coord lease renew`.
 
-    Exits with 1 if the lock is not acquired in time, and with 3 if no server answers. After exit code 3 or a signal,
-    the owner may have the lease: repeat the command, or release the lease.
+    Exits with 1 if the lock is not acquired in time or a quota is full, and with 3 if no server answers. After exit
+    code 3 or a signal, the owner may have the lease: repeat the command, or release the lease.
     """
     check_layout(layout, shared=shared)
     if timeout is not None:
