@@ -79,6 +79,10 @@ SLOWEST_SINGLE_APPEND = 0.008
 """Seconds for a round trip and a sync, above which no run limits its leaders to one append in flight. Keep-alives and
 read leases alone add about 100 entries per second, so a follower could never catch up."""
 
+MIN_SNAPSHOT_WINDOW = 400
+"""Bytes of a snapshot that may at least be under way. With less, a transfer is slower than the growth of the log, so a
+follower fetches one snapshot after another. No setting changes the window of a real server."""
+
 MEGABIT = 125_000
 """Bytes per second of a link with 1 Mbit/s."""
 
@@ -292,6 +296,7 @@ def _add_limits(profile: Profile, rng: Random) -> Profile:
 def with_limits(profile: Profile, limits: Limits) -> Profile:
     """Give the servers these limits, and lower the sizes in the profile so that they keep their proportion to them."""
     piece_bytes = value_of(limits, "core.config.PIECE_BYTES")
+    min_piece_bytes = MIN_SNAPSHOT_WINDOW // value_of(limits, "core.replica.snapshots.installer.CHUNKS_UNDER_WAY")
     frame_bytes = value_of(limits, "server.peers.codec.MAX_PEER_FRAME_BYTES")
     return replace(
         profile,
@@ -299,7 +304,7 @@ def with_limits(profile: Profile, limits: Limits) -> Profile:
         append_bytes=min(profile.append_bytes, frame_bytes // 64),
         inflight_bytes=min(profile.inflight_bytes, frame_bytes // 8),
         outstanding_bytes=min(profile.outstanding_bytes, value_of(limits, "core.config.MAX_OUTSTANDING_BYTES")),
-        snapshot_piece_bytes=min(profile.snapshot_piece_bytes, piece_bytes),
+        snapshot_piece_bytes=min(max(profile.snapshot_piece_bytes, min_piece_bytes), piece_bytes),
     )
 
 
