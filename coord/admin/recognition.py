@@ -67,7 +67,7 @@ class RecipeKind(StrEnum):
 
 
 LOCK_KINDS: Final = frozenset({RecipeKind.LOCK, RecipeKind.SEMAPHORE, RecipeKind.JOB})
-"""Kinds that are held for one piece of work, so that a long hold is a problem. The lock metrics count these kinds."""
+"""Kinds that are held for one piece of work. The lock metrics count these kinds."""
 
 KINDS_WITH_CONTENDERS: Final = LOCK_KINDS | {RecipeKind.ELECTION, RecipeKind.PARTITIONS}
 """Kinds whose holders may have waited in a queue."""

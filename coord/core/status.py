@@ -164,7 +164,24 @@ class LockCounts:
     """Number of contenders that have become holders."""
 
     timeouts: int = 0
-    """Number of failed try-locks, and of waiters that have left the queue without the lock."""
+    """Number of waiters that have left the queue without the lock."""
+
+    refusals: int = 0
+    """Number of try-locks that were refused because the lock was busy."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class OverloadedLock:
+    """A lock whose waiters keep timing out."""
+
+    path: str
+    """Path of the lock on the server."""
+
+    timeouts: int
+    """Number of waiters that have left the queue without the lock in about the last minute."""
+
+    acquisitions: int
+    """Number of contenders that have become holders in the same time, not counting those before the first timeout."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -452,6 +469,10 @@ class ServerStatus:
 
     locks: LockCounts = LockCounts()
     """Counters for the cluster's locks. They also start again at 0 when the server installs a snapshot."""
+
+    overloaded_locks: tuple[OverloadedLock, ...] = ()
+    """The locks whose waiters keep timing out, with the most timeouts first. The list is incomplete if there are many
+    such locks, or if ACLs hide some of them."""
 
     latency: DurationStatistics
     """Time from the arrival of a write to its reply."""

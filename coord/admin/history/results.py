@@ -126,7 +126,12 @@ class Tenure(NamedTuple):
 
     @property
     def is_loss(self) -> bool:
-        """Whether the tenure ended other than by a release, a take-over, or the holder closing its session."""
+        """Whether the tenure ended other than by a release, a take-over, or the holder closing its session.
+
+        The expiry of a fixed-time lease is its normal end, and no loss.
+        """
+        if self.reason is DeletionReason.EXPIRED and self.owner.kind == "lease":
+            return False
         return self.reason not in (
             None,
             DeletionReason.RELEASED,

@@ -79,6 +79,9 @@ class BusyPeriod(NamedTuple):
     waiters: list[EphemeralZnode]
     """Contenders that have given up, or that are still waiting."""
 
+    leases: list[PastHolder]
+    """Holders that are or were leases, including earlier ones behind which these contenders may have waited."""
+
 
 @dataclass(slots=True)
 class _OpenPeriod:
@@ -220,11 +223,13 @@ class BusyPeriodReader:
                 znode.deletion = None
         owned = {znode for znode in reported if znode.owner != _NO_OWNER and not _is_created_after(znode, self._until)}
 
-        holders = [holder for holder in find_holders(znodes) if holder.znode in owned]
+        all_holders = find_holders(znodes)
+        leases = [holder for holder in all_holders if holder.znode.owner.kind == "lease" or holder.znode.take_over]
+        holders = [holder for holder in all_holders if holder.znode in owned]
         owned -= {holder.znode for holder in holders}
         waiters = [znode for znode in reported if znode in owned and not znode.part.is_bookkeeping]
         split_holders = [split for holder in holders for split in self._split_at_take_over(holder)]
-        self._take_period(BusyPeriod(split_holders, waiters))
+        self._take_period(BusyPeriod(split_holders, waiters, leases))
 
     def _split_at_take_over(self, holder: PastHolder) -> Iterator[PastHolder]:
         """Yield a lease and the session that took it over, if they are in the period. Yield other holders unchanged."""

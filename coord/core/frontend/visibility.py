@@ -61,11 +61,13 @@ class Viewer:
         """Return whether the client may list all ancestors of `path` that exist. The path may be invalid."""
         if self._is_operator:
             return True
+        # This check comes first, so that the ACLs of another application cannot use up `MAX_CHECKED_ENTRIES`.
+        if not may_reach(self._znodes, self._application, path):
+            return self.sees_as_operator()
         parent = parent_of(path)
         decision = self._decisions.get(parent)
         if decision is None:
             decision = self._decisions[parent] = self._may_list_ancestors(path)
-        decision = decision and may_reach(self._znodes, self._application, path)
         if not decision:
             self.refusals += 1
         return decision

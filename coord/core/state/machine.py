@@ -65,6 +65,7 @@ from coord.core.state.sessions.reply_bodies import body_fits, body_of
 from coord.core.state.subtrees.chain import Chain, LeaseRequest
 from coord.core.state.subtrees.merging import HandOver, Merging
 from coord.core.state.znodes.acl import SUPER
+from coord.core.state.znodes.lock_statistics import AppliedBatch
 from coord.core.state.znodes.multi import apply_contend, apply_multi
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
@@ -236,7 +237,8 @@ class Machine:
 
     def _update_lock_statistics(self, first_zxid: int) -> Iterator[None]:
         """Record the effect of the entry batch that begins at `first_zxid` on the locks, with pauses."""
-        work = self.indexes.lock_statistics.update(self.znodes, self.indexes.quotas, first_zxid, self.time_ms)
+        batch = AppliedBatch(first_zxid, self.time_ms, self.znodes, self.leases, self.indexes.quotas)
+        work = self.indexes.lock_statistics.update(batch)
         for number, _ in enumerate(work, 1):
             if number % STEP == 0:
                 yield from self.watches.pause_and_deliver()

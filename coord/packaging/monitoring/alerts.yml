@@ -132,14 +132,13 @@ groups:
       - alert: CoordLockStuck
         expr: >-
           max by (job, subtree) (
-            coord_lock_oldest_hold_seconds > 60
-            and (coord_lock_waiters > 0 or increase(coord_lock_timeouts_total[5m]) > 0)
+            coord_lock_blocking_hold_seconds > 60
             and on (job, instance) coord_role{role="leader"} == 1
           )
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A lock in {{ $labels.subtree }} has been held for over a minute, while clients wait or time out"
+          summary: "A lock in {{ $labels.subtree }} has been held for over a minute, while other clients want it"
           description: "`coord top` shows the holder. Stop it if it hangs, and give the lock a `max_hold`."
           runbook_url: coord/docs/guides/troubleshooting.md#a-lock-is-never-released
 

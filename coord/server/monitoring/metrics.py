@@ -83,7 +83,10 @@ TOPICS: Final = {
             "counter", "Number of times that a client has got a lock in a subtree.", ("subtree",)
         ),
         "coord_lock_timeouts_total": Metric(
-            "counter", "Number of failed try-locks, and of waiters that have left without the lock.", ("subtree",)
+            "counter", "Number of waiters that have left without the lock.", ("subtree",)
+        ),
+        "coord_lock_refusals_total": Metric(
+            "counter", "Number of try-locks that were refused because the lock was busy.", ("subtree",)
         ),
         "coord_locks_held": Metric(
             "gauge", "Number of lock holders. Each reader and each permit counts as one.", ("subtree",)
@@ -94,7 +97,13 @@ TOPICS: Final = {
         ),
         "coord_lock_oldest_hold_seconds": Metric(
             "gauge",
-            "Time for which the oldest current holder has held its lock, or 0. Leases do not count.",
+            "Time for which the oldest current holder has held its lock, or 0. Leases do not count, and periodic jobs"
+            " count only after an hour.",
+            ("subtree",),
+        ),
+        "coord_lock_blocking_hold_seconds": Metric(
+            "gauge",
+            "Oldest hold among the locks with a waiter, or with a timeout or refusal in the last 5 minutes, or 0.",
             ("subtree",),
         ),
     },
@@ -228,10 +237,12 @@ def _subtree_samples(subtree: SubtreeStatistics) -> Iterator[Sample]:
     yield "coord_queue_oldest_due_seconds", subtree.oldest_due_ms / 1000, path
     yield "coord_lock_acquisitions_total", subtree.lock_counters.acquisitions, path
     yield "coord_lock_timeouts_total", subtree.lock_counters.timeouts, path
+    yield "coord_lock_refusals_total", subtree.lock_counters.refusals, path
     yield "coord_locks_held", subtree.holders, path
     yield "coord_lock_waiters", subtree.waiters, path
     yield "coord_lock_longest_wait_seconds", subtree.longest_wait_ms / 1000, path
     yield "coord_lock_oldest_hold_seconds", subtree.oldest_hold_ms / 1000, path
+    yield "coord_lock_blocking_hold_seconds", subtree.blocking_hold_ms / 1000, path
 
 
 def _zookeeper_samples(stats: Statistics) -> Iterator[Sample]:

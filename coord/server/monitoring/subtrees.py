@@ -4,18 +4,23 @@ Clients can create any number of queues and locks. The server keeps no sums of t
 that would slow down each write. The sums are computed on request, in steps, and may mix several moments.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from math import inf
 
 from coord.core.state.machine import Machine
-from coord.core.state.znodes.lock_statistics import LockCounters
+from coord.core.state.znodes.lock_statistics import MAX_NORMAL_JOB_SECONDS, LockCounters
 from coord.core.state.znodes.quotas import Resource
 from coord.core.state.znodes.znode import ROOT
+from coord_protocol.locks import Mark, parse_mark
 from coord_protocol.paths import split
 from coord_protocol.queues import DEAD
 
 MEMORY = "memory_bytes"
 """The resource of the root, whose quota is the limit of the state."""
+
+RECENT_DENIAL_MS = 300_000
+"""Time for which a lock counts as wanted after a timeout or a refusal. Clients may try only every few minutes."""
 
 
 @dataclass(slots=True)
@@ -40,6 +45,8 @@ class SubtreeStatistics:
     waiters: int = 0
     oldest_hold_ms: int = 0
     longest_wait_ms: int = 0
+    blocking_hold_ms: int = 0
+    """Like `oldest_hold_ms`, but only for locks with a waiter, or with a recent timeout or refusal."""
 
 
 def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics | None]:
@@ -63,22 +70,9 @@ def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics
                     return subtrees[ancestor]
         return subtrees[ROOT]
 
-    # Count the locks. This loop and the next iterate over copies, because the state changes during a pause.
-    for path, contender in indexes.lock_statistics.tracked.copy().items():
-        subtree = find_subtree(contender.lock)
-        age_ms = time_ms - contender.since_ms
-        if contender.is_holder:
-            subtree.holders += 1
-            znode = machine.znodes.get(path)
-            # A lease is meant to last long, and ends by itself, so it must not fire the alert for stuck locks.
-            if znode is not None and machine.leases.lease(znode.owner) is None:
-                subtree.oldest_hold_ms = max(subtree.oldest_hold_ms, age_ms)
-        else:
-            subtree.waiters += 1
-            subtree.longest_wait_ms = max(subtree.longest_wait_ms, age_ms)
-        yield None
+    yield from _count_locks(machine, time_ms, find_subtree)
 
-    # Count the queue items.
+    # Count the queue items. The loop iterates over a copy, because the state changes during a pause.
     for path in list(indexes.queues.directories):
         if (directory := indexes.queues.directories.get(path)) is not None:
             due, delayed, held, first_due_ms = directory.counts(clock_ms)
@@ -103,3 +97,38 @@ def count_subtrees(machine: Machine, idle_ms: int) -> Iterator[SubtreeStatistics
             subtree.used = dict(zip(Resource, use.used, strict=True))
             subtree.limits = {hard_limit.resource: hard_limit.limit for hard_limit in use.limits}
         yield subtree
+
+
+def _count_locks(machine: Machine, time_ms: int, find_subtree: Callable[[str], SubtreeStatistics]) -> Iterator[None]:
+    """Add the holders and waiters of each lock to its subtree, with pauses."""
+    statistics = machine.indexes.lock_statistics
+    oldest_holds_ms: dict[str, int] = {}
+    wanted_locks: set[str] = set()
+
+    for path, contender in statistics.tracked.copy().items():  # the state changes during a pause
+        lock = contender.lock
+        subtree = find_subtree(lock)
+        age_ms = time_ms - contender.since_ms
+        if contender.is_holder:
+            subtree.holders += 1
+            if _may_be_stuck(machine, path, age_ms):
+                subtree.oldest_hold_ms = max(subtree.oldest_hold_ms, age_ms)
+                oldest_holds_ms[lock] = max(oldest_holds_ms.get(lock, 0), age_ms)
+            if statistics.last_denial_ms.get(path, -inf) > time_ms - RECENT_DENIAL_MS:
+                wanted_locks.add(lock)
+        else:
+            subtree.waiters += 1
+            subtree.longest_wait_ms = max(subtree.longest_wait_ms, age_ms)
+            wanted_locks.add(lock)
+
+        if lock in wanted_locks:
+            subtree.blocking_hold_ms = max(subtree.blocking_hold_ms, oldest_holds_ms.get(lock, 0))
+        yield None
+
+
+def _may_be_stuck(machine: Machine, holder: str, age_ms: int) -> bool:
+    """Return False for the holds that are meant to last: a lease, which ends by itself, and a normal run of a job."""
+    if parse_mark(holder) is Mark.JOB:
+        return age_ms > MAX_NORMAL_JOB_SECONDS * 1000
+    znode = machine.znodes.get(holder)
+    return znode is not None and machine.leases.lease(znode.owner) is None

@@ -86,10 +86,72 @@ async def test_lease_is_no_long_hold_and_its_moves_are_not_listed() -> None:
         earlier = await summarize(client, until=before_take_over)
 
     assert list_holds(report) == [("/taken", 2)]
-    assert [loss.example.tenure.name for loss in report.losses] == ["run-1"]
+    assert not report.losses
     assert not report.longest_waits
     assert not report.changes
     assert not earlier.longest_holds
+
+
+@on_both_backends
+async def test_lease_that_expires_with_a_key_and_waiters_is_neither_lost_nor_slow() -> None:
+    async with open_clients("owner", "waiter") as (server, [owner, waiter]):
+        lease = owner.lock("/device").lease("booking")
+        await lease.acquire(90)
+        await lease.create("/key")
+        await hold(waiter, "/device", timeout=20)
+        await join_queue(waiter, "/device")
+        await anyio.sleep(20)
+        reports = [await summarize(owner)]
+        await anyio.sleep(60)
+        await owner.create("/marker")
+        reports += [await summarize(owner), await summarize(owner, since=server.zxid)]
+
+        await hold(owner, "/device", timeout=7)
+        behind_session = await summarize(owner)
+
+    for report in reports:
+        assert not report.losses
+        assert not report.longest_waits
+    assert [round(usage.total_wait) for _, usage in behind_session.longest_waits] == [7]
+
+
+@on_both_backends
+async def test_revoked_lease_is_lost() -> None:
+    async with open_clients("operator") as (_, [client]):
+        await client.lock("/device").lease("booking").acquire(90)
+        (lease,) = await client.leases.list("lease")
+        await Admin(client).revoke_lease(lease.lease_id)
+
+        report = await summarize(client)
+
+    assert [loss.example.tenure.name for loss in report.losses] == ["booking"]
+
+
+@on_both_backends
+async def test_periodic_job_is_slow_only_after_an_hour() -> None:
+    async with open_clients("runner", "rival") as (_, [runner, rival]), runner.once_per("/job", 60):
+        with pytest.raises(WaitTimeout):
+            async with rival.once_per("/job", 60, wait=True, timeout=300):
+                pass
+
+        report = await summarize(runner)
+        await anyio.sleep(3400)
+        later = await summarize(runner)
+
+    assert list_holds(later) == [("/job", 3700)]
+    assert not report.longest_holds
+    assert report.lock_totals.gave_up == 1
+    assert not report.longest_waits
+
+
+@on_both_backends
+async def test_refused_try_lock_leaves_no_trace() -> None:
+    async with open_clients("holder", "rival") as (server, [holder, rival]), holder.lock("/lock"):
+        since = server.zxid
+
+        await hold(rival, "/lock", timeout=0)
+
+        assert not (await Admin(holder).history.changes("/", since=since, recursive=True)).items
 
 
 @on_both_backends

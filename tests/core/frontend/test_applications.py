@@ -9,9 +9,11 @@ from coord.core.frontend.events import LoginFailed
 from coord.core.frontend.operations import OPERATIONS, Kind
 from coord.core.raft.types import MemberId
 from coord.core.replica.reporting.events import SnapshotInstalled
+from coord.core.replica.reporting.status import MAX_OVERLOADED_LOCKS
 from coord.core.state.machine import Machine
 from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.applications import record_of
+from coord.core.state.znodes.lock_overload import MAX_RECORDS
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
@@ -37,6 +39,7 @@ from coord_protocol.requests import (
     SetDataRequest,
 )
 from tests.core.every_request import OWNER, bodies_of
+from tests.core.overloaded_locks import list_overloaded, overload
 from tests.core.sdk_requests import acquire_lease, acquiring, creating_key
 from tests.core.world import Client, World
 
@@ -410,3 +413,18 @@ def test_only_the_present_certificate_has_access_despite_races_elections_and_sna
     assert len(admitted) > 10
     assert any(isinstance(event, SnapshotInstalled) for event in world.events)
     assert any(isinstance(event, LoginFailed) for event in world.events)
+
+
+def test_application_sees_only_its_own_locks_however_many_others_are_overloaded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("coord.core.frontend.visibility.MAX_CHECKED_ENTRIES", 20)
+    world = World()
+    add_applications(world, "shop", "bank")
+    shop_locks = {f"/shop/{number}/lock": 3 for number in range(MAX_RECORDS)}
+
+    operator = overload(world, shop_locks | {"/bank/lock": 2, "/public": 2})
+
+    assert list_overloaded(connected(world, subject("bank"))) == ["/bank/lock"]
+    assert list_overloaded(connected(world)) == ["/public"]
+    assert len(list_overloaded(operator)) == MAX_OVERLOADED_LOCKS

@@ -3,12 +3,13 @@
 import pytest
 
 from coord.core.state.znodes.acl import OPEN
-from coord.core.status import ServerStatus, decode_status
+from coord.core.status import OverloadedLock, ServerStatus, decode_status
 from coord_protocol.errors import Code
 from coord_protocol.extensions import STATUS_ONLY_VERSION, StatusRequest, StatusResponse
 from coord_protocol.policies import POLICY_PATH, policy_path
 from coord_protocol.requests import CreateRequest, GetDataRequest, OpCode
 from tests.core.outages import alone, write
+from tests.core.overloaded_locks import list_overloaded, overload
 from tests.core.world import Client, World
 
 
@@ -54,3 +55,26 @@ def test_connection_is_closed_after_the_deadline_of_handshakes() -> None:
     world.pass_time(world.leader.config.handshake_deadline + 1, step=0.5)
 
     assert client.is_closed
+
+
+def test_most_overloaded_lock_is_first_and_the_list_clears_without_further_entries() -> None:
+    world = World()
+    operator = overload(world, {"/bad": 2, "/worst": 5})
+    worst, bad = status_of(operator).overloaded_locks
+    operator.request(OpCode.CLOSE_SESSION)
+
+    world.pass_time(40, step=0.1)
+
+    assert worst == OverloadedLock(path="/worst", timeouts=15, acquisitions=2)
+    assert bad.path == "/bad"
+    assert not list_overloaded(status_only(world, 1))
+
+
+def test_server_without_a_leader_names_no_lock() -> None:
+    world = World(3)
+    overload(world, {"/lock": 2})
+    assert list_overloaded(status_only(world, 1)) == ["/lock"]
+
+    status = status_of(status_only(world, alone(world)))
+
+    assert (status.overloaded_locks, status.is_filtered) == ((), True)

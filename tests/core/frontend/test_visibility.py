@@ -23,11 +23,13 @@ from coord_protocol.requests import (
     AddWatchRequest,
     CreateMode,
     CreateRequest,
+    DeleteRequest,
     ExistsRequest,
     OpCode,
     SetACLRequest,
 )
 from tests.core.every_request import bodies_of
+from tests.core.overloaded_locks import list_overloaded, overload
 from tests.core.sdk_requests import acquire_lease
 from tests.core.users import connected, create
 from tests.core.world import Client, World
@@ -171,3 +173,18 @@ def test_recursive_watch_reports_open_znodes_below_a_closed_parent_as_in_zookeep
 
     assert WatcherEvent.decode(stranger.take()[3]).path == "/closed/open"
     assert not stranger.frames
+
+
+@pytest.mark.parametrize("closed", ["/", "/a", "/a/lock"])
+def test_acl_hides_an_overloaded_lock_even_after_the_subtree_is_deleted(closed: str) -> None:
+    world = World()
+    overload(world, {"/a/lock": 2}).request(OpCode.CLOSE_SESSION)
+    operator = connected(world, is_operator=True)
+
+    assert operator.ask(OpCode.SET_ACL, SetACLRequest(closed, CLOSED, -1))[0] == Code.OK
+    assert not list_overloaded(connected(world))
+
+    for path in "/a/lock", "/a":
+        assert operator.ask(OpCode.DELETE, DeleteRequest(path, -1))[0] == Code.OK
+    assert not list_overloaded(connected(world))
+    assert list_overloaded(operator) == ["/a/lock"]

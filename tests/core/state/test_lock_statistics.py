@@ -54,6 +54,7 @@ class Model:
         self.tracked: dict[str, TrackedContender] = {}
         self.acquisitions: Counter[str] = Counter()
         self.timeouts: Counter[str] = Counter()
+        self.refusals: Counter[str] = Counter()
 
     def observe(self) -> None:
         """Compare the tree with the tree after the previous entry batch."""
@@ -85,9 +86,10 @@ class Model:
     def check(self) -> None:
         statistics = self.world.machine.indexes.lock_statistics
         assert statistics.tracked == self.tracked
-        assert statistics.total == LockCounters(self.acquisitions.total(), self.timeouts.total())
+        assert statistics.total == LockCounters(self.acquisitions.total(), self.timeouts.total(), self.refusals.total())
+        assert statistics.last_denial_ms.keys() <= self.tracked.keys()
         for subtree in SUBTREES.values():
-            expected = LockCounters(self.acquisitions[subtree], self.timeouts[subtree])
+            expected = LockCounters(self.acquisitions[subtree], self.timeouts[subtree], self.refusals[subtree])
             assert statistics.by_subtree.get(subtree, LockCounters()) == expected
 
 
@@ -144,7 +146,7 @@ def apply_and_observe(model: Model, callers: list[Client], prefixes: list[str], 
         prefix = prefixes[zxid - first_zxid]
         has_changed_queue = world.znode(parent_of(prefix)).pzxid == zxid
         if isinstance(outcome, GaveUp) and not has_changed_queue and is_counted(prefix):
-            model.timeouts[SUBTREES[parent_of(prefix)]] += 1
+            model.refusals[SUBTREES[parent_of(prefix)]] += 1
 
     first_zxid = world.zxid + 1
     world.machine.apply(world._next_batch(commands), HERE, count_failed_try_lock)
@@ -161,6 +163,23 @@ def test_waiter_that_gives_up_is_one_timeout() -> None:
     world.do(make.contend(client.session, client.epoch, "/lock/waiter__lock__", gives_up=True))
 
     assert world.machine.indexes.lock_statistics.total == LockCounters(acquisitions=1, timeouts=1)
+
+
+def test_waiter_whose_owner_gets_the_lease_in_another_call_is_no_timeout() -> None:
+    world = MachineWorld()
+    holder = world.session()
+    callers = [world.session(), world.session()]
+    lease = holder.lease(owner="earlier")
+    for caller in callers:
+        caller.acquire()
+
+    holder.release(lease)
+    for caller in callers:
+        caller.acquire()
+
+    statistics = world.machine.indexes.lock_statistics
+    assert statistics.total == LockCounters(acquisitions=2)
+    assert len(statistics.tracked) == 1
 
 
 def test_new_znode_with_the_same_path_is_a_new_hold() -> None:

@@ -232,30 +232,21 @@ tests:
           - {labels: '{alertname="CoordJobsInTrouble", subtree="/dead"}', value: 1}
           - {labels: '{alertname="CoordJobsInTrouble", subtree="/stuck"}', value: 1}
 
-  # The leadership moves from a to b while two locks are stuck. Member c is partitioned, and has an old state.
+  # The leadership moves from a to b while a lock is stuck. Member c is partitioned, and has an old state.
   - interval: 1m
     input_series:
       - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_role{instance="a", role="leader"}', values: 1x14 0x5}
       - {series: 'coord_role{instance="b", role="leader"}', values: 0x14 1x5}
       - {series: 'coord_role{instance="c", role="leader"}', values: 0x20}
-      - {series: 'coord_lock_oldest_hold_seconds{instance="a", subtree="/waiters"}', values: 0+60x20}
-      - {series: 'coord_lock_oldest_hold_seconds{instance="b", subtree="/waiters"}', values: 0+60x20}
-      - {series: 'coord_lock_waiters{instance="a", subtree="/waiters"}', values: 2x20}
-      - {series: 'coord_lock_waiters{instance="b", subtree="/waiters"}', values: 2x20}
-      - {series: 'coord_lock_oldest_hold_seconds{instance="a", subtree="/timeouts"}', values: 0+60x20}
-      - {series: 'coord_lock_oldest_hold_seconds{instance="b", subtree="/timeouts"}', values: 0+60x20}
-      - {series: 'coord_lock_waiters{instance="b", subtree="/timeouts"}', values: 0x20}
-      - {series: 'coord_lock_timeouts_total{instance="a", subtree="/timeouts"}', values: 0+3x20}
-      - {series: 'coord_lock_timeouts_total{instance="b", subtree="/timeouts"}', values: 0+3x20}
-      - {series: 'coord_lock_oldest_hold_seconds{instance="c", subtree="/released"}', values: 0+60x20}
-      - {series: 'coord_lock_waiters{instance="c", subtree="/released"}', values: 2x20}
+      - {series: 'coord_lock_blocking_hold_seconds{instance="a", subtree="/waiters"}', values: 0+60x20}
+      - {series: 'coord_lock_blocking_hold_seconds{instance="b", subtree="/waiters"}', values: 0+60x20}
+      - {series: 'coord_lock_blocking_hold_seconds{instance="c", subtree="/released"}', values: 0+60x20}
     promql_expr_test:
       - expr: count by (alertname, subtree) (ALERTS{alertstate="firing"})
         eval_time: 15m
         exp_samples:
           - {labels: '{alertname="CoordLockStuck", subtree="/waiters"}', value: 1}
-          - {labels: '{alertname="CoordLockStuck", subtree="/timeouts"}', value: 1}
 
   # No lock is stuck: a long hold that blocks no client, a hot lock, and a hold that has only just passed a minute.
   - interval: 1m
@@ -263,13 +254,12 @@ tests:
       - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_role{instance="a", role="leader"}', values: 1x20}
       - {series: 'coord_lock_oldest_hold_seconds{instance="a", subtree="/long"}', values: 0+60x20}
-      - {series: 'coord_lock_waiters{instance="a", subtree="/long"}', values: 0x20}
-      - {series: 'coord_lock_timeouts_total{instance="a", subtree="/long"}', values: 0+1x8 8x11}
-      - {series: 'coord_lock_oldest_hold_seconds{instance="a", subtree="/hot"}', values: 1x20}
+      - {series: 'coord_lock_waiters{instance="a", subtree="/long"}', values: 3x20}
+      - {series: 'coord_lock_blocking_hold_seconds{instance="a", subtree="/long"}', values: 0x20}
+      - {series: 'coord_lock_blocking_hold_seconds{instance="a", subtree="/hot"}', values: 1x20}
       - {series: 'coord_lock_waiters{instance="a", subtree="/hot"}', values: 40x20}
       - {series: 'coord_lock_timeouts_total{instance="a", subtree="/hot"}', values: 0+100x20}
-      - {series: 'coord_lock_oldest_hold_seconds{instance="a", subtree="/slow"}', values: 0x13 10 70 0x4}
-      - {series: 'coord_lock_waiters{instance="a", subtree="/slow"}', values: 1x20}
+      - {series: 'coord_lock_blocking_hold_seconds{instance="a", subtree="/slow"}', values: 0x13 10 70 0x4}
     promql_expr_test:
       - expr: count by (alertname, subtree) (ALERTS{alertstate="firing"})
         eval_time: 15m

@@ -17,8 +17,9 @@ from coord.server.storage.memory import MemoryFiles
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import WaitTimeout, connect
 from coord_protocol.address import Address
+from coord_protocol.locks import Mark
 from tests.core.state import make
-from tests.core.state.world import EPHEMERAL_SEQUENTIAL, SEQUENTIAL, MachineWorld, delaying, ensuring
+from tests.core.state.world import EPHEMERAL_SEQUENTIAL, SEQUENTIAL, Client, MachineWorld, delaying, ensuring
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.server.monitoring.example import FixedSource
 from tests.server.monitoring.http_client import get, samples
@@ -91,11 +92,13 @@ def test_metrics_add_up_the_locks_of_each_quota_and_name_no_lock() -> None:
     assert set(lock_metrics(values, "/").values()) == {0}
     assert lock_metrics(values, "/shop") == {
         "coord_lock_acquisitions_total": 2,
-        "coord_lock_timeouts_total": 1,
+        "coord_lock_timeouts_total": 0,
+        "coord_lock_refusals_total": 1,
         "coord_locks_held": 1,
         "coord_lock_waiters": 1,
         "coord_lock_longest_wait_seconds": 6,
         "coord_lock_oldest_hold_seconds": 5,
+        "coord_lock_blocking_hold_seconds": 5,
     }
 
 
@@ -111,6 +114,61 @@ def test_oldest_hold_leaves_out_a_lease_and_counts_from_its_take_over() -> None:
 
     assert (leased["coord_locks_held"], leased["coord_lock_oldest_hold_seconds"]) == (1, 0)
     assert taken_over["coord_lock_oldest_hold_seconds"] == 2
+
+
+with_each_demand = pytest.mark.parametrize("demand", ["waiter", "timeout", "refusal"])
+
+
+def want_lock(client: Client, prefix: str, demand: str = "waiter") -> None:
+    if demand != "refusal":
+        client.world.do(make.contend(client.session, client.epoch, prefix))
+    if demand != "waiter":
+        client.world.do(make.contend(client.session, client.epoch, prefix, gives_up=True))
+
+
+def read_blocking_hold(world: MachineWorld, idle_seconds: int) -> float:
+    """Return the metric on which `CoordLockStuck` depends."""
+    return lock_metrics(metrics_of(world, idle_seconds * 1000), "/")["coord_lock_blocking_hold_seconds"]
+
+
+@with_each_demand
+@pytest.mark.parametrize(("mark", "seconds"), [("", 90), (Mark.JOB, 3601)], ids=["lock", "job"])
+def test_stuck_hold_is_blocking_until_five_minutes_after_the_last_demand(mark: str, seconds: int, demand: str) -> None:
+    world = MachineWorld()
+    want_lock(world.session(), f"/lock/{mark}__lock__")
+    world.time_ms += seconds * 1000
+
+    want_lock(world.session(), f"/lock/{mark}__lock__", demand)
+
+    assert read_blocking_hold(world, 0) == seconds
+    assert read_blocking_hold(world, 299) == seconds + 299
+    assert read_blocking_hold(world, 301) == (seconds + 301 if demand == "waiter" else 0)
+
+
+@with_each_demand
+def test_demand_for_a_lease_or_a_job_makes_no_hold_blocking(demand: str) -> None:
+    world = MachineWorld()
+    holder = world.session()
+    holder.lease("/device")
+    want_lock(holder, f"/job/lock/{Mark.JOB}__lock__")
+    want_lock(holder, "/unwanted/a__lock__")
+    world.time_ms += 3_500_000
+
+    want_lock(world.session(), "/device/a__lock__", demand)
+    want_lock(world.session(), f"/job/lock/{Mark.JOB}__lock__", demand)
+
+    assert read_blocking_hold(world, 90) == 0
+
+
+def test_refusal_by_a_lease_does_not_count_after_its_take_over() -> None:
+    world = MachineWorld()
+    client = world.session()
+    lease = client.lease()
+    want_lock(world.session(), "/lock/a__lock__", "refusal")
+
+    client.take_over(lease)
+
+    assert read_blocking_hold(world, 90) == 0
 
 
 @pytest.mark.parametrize("name", ["3fa2__lock__", "_c_3fa2-lock-"], ids=["kazoo", "Curator"])
@@ -149,7 +207,7 @@ async def test_status_and_metrics_count_the_locks_of_real_clients_without_electi
             status = await Admin(client).status()
             values = lock_metrics(samples((await get(port, "/metrics"))[2].decode()), "/")
 
-        assert status.locks == LockCounts(acquisitions=1, timeouts=2)
+        assert status.locks == LockCounts(acquisitions=1, timeouts=1, refusals=1)
         assert values["coord_locks_held"] == 1
         assert 0.19 <= values["coord_lock_oldest_hold_seconds"] < TEST_TIMEOUT
 

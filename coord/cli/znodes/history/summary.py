@@ -4,11 +4,13 @@ The rule is fixed. A summary lists the losses, the locks with the longest holds 
 subtrees, and the rare changes. It only counts everything else.
 """
 
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from heapq import nlargest
+from itertools import accumulate
 from typing import Final, NamedTuple
 
 from coord.admin import DeletionReason, PastChange, RecipeKind, Tenure
@@ -17,6 +19,7 @@ from coord.admin.history.results import from_epoch_ms
 from coord.admin.history.tenures import BusyPeriod, is_move, make_tenure
 from coord.admin.recognition import LOCK_KINDS, Recipe, is_kazoo_queue_entry, recognize_ephemeral, recognize_persistent
 from coord.cli.znodes.history.changes import ChangeTree, RemovalFinder, is_empty_creation, is_empty_expiry
+from coord.core.state.znodes.lock_statistics import MAX_NORMAL_JOB_SECONDS
 from coord_client import EventType
 from coord_protocol.paths import is_within, parent_of, split
 
@@ -116,6 +119,25 @@ def recognize_change(change: PastChange) -> Recipe | None:
     return None
 
 
+class _LeaseTimes:
+    """The times at which leases held the lock of a busy period. A lease that still lasts counts up to `end`."""
+
+    def __init__(self, period: BusyPeriod, end: datetime) -> None:
+        times = []
+        for znode, _, grant in period.leases:
+            since = grant.time if grant else from_epoch_ms(znode.created_ms)
+            last_change = znode.take_over or znode.deletion
+            times.append((since, last_change.time if last_change else end))
+        times.sort()
+        self._starts = [since for since, _ in times]
+        self._latest_ends = list(accumulate((until for _, until in times), max))  # the leases of a semaphore overlap
+
+    def overlaps(self, since: datetime, until: datetime) -> bool:
+        """Return whether a lease held the lock at some time between two moments."""
+        started = bisect_left(self._starts, until)
+        return started > 0 and self._latest_ends[started - 1] > since
+
+
 class HistorySummary:
     """Collects the past of the subtree `root`. Holds and waits that still last are counted up to `end`."""
 
@@ -135,8 +157,9 @@ class HistorySummary:
 
     def add_period(self, period: BusyPeriod) -> None:
         """Add holders and waiters."""
+        leases = _LeaseTimes(period, self._end)
         for holder in period.holders:
-            self._add_tenure(make_tenure(holder))
+            self._add_tenure(make_tenure(holder), leases)
 
         for waiter in period.waiters:
             # A candidate of kazoo has no mark, so the holder shows better whether this is an election.
@@ -150,9 +173,14 @@ class HistorySummary:
             else:
                 usage.gave_up += 1
                 wait_end = waiter.deletion.time
-            usage.add_wait(_seconds_between(from_epoch_ms(waiter.created_ms), wait_end))
+            self._add_wait(part.recipe, from_epoch_ms(waiter.created_ms), wait_end, leases)
 
-    def _add_tenure(self, tenure: Tenure) -> None:
+    def _add_wait(self, lock: Recipe, since: datetime, until: datetime, leases: _LeaseTimes) -> None:
+        """Add the time of a wait, except behind a periodic job or a lease, where long waits are normal."""
+        if lock.kind is not RecipeKind.JOB and not leases.overlaps(since, until):
+            self.locks[lock].add_wait(_seconds_between(since, until))
+
+    def _add_tenure(self, tenure: Tenure, leases: _LeaseTimes) -> None:
         hold = Hold(tenure, _seconds_between(tenure.since or tenure.joined, tenure.until or self._end))
         if tenure.is_loss:
             loss = self._losses.setdefault((tenure.owner.id, tenure.reason), Loss(hold))
@@ -162,10 +190,9 @@ class HistorySummary:
         if tenure.kind in (RecipeKind.ELECTION, RecipeKind.PARTITIONS):
             self._holders[tenure.recipe] += 1
         elif tenure.kind in LOCK_KINDS:
-            usage = self.locks[tenure.recipe]
-            usage.acquisitions += 1
-            if tenure.waited is not None:
-                usage.add_wait(tenure.waited.total_seconds())
+            self.locks[tenure.recipe].acquisitions += 1
+            if tenure.since is not None:
+                self._add_wait(tenure.recipe, tenure.joined, tenure.since, leases)
             if not tenure.is_loss:  # `find_longest_holds` adds one example of each loss
                 _keep_longest(self._longest_holds, hold)
 
@@ -242,6 +269,8 @@ def _keep_longest(holds: dict[Recipe, Hold], hold: Hold) -> None:
     """Add a hold to `holds`, which keeps only the `SLOW_LOCKS` longest holds, at most one per lock."""
     if hold.tenure.owner.kind == "lease":
         return  # leases are meant to last long, and would displace the stuck locks
+    if hold.tenure.kind is RecipeKind.JOB and hold.seconds <= MAX_NORMAL_JOB_SECONDS:
+        return
     lock = hold.tenure.recipe
     if lock not in holds or hold.seconds > holds[lock].seconds:
         holds[lock] = hold

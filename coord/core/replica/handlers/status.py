@@ -30,11 +30,12 @@ class StatusRequests:
 
 
 def _without_paths(status: ServerStatus) -> ServerStatus:
-    """Return the status without the subtrees and the queues."""
+    """Return the status without the subtrees, the queues and the overloaded locks."""
     return replace(
         status,
         subtrees=(),
         queues=(),
+        overloaded_locks=(),
         more_subtrees=status.more_subtrees + len(status.subtrees),
-        is_filtered=status.is_filtered or bool(status.subtrees or status.queues),
+        is_filtered=status.is_filtered or bool(status.subtrees or status.queues or status.overloaded_locks),
     )

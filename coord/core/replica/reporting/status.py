@@ -20,6 +20,7 @@ from coord.core.status import (
     FeatureLevelStatus,
     LockCounts,
     MemberStatus,
+    OverloadedLock,
     Part,
     RequestCounts,
     Role,
@@ -37,6 +38,7 @@ MAX_SUBTREES: Final[Annotated[int, Limit(smallest=1)]] = 20
 MAX_ITEM_DIRECTORIES: Final[Annotated[int, Limit(smallest=1)]] = 100
 """Number of directories of items whose queues a status names. A queue has up to two such directories."""
 
+MAX_OVERLOADED_LOCKS: Final = 10  # in a status; more would not fit on a screen
 MAX_QUEUE_PATH: Final = 250  # characters; longer paths are left out, so that the status fits into a frame
 MAX_DISK_SILENCE: Final = 10.0  # seconds; far longer than a sync of a slow disk
 
@@ -106,7 +108,8 @@ class StatusCollector:
             uptime_s=round(context.clock.now - context.started_at, 3),
             wall_ms=context.clock.wall_ms,
             requests=RequestCounts(received=received, sent=sent, outstanding=len(context.command_queue.receivers)),
-            locks=LockCounts(acquisitions=locks.acquisitions, timeouts=locks.timeouts),
+            locks=LockCounts(acquisitions=locks.acquisitions, timeouts=locks.timeouts, refusals=locks.refusals),
+            overloaded_locks=self._list_overloaded_locks(viewer),
             latency=context.write_latency.statistics(),
             disk=context.log_writes.statistics(),
             hung_disk_s=hung_disk_seconds(raft, context.clock.now),
@@ -148,6 +151,18 @@ class StatusCollector:
             for path in sorted(policies.first(MAX_SUBTREES))
             if not viewer.is_spent and viewer.sees(path) and viewer.sees_data(policy_path(path))
         )
+
+    def _list_overloaded_locks(self, viewer: Viewer) -> tuple[OverloadedLock, ...]:
+        """Return the overloaded locks with the most timeouts, among those whose contenders `viewer` may see."""
+        overload = self._context.machine.indexes.lock_statistics.overload
+        now_ms = self._context.sender.cluster_time.now_ms  # the machine's time stands still in an idle cluster
+        locks = [
+            OverloadedLock(path=path, timeouts=timeouts, acquisitions=acquisitions)
+            for path, timeouts, acquisitions in overload.find_overloaded(now_ms)
+            if not viewer.is_spent and viewer.sees_past_path(path) and viewer.sees_data(path)
+        ]
+        locks.sort(key=lambda lock: lock.timeouts, reverse=True)
+        return tuple(locks[:MAX_OVERLOADED_LOCKS])
 
     def _list_queues(self, viewer: Viewer) -> tuple[str, ...]:
         """Return the queues that `viewer` may see, from one slice of at most `MAX_ITEM_DIRECTORIES` directories."""

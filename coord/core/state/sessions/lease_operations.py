@@ -56,8 +56,10 @@ def acquire(machine: Machine, body: bodies.AcquireLease, session: Session, zxid:
 
     # This session may have been waiting while another call for the same owner got the lease.
     waiter = machine.indexes.contenders.find(session.id, body.path)
-    if waiter is not None and (refusal := transaction.delete(waiter.path)):
-        return refusal
+    if waiter is not None:
+        if refusal := transaction.delete(waiter.path):
+            return refusal
+        machine.indexes.lock_statistics.forget(waiter)
     machine.leases.extend(lease, body.ttl_ms, machine.clock_ms)
     return transaction.finish(_describe(machine, lease.contender, session))
 

@@ -12,6 +12,7 @@ system             the rules for /zookeeper and the znodes below it
 sizes              the number of znodes and bytes below each znode
 quotas             the limits for the znodes and bytes in a subtree
 contenders         the queues of the locks, and the clients that wait for a grant
+lock_overload      the locks whose waiters keep timing out, for the status; not replicated
 lock_statistics    the holders, waiters and counters of the locks, for the metrics; not replicated
 sorted_children    the sorted children of the znodes whose ranges clients read; not replicated
 watches            the watches of this member's clients; not replicated

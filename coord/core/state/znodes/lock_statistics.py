@@ -9,15 +9,20 @@ Elections and partitions are left out, because a long hold with waiters is their
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from sortedcontainers import SortedList
 
+from coord.core.state.sessions.leases import Leases
 from coord.core.state.znodes.contenders import Contenders, QueuedContender, find_first
+from coord.core.state.znodes.lock_overload import LockOverload
 from coord.core.state.znodes.quotas import Quotas
-from coord.core.state.znodes.znode import ROOT, Znode
+from coord.core.state.znodes.znode import APPS_PATH, ROOT, Znode
 from coord_protocol.locks import Mark, parse_mark
+
+MAX_NORMAL_JOB_SECONDS: Final = 3600
+"""Run time after which a periodic job counts as stuck. Jobs often run for minutes while the other workers wait."""
 
 _IGNORED_MARKS: Final = (Mark.ELECTION, Mark.PARTITION)
 
@@ -42,11 +47,24 @@ class LockCounters:
     """Number of contenders that have become holders."""
 
     timeouts: int = 0
-    """Number of failed try-locks, and of waiters that have left the queue without the lock."""
+    """Number of waiters that have left the queue without the lock."""
+
+    refusals: int = 0
+    """Number of try-locks that were refused because the lock was busy."""
+
+
+class AppliedBatch(NamedTuple):
+    """An entry batch, and the state at its end."""
+
+    first_zxid: int
+    time_ms: int
+    znodes: dict[str, Znode]
+    leases: Leases
+    quotas: Quotas | None
 
 
 class LockStatistics:
-    """The holders and waiters of all locks, and the counters of acquisitions and timeouts."""
+    """The holders and waiters of all locks, and the counters of acquisitions, timeouts and refusals."""
 
     def __init__(self, contenders: Contenders) -> None:
         self._contenders = contenders
@@ -55,18 +73,22 @@ class LockStatistics:
         self.tracked: dict[str, TrackedContender] = {}
         """Holders and waiters by the path of their znode."""
 
+        self.last_denial_ms: dict[str, int] = {}
+        """Cluster time of a lock's latest timeout or refusal, by the key in `tracked` of the lock's first holder."""
+
+        self.overload = LockOverload()
         self.total = LockCounters()
         self.by_subtree: dict[str, LockCounters] = {}
         """Counters by the innermost subtree with a quota, or `ROOT`. Some keys may belong to deleted quotas."""
 
-    def update(self, znodes: dict[str, Znode], quotas: Quotas | None, first_zxid: int, time_ms: int) -> Iterator[None]:
-        """Record the net changes of the entry batch that begins at `first_zxid`. Yield after each unit of work.
+    def update(self, batch: AppliedBatch) -> Iterator[None]:
+        """Record the net changes of an entry batch. Yield after each unit of work.
 
         The tree must not change before the iterator ends.
         """
         locks: dict[str, None] = {}
         for contender in self._contenders.take_changed():
-            self._update_tracked(contender, znodes.get(contender.path), quotas, first_zxid)
+            self._update_tracked(contender, batch)
             locks[contender.lock] = None
             yield
 
@@ -77,8 +99,8 @@ class LockStatistics:
             while (waiter := find_first(lock, self._waiters)) is not None and self._contenders.is_holder(waiter):
                 self._waiters.remove(waiter)
                 czxid = self.tracked[waiter.path].czxid
-                self.tracked[waiter.path] = TrackedContender(lock, czxid, is_holder=True, since_ms=time_ms)
-                self._count_acquisition(waiter, quotas)
+                self.tracked[waiter.path] = TrackedContender(lock, czxid, is_holder=True, since_ms=batch.time_ms)
+                self._count_acquisition(waiter, batch)
                 yield
             yield
 
@@ -86,32 +108,65 @@ class LockStatistics:
         """Measure a hold from now, so that a session that takes a lease over does not appear to be stuck."""
         if path in self.tracked:
             self.tracked[path] = msgspec.structs.replace(self.tracked[path], since_ms=time_ms)
+            self.last_denial_ms.pop(path, None)
 
-    def count_timeout(self, contender: QueuedContender, quotas: Quotas | None) -> None:
-        """Count a contender that has given up. Call this for a failed try-lock, which `update` cannot see."""
+    def forget(self, contender: QueuedContender) -> None:
+        """Stop tracking a deleted contender, without counting a timeout."""
+        self.last_denial_ms.pop(contender.path, None)
+        known = self.tracked.pop(contender.path, None)
+        if known is not None and not known.is_holder:
+            self._waiters.remove(contender)
+
+    def count_refusal(self, contender: QueuedContender, quotas: Quotas | None, time_ms: int) -> None:
+        """Count a refused try-lock, which `update` cannot see."""
         if parse_mark(contender.path) not in _IGNORED_MARKS:
-            self.total.timeouts += 1
-            self._find_counters(contender.lock, quotas).timeouts += 1
+            self.total.refusals += 1
+            self._find_counters(contender.lock, quotas).refusals += 1
+            self._note_denial(contender.lock, time_ms)
 
-    def _count_acquisition(self, contender: QueuedContender, quotas: Quotas | None) -> None:
+    def _count_timeout(self, waiter: TrackedContender, batch: AppliedBatch) -> None:
+        self.total.timeouts += 1
+        self._find_counters(waiter.lock, batch.quotas).timeouts += 1
+        self._note_denial(waiter.lock, batch.time_ms)
+
+        if self._is_hold_meant_to_last(waiter.lock, batch):
+            # Skipping this timeout is not enough, because a session briefly holds the lock between two leases.
+            self.overload.reset(waiter.lock)
+        else:
+            top = waiter.lock.split("/")[1]
+            application = top if f"{APPS_PATH}/{top}" in batch.znodes else ""
+            self.overload.count_timeout(waiter.lock, application, waiter.since_ms, batch.time_ms)
+
+    def _note_denial(self, lock: str, time_ms: int) -> None:
+        holder = self._contenders.first(lock)
+        if holder is not None and holder.path in self.tracked:
+            self.last_denial_ms[holder.path] = time_ms
+
+    def _is_hold_meant_to_last(self, lock: str, batch: AppliedBatch) -> bool:
+        """Return whether a lock's first holder is a lease, a periodic job, a leader or the owner of a partition."""
+        holder = self._contenders.first(lock)
+        if holder is None:
+            return False
+        return parse_mark(holder.path) is not None or batch.leases.lease(batch.znodes[holder.path].owner) is not None
+
+    def _count_acquisition(self, contender: QueuedContender, batch: AppliedBatch) -> None:
         self.total.acquisitions += 1
-        self._find_counters(contender.lock, quotas).acquisitions += 1
+        self._find_counters(contender.lock, batch.quotas).acquisitions += 1
+        self.overload.count_acquisition(contender.lock, batch.time_ms)
 
-    def _update_tracked(
-        self, contender: QueuedContender, znode: Znode | None, quotas: Quotas | None, first_zxid: int
-    ) -> None:
-        """Bring `tracked` up to date with `znode`, which is now at the contender's path; None if it was deleted.
+    def _update_tracked(self, contender: QueuedContender, batch: AppliedBatch) -> None:
+        """Bring `tracked` up to date with the znode that is now at the contender's path, if there is one.
 
         A waiter that has left counts as a timeout, and a new holder counts as an acquisition.
         """
+        znode = batch.znodes.get(contender.path)
         known = self.tracked.get(contender.path)
         if known is not None:
             if znode is not None and znode.czxid == known.czxid:
                 return
-            del self.tracked[contender.path]
+            self.forget(contender)
             if not known.is_holder:
-                self._waiters.remove(contender)
-                self.count_timeout(contender, quotas)
+                self._count_timeout(known, batch)
 
         if znode is None or parse_mark(contender.path) in _IGNORED_MARKS:
             return
@@ -119,8 +174,8 @@ class LockStatistics:
         self.tracked[contender.path] = TrackedContender(contender.lock, znode.czxid, is_holder, znode.mtime_ms)
         if not is_holder:
             self._waiters.add(contender)
-        elif znode.czxid >= first_zxid:  # an older znode comes from a snapshot
-            self._count_acquisition(contender, quotas)
+        elif znode.czxid >= batch.first_zxid:  # an older znode comes from a snapshot
+            self._count_acquisition(contender, batch)
 
     def _find_counters(self, lock: str, quotas: Quotas | None) -> LockCounters:
         """Return the counters of a lock's subtree. Create them if they are missing."""

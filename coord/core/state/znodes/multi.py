@@ -86,7 +86,7 @@ def give_up(transaction: Transaction, contender: QueuedContender) -> Steps:
     znode = tree.znodes[contender.path]
     outcome = GaveUp(_read_holder_name(transaction, contender.lock))
     if znode.czxid == transaction.zxid:  # a failed try-lock leaves no trace in the state
-        tree.indexes.lock_statistics.count_timeout(contender, tree.indexes.quotas)
+        tree.indexes.lock_statistics.count_refusal(contender, tree.indexes.quotas, znode.ctime_ms)
         yield from transaction.revert()
         return outcome
     # An earlier command created the contender, so reverting would not remove it.
